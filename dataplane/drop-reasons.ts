@@ -65,6 +65,7 @@ export const DROP_REASONS = [
   "rule_removed", // flow of a rule or inbound NAT port that was removed after the flow began
   "rule_moved", // segment of an unknown flow, less than a second after its rule got another pool
   "outside_region", // a new flow to a VIP that is bound to its region, from another network
+  "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];

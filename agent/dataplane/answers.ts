@@ -1,8 +1,8 @@
 /**
  * Answers that the agent gives in the name of a packet's destination. A machine whose packet leads nowhere gets a reset
  * for TCP (RFC 9293 §3.10.7.1) and "port unreachable" for other protocols, so that it does not wait for
- * retransmissions. Senders outside get only "too big", at a limited rate: other answers could be used to attack third
- * parties.
+ * retransmissions. Senders outside get only "too big", at a limited rate, and resets for connections that this host has
+ * just aborted: other answers could be used to attack third parties.
  */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import type { PacketHeader } from "../../packet/header.js";
@@ -33,7 +33,8 @@ export function answerUnreachable(packet: HostPacket, link: number, out: PacketB
   else answerPortUnreachable(packet, link, out);
 }
 
-function answerReset({ batch, inner }: HostPacket, link: number, out: PacketBatch): void {
+/** Answers a segment as a TCP without this connection does. The answer is lost if `out` is full. */
+export function answerReset({ batch, inner }: HostPacket, link: number, out: PacketBatch): void {
   const flags = inner.tcpFlags;
   if ((flags & TCP_RST) !== 0) return;
   const at = inner.transportOffset;

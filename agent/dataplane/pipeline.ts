@@ -211,6 +211,11 @@ export class HostPipeline {
     this.#life.end(entry, end, nowMs);
   }
 
+  /** See `FlowLife.abort`. */
+  abortFlow(entry: number, end: number, nowMs: number, resets: PacketBatch): void {
+    this.#life.abort(entry, end, nowMs, resets);
+  }
+
   #probe(batch: PacketBatch, i: number, out: PacketBatch): Verdict {
     const { tables } = this.#parts;
     const packet = this.#packet;

@@ -10,6 +10,7 @@ import {
   type FastpathMessage,
   readFastpathMessage,
 } from "../../dataplane/fastpath-message.js";
+import { NAT_TIMEOUTS } from "../../dataplane/layouts.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 import {
   type Addresses,
@@ -287,11 +288,23 @@ describe("the lifetime of a redirect", () => {
     expect(site.throughMuxes()).toBe(before + 2);
   });
 
+  it("goes on after an abort, so that a peer that has missed the reset gets another one", () => {
+    const site = new FastpathSite();
+    const flow = new Connection(site).open();
+    expect(flow.talk(1)).toBe(2);
+    site.hosts.server.flows.reset({}, () => undefined);
+    site.wire = [];
+    site.vm("client", flow.fromClient("PA seq=500 data=100"));
+    expect(site.wire.slice(0, 2)).toMatchObject([{ to: IPV4.serverLocator }, { from: IPV4.serverVip }]);
+    expect(site.hosts.server.telemetry.counters().drops.flow_aborted).toBe(1);
+  });
+
   it("ends with its flow: another one in the same table entry uses the VIP", () => {
     const site = new FastpathSite();
     const flow = new Connection(site).open();
     expect(flow.talk(1)).toBe(2);
     site.hosts.server.flows.reset({}, () => undefined);
+    site.elapse(NAT_TIMEOUTS.resetMs); // less than the lifetime of the redirect
     site.wire = [];
     const segment = packetOf(`tcp ${IPV4.server}:8080 > ${IPV4.clientVip}:9999 A`);
     site.vm("server", segment); // first seen in mid-stream: the machine's rule creates the entry

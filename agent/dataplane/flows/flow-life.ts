@@ -5,15 +5,21 @@
  *                                        \--RST or no answer--> reset to both ends, unless the rule forbids it
  *
  * An idle time therefore ends only dead connections, and both ends learn of it.
+ *
+ *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
+ *
+ * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
+ * acknowledges this data, which shows the number that it accepts.
  */
 import { DROP } from "../../../dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../dataplane/event-ring.js";
 import { MUX_TIMEOUTS } from "../../../dataplane/layouts.js";
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../../packet/tcp.js";
 import { startsTcpFlow } from "../../../packet/parse.js";
+import { answerReset } from "../answers.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { FROM_FABRIC, type HostPacket } from "../host-packet.js";
@@ -30,7 +36,9 @@ import {
   UDP_UNANSWERED,
 } from "./nat-state.js";
 import {
+  abortTcp,
   hasSeenMachine,
+  isAborted,
   isForeign,
   markForeign,
   mayStillLive,
@@ -344,14 +352,47 @@ export class FlowLife {
     this.end(entry, endOf(nat, entry), nowMs);
   }
 
+  /** Ends a flow at once, and puts resets for both ends of TCP into `resets`. `end`: place in `FLOW_ENDS`. */
+  abort(entry: number, end: number, nowMs: number, resets: PacketBatch): void {
+    const { nat, known } = this.#parts;
+    // The connection of a foreign entry is that of another host's machine, and goes on.
+    const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.#isUnanswered(entry));
+    if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign) {
+      this.end(entry, end, nowMs);
+      return;
+    }
+    known.takeBack(entry);
+    sendResets(this.#parts, entry, resets);
+    this.#report(entry, end, nowMs);
+    abortTcp(nat, entry, nowMs);
+  }
+
+  /**
+   * Handles a packet whose entry, if it has one, may be aborted. `CONTINUE`: it is not, or the packet begins a new
+   * connection, and `packet.entry` is `NOT_FOUND` now.
+   */
+  refuseAborted(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+    const { entry } = packet;
+    if (entry === NOT_FOUND || !isAborted(this.#parts.nat, entry)) return CONTINUE;
+    if (startsTcpFlow(packet.inner)) {
+      this.#remove(entry, nowMs);
+      packet.entry = NOT_FOUND;
+      return CONTINUE;
+    }
+    answerReset(packet, packet.isFromVm || packet.isHairpin ? packet.dipId : WIRE_LINK, out);
+    return DROP.flow_aborted;
+  }
+
   /** Removes a NAT entry and releases its port. `end`: place in `FLOW_ENDS`. */
   end(entry: number, end: number, nowMs: number): void {
-    const { nat, ports, mappings, counters, tables, events, endedFlows, direct, known } = this.#parts;
+    const { nat, known } = this.#parts;
     known.forget(entry);
-    const isOutbound = nat.direction[entry] === OUTBOUND;
-    if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
-    else if (isOutbound && nat.hasPort(entry))
-      ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);
+    if (!isAborted(nat, entry)) this.#report(entry, end, nowMs);
+    this.#remove(entry, nowMs);
+  }
+
+  #report(entry: number, end: number, nowMs: number): void {
+    const { nat, counters, tables, events, endedFlows } = this.#parts;
     const vipId = counters.vipId(nat.counter[entry]!);
     const dipId = tables.dipId(nat.dipSlot(entry));
     const protocol = nat.protocol(entry);
@@ -359,9 +400,17 @@ export class FlowLife {
     const remotePort = nat.remotePort(entry);
     const vip = nat.vip(entry);
     const vipPort = nat.vipPort(entry);
-    if (isOutbound) events.push(EVENT_FLOW_ENDED, nowMs, protocol, vip, vipPort, remote, remotePort, vipId, dipId);
+    if (nat.direction[entry] === OUTBOUND)
+      events.push(EVENT_FLOW_ENDED, nowMs, protocol, vip, vipPort, remote, remotePort, vipId, dipId);
     else events.push(EVENT_FLOW_ENDED, nowMs, protocol, remote, remotePort, vip, vipPort, vipId, dipId);
     endedFlows.push(entry, end, nowMs);
+  }
+
+  #remove(entry: number, nowMs: number): void {
+    const { nat, ports, mappings, direct } = this.#parts;
+    if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
+    else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
+      ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);
     direct.forget(entry);
     nat.remove(entry);
   }

@@ -1,5 +1,5 @@
 /**
- * Keepalives and resets for idle TCP flows. Receivers accept a reset only with exactly the next sequence number (RFC
+ * Keepalives and resets of TCP flows. Receivers accept a reset only with exactly the next sequence number (RFC
  * 5961 §3). NAT entries therefore keep the last acknowledgement of each side: it is the number that this side expects
  * next.
  */

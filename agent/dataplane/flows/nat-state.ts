@@ -85,8 +85,8 @@ export class NatState {
   readonly finInside: Int32Array;
   readonly finOutside: Int32Array;
   /**
-   * Last acknowledgement number of the machine and of the remote. `acks`: which of them is known, and whether
-   * another host may have the connection (`tcp-track.ts`).
+   * Last acknowledgement number of the machine and of the remote. `acks`: which of them is known, whether
+   * another host may have the connection, and whether this one has aborted it (`tcp-track.ts`).
    */
   readonly ackInside: Int32Array;
   readonly ackOutside: Int32Array;

@@ -13,7 +13,7 @@
  * expects (RFC 5961 §3.2). So a RST of the remote ends the connection here only with such a number. With one that is
  * elsewhere in the receive window, the entry stays for four minutes (RFC 7857 §2.2), and then the machine is asked with
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
- * send, the connection is established again.
+ * send, the connection is established again, unless this host has aborted it (`flow-life.ts`).
  */
 import {
   readTimestamp,
@@ -47,6 +47,8 @@ const ACK_INSIDE = 1;
 const ACK_OUTSIDE = 2;
 /** The machine does not know this connection. Another host may have it. */
 const FOREIGN = 4;
+/** This host has ended the connection. Valid only in HOLD_RESET. */
+const ABORTED = 8;
 
 /** The last acknowledgement of both sides is known. */
 export const knowsSequences = (nat: NatState, entry: number): boolean => nat.acks[entry] === (ACK_INSIDE | ACK_OUTSIDE);
@@ -71,6 +73,15 @@ export const mayStillLive = (nat: NatState, entry: number): boolean => {
 /** The entry is in HOLD_RESET, and the remote sent the RST. */
 export const wasResetByRemote = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & RESET_BY_REMOTE) !== 0;
+
+export const isAborted = (nat: NatState, entry: number): boolean =>
+  nat.queues.queueOf[entry] === HOLD_RESET && nat.acks[entry] === ABORTED;
+
+/** This host ends the connection. The entry stays for as long as after any other reset. */
+export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
+  nat.acks[entry] = ABORTED;
+  nat.queues.move(entry, HOLD_RESET, nowMs);
+}
 
 /** The machine has sent a segment that is no RST. */
 export const hasSeenMachine = (nat: NatState, entry: number): boolean => (nat.tcpFlags[entry]! & SEEN_INSIDE) !== 0;

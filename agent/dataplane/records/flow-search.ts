@@ -2,6 +2,7 @@
 import { NOT_FOUND } from "../../../dataplane/word-index.js";
 import { addressWords } from "../../../packet/address-words.js";
 import type { FiveTuple } from "../../../packet/five-tuple.js";
+import { isAborted } from "../flows/tcp-track.js";
 import type { DroppedFlows } from "./dropped-flows.js";
 import type { EndedFlows } from "./ended-flows.js";
 import { endOf } from "./flow-ends.js";
@@ -59,7 +60,7 @@ export function findFlows(parts: SearchParts, filter: FlowFilter, limit: number,
   const newest = new NewestRecords(limit);
   const words = new Int32Array(RECORD_WORDS);
   for (let entry = 0; entry < nat.capacity; entry++) {
-    if (!nat.isLive(entry)) continue;
+    if (!nat.isLive(entry) || isAborted(nat, entry)) continue; // an aborted flow has its record already
     const isClosed = nat.isClosed(entry);
     if (filter.state !== undefined && isClosed !== (filter.state === "ended")) continue;
     const end = isClosed ? endOf(nat, entry) : NOT_FOUND;

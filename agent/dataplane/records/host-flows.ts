@@ -3,25 +3,25 @@ import type { FlowFilter, FlowRecord, Flows } from "../../../dataplane/contract.
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../dataplane/word-index.js";
 import type { FiveTuple } from "../../../packet/five-tuple.js";
-import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
 import { findEntry, natRecord } from "../explain.js";
 import { END_OPERATOR } from "./flow-ends.js";
 import type { HostParts } from "../host-parts.js";
-import { sendResets } from "../flows/idle-answers.js";
 
 /** Room for a reset: IPv6 and TCP headers without options take 60 bytes. */
 const RESET_BYTES_MAX = 64;
 
+/** See `FlowLife.abort`. */
+type Abort = (entry: number, end: number, resets: PacketBatch) => void;
+
 export class HostFlows implements Flows {
   readonly #parts: HostParts;
-  /** Removes a NAT entry. `end`: place in `FLOW_ENDS`. */
-  readonly #endFlow: (entry: number, end: number) => void;
+  readonly #abort: Abort;
   /** Resets of ended flows that have not left yet, and the next one of each batch. */
   readonly #due: { readonly resets: PacketBatch; next: number }[] = [];
 
-  constructor(parts: HostParts, endFlow: (entry: number, end: number) => void) {
+  constructor(parts: HostParts, abort: Abort) {
     this.#parts = parts;
-    this.#endFlow = endFlow;
+    this.#abort = abort;
   }
 
   lookUp(tuple: FiveTuple, nowMs: number, answer: (flow: FlowRecord | null) => void): void {
@@ -45,6 +45,7 @@ export class HostFlows implements Flows {
 
   reset({ vipId, dipId, protocol }: FlowFilter, answer: (count: number) => void): void {
     const { nat, counters, tables } = this.#parts;
+    tables.beforeChange(); // the kernel may have begun connections, and forwarded acknowledgements
     const matching: number[] = [];
     for (let entry = 0; entry < nat.capacity; entry++) {
       if (!nat.isLive(entry) || nat.isClosed(entry)) continue;
@@ -60,14 +61,9 @@ export class HostFlows implements Flows {
   /** Ends flows with resets to both ends. `end`: place in `FLOW_ENDS`. */
   end(entries: readonly number[], end: number): void {
     if (entries.length === 0) return;
-    const { nat, known } = this.#parts;
     const count = 2 * entries.length;
     const resets = new PacketBatch({ packets: count, bytes: count * RESET_BYTES_MAX });
-    for (const entry of entries) {
-      known.read(entry);
-      if (nat.protocol(entry) === PROTOCOL_TCP) sendResets(this.#parts, entry, resets);
-      this.#endFlow(entry, end);
-    }
+    for (const entry of entries) this.#abort(entry, end, resets);
     this.#due.push({ resets, next: 0 });
   }
 

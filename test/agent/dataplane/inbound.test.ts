@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { VipId } from "../../../core/brands.js";
 import type { HostItem } from "../../../dataplane/host-items.js";
+import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
 import { encapsulate, read, tcp, udp } from "../../packet/packet-kit.js";
 import {
   AgentBench,
@@ -85,7 +86,9 @@ describe("inbound NAT with direct return", () => {
     expect(toWire.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${CLIENT}`, flags: "R" }]);
     expect(toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "R" }]);
     expect(bench.agent.endedFlowCounts().get("the drain of the DIP was over")).toBe(3);
-    expect(bench.agent.telemetry.gauges().flows, "443 goes on").toBe(1);
+    expect(bench.agent.openConnections(), "443 goes on").toBe(1);
+    bench.elapse(NAT_TIMEOUTS.resetMs);
+    expect(bench.agent.telemetry.gauges().flows, "the others leave no entry").toBe(1);
 
     bench.change(ended(80, 8_080));
     expect(bench.fromMux(tcp("198.51.100.8:1024", `${VIP}:80`, "S")).toVm, "none begins").toEqual([]);

@@ -1,0 +1,95 @@
+import { describe, expect, it } from "vitest";
+import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
+import { read, tcp } from "../../packet/packet-kit.js";
+import { AgentBench, DIP, HOST, rangeItem, remove, VIP } from "./agent-kit.js";
+
+const CLIENT = "198.51.100.7:40000";
+const [SERVICE, MACHINE] = [`${VIP}:80`, `${DIP}:8080`];
+
+/** Flow, flags and sequence number of each packet. */
+const segments = (packets: readonly Uint8Array[]): readonly string[] =>
+  packets.map(read).map(({ flow, flags, body }) => `${flow} ${flags} ${Buffer.from(body).readUint32BE(4)}`);
+
+function abortAll(bench: AgentBench): void {
+  bench.agent.flows.reset({}, (count) => expect(count).toBe(1));
+  bench.elapse(1);
+}
+
+function abortedInbound(): AgentBench {
+  const bench = new AgentBench();
+  bench.fromMux(tcp(CLIENT, SERVICE, "S"));
+  bench.vm(tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
+  bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
+  abortAll(bench);
+  return bench;
+}
+
+describe("a connection that the host has aborted", () => {
+  it("answers an end that has missed the reset with one that it accepts, and tells the other end nothing", () => {
+    const bench = abortedInbound();
+    const fromMachine = bench.vm(tcp(MACHINE, CLIENT, "PA", { sequence: 101, acknowledgement: 501 }));
+    expect(segments(fromMachine.toVm)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    expect(fromMachine.toWire).toEqual([]);
+    const fromClient = bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 501, acknowledgement: 901 }));
+    expect(segments(fromClient.toWire)).toEqual([`${SERVICE} > ${CLIENT} R 901`]);
+    expect(fromClient.toVm).toEqual([]);
+    expect(bench.drops()).toEqual({ flow_aborted: 2 });
+    expect(bench.agent.openConnections()).toBe(0);
+  });
+
+  it("does not answer resets", () => {
+    const bench = abortedInbound();
+    expect(bench.vm(tcp(MACHINE, CLIENT, "R"))).toEqual({ toVm: [], toWire: [] });
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "R"))).toEqual({ toVm: [], toWire: [] });
+  });
+
+  it("has one record, before and after its entry is removed", () => {
+    const bench = abortedInbound();
+    bench.fromMux(tcp(CLIENT, SERVICE, "A"));
+    const ends = () => bench.agent.findFlows({}, 10, bench.nowMs).flows.map(({ end }) => end);
+    expect(ends()).toEqual(["ended by the operator"]);
+    bench.elapse(NAT_TIMEOUTS.resetMs);
+    expect(bench.agent.telemetry.gauges().flows).toBe(0);
+    expect(ends()).toEqual(["ended by the operator"]);
+  });
+
+  it("leaves its ports to a new connection, which needs an endpoint like any other", () => {
+    const bench = abortedInbound();
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toHaveLength(1);
+    expect(bench.vm(tcp(MACHINE, CLIENT, "SA")).toWire).toHaveLength(1);
+    abortAll(bench);
+    bench.change(remove("endpoint/1/6/80/1"));
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toEqual([]);
+    expect(bench.drops()).toEqual({ no_endpoint: 1 });
+  });
+
+  it("resets both ends of SNAT, and lets the machine use its port again", () => {
+    const [own, server] = [`${DIP}:50000`, "198.51.100.9:443"];
+    const bench = new AgentBench([...HOST, rangeItem(200)]);
+    const [outside = ""] = read(bench.vm(tcp(own, server, "S")).toWire[0]!).flow.split(" > ");
+    abortAll(bench);
+    const fromServer = bench.fromMux(tcp(server, outside, "SA", { sequence: 100, acknowledgement: 1 }));
+    expect(segments(fromServer.toWire)).toEqual([`${outside} > ${server} R 1`]);
+    expect(segments(bench.vm(tcp(own, server, "A", { acknowledgement: 7 })).toVm)).toEqual([`${server} > ${own} R 7`]);
+    expect(bench.vm(tcp(own, server, "S")).toWire.map(read)).toMatchObject([{ flags: "S" }]);
+    expect(bench.agent.openConnections()).toBe(1);
+  });
+
+  it("resets the calling end of a machine that reaches itself through the VIP", () => {
+    const caller = `${DIP}:50000`;
+    const bench = new AgentBench();
+    bench.fromMux(tcp(caller, SERVICE, "S"));
+    abortAll(bench);
+    const { toVm, toWire } = bench.fromMux(tcp(caller, SERVICE, "A", { acknowledgement: 101 }));
+    expect(segments(toVm)).toEqual([`${SERVICE} > ${caller} R 101`]);
+    expect(toWire).toEqual([]);
+  });
+
+  it("is not one that may belong to another host, after a restart", () => {
+    const bench = new AgentBench();
+    bench.agent.restarted();
+    bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
+    abortAll(bench);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 })).toWire).toEqual([]);
+  });
+});
