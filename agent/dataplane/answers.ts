@@ -20,6 +20,7 @@ import { FLAG_DONT_FRAGMENT, PROTOCOL_TCP } from "../../packet/ipv4.js";
 import { IPV6_MTU_MIN_BYTES } from "../../packet/ipv6.js";
 import { isIcmp, isLaterFragment } from "../../packet/parse.js";
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../packet/tcp.js";
+import type { Outbox } from "./flows/waiting-resets.js";
 import type { HostPacket } from "./host-packet.js";
 import { buildSegment } from "./segment.js";
 
@@ -34,7 +35,7 @@ export function answerUnreachable(packet: HostPacket, link: number, out: PacketB
 }
 
 /** Answers a segment as a TCP without this connection does. The answer is lost if `out` is full. */
-export function answerReset({ batch, inner }: HostPacket, link: number, out: PacketBatch): void {
+export function answerReset({ batch, inner }: HostPacket, link: number, out: Outbox): void {
   const flags = inner.tcpFlags;
   if ((flags & TCP_RST) !== 0) return;
   const at = inner.transportOffset;

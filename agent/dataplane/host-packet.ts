@@ -52,6 +52,8 @@ export class HostPacket {
   isHairpin = false;
   /** The packet has waited for a SNAT port, and is tried again. It is not put into the queue a second time. */
   isRetried = false;
+  /** The kernel has sent the packet already. It is only tracked, and what the pipeline makes of it is discarded. */
+  wasSent = false;
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 

@@ -117,7 +117,9 @@ export class HostPipeline {
 
   /** Processes packets that the kernel has sent already, so that their flows get the same state as all others. */
   track(batch: PacketBatch, nowMs: number): void {
+    this.#packet.wasSent = true;
     this.#processAll(batch, -1, nowMs, this.#sent);
+    this.#packet.wasSent = false;
     this.#sent.clear();
   }
 
@@ -187,7 +189,7 @@ export class HostPipeline {
     this.#parts.paths.expire(nowMs);
     this.#parts.tables.owners.tick();
     this.strays.tick(nowMs, out);
-    this.#life.tick(nowMs);
+    this.#life.tick(nowMs, out);
   }
 
   /** See `FlowLife.restarted`. */
@@ -212,8 +214,8 @@ export class HostPipeline {
   }
 
   /** See `FlowLife.abort`. */
-  abortFlow(entry: number, end: number, nowMs: number, resets: PacketBatch): void {
-    this.#life.abort(entry, end, nowMs, resets);
+  abortFlow(entry: number, end: number, nowMs: number): void {
+    this.#life.abort(entry, end, nowMs);
   }
 
   #probe(batch: PacketBatch, i: number, out: PacketBatch): Verdict {

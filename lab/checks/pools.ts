@@ -1,13 +1,14 @@
 /** Pools change while connections are open. */
 import { ananta, startMux } from "../site/ananta.js";
-import { on, until } from "../site/commands.js";
+import { on, Program, until } from "../site/commands.js";
 import { apply, pool, vip } from "../site/objects.js";
 import { CONTAINER, MACHINES, VIRTUAL_MACHINE, type Machine } from "../site/plan.js";
 import { signal } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { muxCount } from "../site/size.js";
-import { expect, type Check } from "./check.js";
+import { expect, settle, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
+import { listening } from "./tools.js";
 
 /** A separate address, so that these checks do not affect other VIPs. */
 const ADDRESS = "203.0.113.40";
@@ -83,6 +84,24 @@ const resetFlows: Check = {
   },
 };
 
+const resetBusy: Check = {
+  title: "ananta flow reset ends both ends of an upload at full speed",
+  async run() {
+    await serve([CONTAINER], "    - { name: sink, protocol: tcp, port: 81, pool: changing, backendPort: 7778 }\n");
+    const isOpen = async (server: string, port: string): Promise<boolean> =>
+      (await on(server, `ss -Htn state established ${port}`)) !== "";
+    new Program(CONTAINER.name, "nc -4 -d -l -p 7778 >/dev/null");
+    await listening(CONTAINER.name, 7778, "tcp");
+    new Program("client", `nc -4 ${ADDRESS} 81 </dev/zero`);
+    await until("the upload", 10, () => isOpen(CONTAINER.name, "sport :7778"));
+    await settle();
+    await ananta(`flow reset --vip ${ADDRESS}`);
+    await until("the end at the client", 10, async () => !(await isOpen("client", "dport :81")));
+    await until("the end at the machine", 10, async () => !(await isOpen(CONTAINER.name, "sport :7778")));
+    return "no socket is left";
+  },
+};
+
 const deleteRule: Check = {
   title: "A rule is deleted: its connections end, and no others",
   async run() {
@@ -110,4 +129,4 @@ const cleanUp: Check = {
   },
 };
 
-export const pools: readonly Check[] = [addMembers, removeMember, resetFlows, deleteRule, cleanUp];
+export const pools: readonly Check[] = [addMembers, removeMember, resetFlows, resetBusy, deleteRule, cleanUp];

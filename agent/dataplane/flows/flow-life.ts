@@ -46,7 +46,8 @@ import {
   restartTcp,
   trackTcp,
 } from "./tcp-track.js";
-import { CONTINUE, type Verdict } from "../verdict.js";
+import { CONTINUE, DONE, type Verdict } from "../verdict.js";
+import { WaitingResets } from "./waiting-resets.js";
 
 /**
  * Only DNS flows end soon after the answer: each query may use a new port. All others live for `udpMs` (RFC 4787
@@ -72,6 +73,7 @@ const PORTS = 65_536 - PORT_FIRST;
 
 export class FlowLife {
   readonly #parts: HostParts;
+  readonly #resets = new WaitingResets();
   /** Maximum number of half-open inbound flows: half of the table. Further ones are served without an entry. */
   readonly #halfOpenMax: number;
   /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
@@ -99,8 +101,9 @@ export class FlowLife {
     this.#unknownForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_FLOWS_MS;
   }
 
-  tick(nowMs: number): void {
+  tick(nowMs: number, out: PacketBatch): void {
     if (this.#startedMs === Infinity) this.#startedMs = nowMs;
+    this.#resets.send(out);
   }
 
   /**
@@ -352,8 +355,8 @@ export class FlowLife {
     this.end(entry, endOf(nat, entry), nowMs);
   }
 
-  /** Ends a flow at once, and puts resets for both ends of TCP into `resets`. `end`: place in `FLOW_ENDS`. */
-  abort(entry: number, end: number, nowMs: number, resets: PacketBatch): void {
+  /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: place in `FLOW_ENDS`. */
+  abort(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
     const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.#isUnanswered(entry));
@@ -362,7 +365,7 @@ export class FlowLife {
       return;
     }
     known.takeBack(entry);
-    sendResets(this.#parts, entry, resets);
+    sendResets(this.#parts, entry, this.#resets);
     this.#report(entry, end, nowMs);
     abortTcp(nat, entry, nowMs);
   }
@@ -379,8 +382,10 @@ export class FlowLife {
       packet.entry = NOT_FOUND;
       return CONTINUE;
     }
-    answerReset(packet, packet.isFromVm || packet.isHairpin ? packet.dipId : WIRE_LINK, out);
-    return DROP.flow_aborted;
+    // The kernel may have forwarded a segment just before the abort. It may be the last one of its sender.
+    const { isFromVm, isHairpin, dipId, wasSent } = packet;
+    answerReset(packet, isFromVm || isHairpin ? dipId : WIRE_LINK, wasSent ? this.#resets : out);
+    return wasSent ? DONE : DROP.flow_aborted;
   }
 
   /** Removes a NAT entry and releases its port. `end`: place in `FLOW_ENDS`. */

@@ -8,6 +8,7 @@ import { TCP_ACK, TCP_RST } from "../../../packet/tcp.js";
 import type { HostParts } from "../host-parts.js";
 import { buildSegment } from "../segment.js";
 import { knowsSequences } from "./tcp-track.js";
+import type { Outbox } from "./waiting-resets.js";
 
 /**
  * Sends a keepalive to the machine: a sequence number before the window, which a live connection answers (RFC 9293
@@ -26,7 +27,7 @@ export function sendKeepalive(parts: HostParts, entry: number, out: PacketBatch)
 }
 
 /** Sends a reset to the machine as the remote, and one to the remote as the VIP. They are lost if `out` is full. */
-export function sendResets(parts: HostParts, entry: number, out: PacketBatch): void {
+export function sendResets(parts: HostParts, entry: number, out: Outbox): void {
   const { nat, addresses, reserved } = parts;
   if (!knowsSequences(nat, entry)) return;
   if (!nat.isDetached(entry)) {
@@ -56,4 +57,4 @@ const toMachine = (
   destinationPort: nat.dipPort(entry),
 });
 
-const put = (out: PacketBatch, link: number, fields: Segment): boolean => out.append(buildSegment(fields), link);
+const put = (out: Outbox, link: number, fields: Segment): boolean => out.append(buildSegment(fields), link);

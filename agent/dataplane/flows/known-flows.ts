@@ -152,9 +152,9 @@ export class KnownFlows {
   forget(entry: number): void {
     const record = this.#kernel === null ? NOT_FOUND : this.#recordOf[entry]!;
     if (this.#kernel === null || record === NOT_FOUND) return;
-    this.read(entry);
     this.#kernel.records[record * RECORD_WORDS + RECORD_VERSION]!++; // (M2)
     this.#kernel.forget(this.#dipId(entry), this.#flow(entry));
+    this.read(entry); // only now: other processors have forwarded packets until here
     this.#release(entry, record);
   }
 

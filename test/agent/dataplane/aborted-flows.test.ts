@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
+import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { read, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, rangeItem, remove, VIP } from "./agent-kit.js";
 
@@ -35,6 +36,15 @@ describe("a connection that the host has aborted", () => {
     expect(fromClient.toVm).toEqual([]);
     expect(bench.drops()).toEqual({ flow_aborted: 2 });
     expect(bench.agent.openConnections()).toBe(0);
+  });
+
+  it("also answers a segment that the kernel has forwarded just before, and that the agent learns of afterwards", () => {
+    const bench = abortedInbound();
+    const logged = new PacketBatch({ packets: 1 });
+    logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
+    bench.agent.track(logged, bench.nowMs);
+    expect(segments(bench.elapse(1).toVm)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    expect(bench.drops()).toEqual({});
   });
 
   it("does not answer resets", () => {

@@ -1,0 +1,23 @@
+/** Resets that arise outside the packet path. They leave with the next ticks, as many at a time as fit. */
+import type { PacketBatch } from "../../../dataplane/packet-batch.js";
+
+/** Where the host puts packets of its own. */
+export type Outbox = Pick<PacketBatch, "append">;
+
+export class WaitingResets implements Outbox {
+  readonly #resets: { readonly packet: Uint8Array; readonly link: number | undefined }[] = [];
+  /** Number of resets in the list that have left. */
+  #sent = 0;
+
+  append(packet: Uint8Array, link?: number): boolean {
+    this.#resets.push({ packet, link });
+    return true;
+  }
+
+  send(out: PacketBatch): void {
+    for (let reset = this.#resets[this.#sent]; reset !== undefined; reset = this.#resets[++this.#sent])
+      if (!out.append(reset.packet, reset.link)) return;
+    this.#resets.length = 0;
+    this.#sent = 0;
+  }
+}
