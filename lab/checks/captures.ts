@@ -5,11 +5,13 @@ import { on, Program, shell, sleep } from "../site/commands.js";
 import { CONTAINER, inFolder, MACHINES, VIP, vipOf } from "../site/plan.js";
 import { muxCount } from "../site/size.js";
 import { expect, settle, type Check } from "./check.js";
+import { Callers } from "./open-connections.js";
 import { listening, randomFile } from "./tools.js";
 
 const MEGABYTES = 20;
-/** Number of downloads; some of them reach every machine. */
-const CONNECTIONS = 30;
+const DOWNLOADS = 10;
+/** Connections that send a request during the capture, so many that some pass each MUX and host. Downloads may pause. */
+const CALLERS = 100;
 
 interface Seen {
   /** Place on the way of the packet, such as "host-1 received". */
@@ -67,13 +69,16 @@ const knownFlows: Check = {
   title: "ananta capture: sees downloads that the kernel forwards, at every hop, and they arrive unchanged",
   async run() {
     const file = await randomFile(MACHINES, MEGABYTES);
-    const names = Array.from({ length: CONNECTIONS }, (_, at) => inFolder(`got-${at}`));
+    const names = Array.from({ length: DOWNLOADS }, (_, at) => inFolder(`got-${at}`));
     const url = `http://${VIP.ipv4}/${MEGABYTES}M`;
     const downloads = names.map((name) => new Program("client", `curl -sS --limit-rate 200K -o ${name} ${url}`));
+    const callers = new Callers(VIP.ipv4, 80, CALLERS);
+    await callers.names();
     await sleep(1_500); // the kernel has the flows now
     const name = captureName("known");
     await ananta(`capture start --vip ${VIP.ipv4} --filter "tcp port 80" --snaplen 64 --name ${name}`);
-    await sleep(500);
+    await callers.names();
+    await settle();
     const packets = await seenBy(name);
     const errors = await Promise.all(downloads.map((download) => download.stop("SIGTERM")));
     for (const name of names) await shell(`cmp -n $(stat -c %s ${name}) ${file} ${name}; rm ${name}`);
