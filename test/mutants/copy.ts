@@ -107,7 +107,7 @@ export class Copy {
       files.length * TEST_MS,
     );
     if (code === 0) return { killed: false };
-    const failed = /FAIL\s+(?:\|?unit\|?\s+)?(\S+\.test\.ts)(?: > (.*))?/.exec(output);
+    const failed = /FAIL\s+(?:\|?unit[\w-]*\|?\s+)?(\S+\.test\.ts)(?: > (.*))?/.exec(output);
     if (failed === null && code !== null)
       throw new Error(`${files.join(" ")} could not be run:\n${output.slice(-2_000)}`);
     const [, file = files.join(" "), name = code === null ? "did not end" : "could not be loaded"] = failed ?? [];
