@@ -1,13 +1,7 @@
 // Loader hooks of run-ts.mjs: they resolve "./x.js" to "./x.ts" and remove the types.
-import { createHash } from "node:crypto";
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
-
-const root = fileURLToPath(new URL("..", import.meta.url));
-const cache = join(root, ".ananta", "types-off");
-mkdirSync(cache, { recursive: true });
-let typescript;
+import { transformSync } from "rolldown/utils";
 
 export async function resolve(specifier, context, next) {
   if (/^\.\.?\//.test(specifier) && specifier.endsWith(".js")) {
@@ -19,27 +13,13 @@ export async function resolve(specifier, context, next) {
 
 export async function load(url, context, next) {
   if (!url.startsWith("file:") || !url.endsWith(".ts")) return next(url, context);
-  const path = fileURLToPath(url);
-  return { format: "module", source: await withoutTypes(path, readFileSync(path, "utf8")), shortCircuit: true };
+  return { format: "module", source: withoutTypes(fileURLToPath(url)), shortCircuit: true };
 }
 
-async function withoutTypes(path, source) {
-  const key = createHash("sha256").update(path).update("\0").update(source).digest("hex");
-  const kept = join(cache, `${key}.js`);
-  if (existsSync(kept)) return readFileSync(kept, "utf8");
-  typescript ??= (await import("typescript")).default;
-  const { outputText } = typescript.transpileModule(source, {
-    fileName: path,
-    compilerOptions: {
-      module: typescript.ModuleKind.ESNext,
-      target: typescript.ScriptTarget.ES2022,
-      verbatimModuleSyntax: true,
-      inlineSourceMap: true,
-      inlineSources: false,
-    },
-  });
-  const temporary = `${kept}.${String(process.pid)}`;
-  writeFileSync(temporary, outputText);
-  renameSync(temporary, kept);
-  return outputText;
+function withoutTypes(path) {
+  const options = { tsconfig: false, sourcemap: true, typescript: { onlyRemoveTypeImports: true } };
+  const { code, map, errors } = transformSync(path, readFileSync(path, "utf8"), options);
+  if (errors.length > 0) throw errors[0];
+  const encoded = Buffer.from(JSON.stringify({ ...map, sourcesContent: undefined })).toString("base64");
+  return `${code}\n//# sourceMappingURL=data:application/json;base64,${encoded}`;
 }

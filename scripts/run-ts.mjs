@@ -1,5 +1,5 @@
 // Runs the sources directly in Node: `node --import ./scripts/run-ts.mjs test/sim/main.ts`. Types are removed while a
-// file is loaded. The result is cached under .ananta/ by content, so that the next start is fast.
+// file is loaded.
 import { register } from "node:module";
 
 register("./run-ts-hooks.mjs", import.meta.url);
