@@ -11,5 +11,5 @@ test("texts of all lengths become the same bytes as with TextEncoder, and keep t
     Array.from({ length: random.below(random.below(20) === 0 ? 3_000 : 200) }, () => SIGNS[random.below(6)]).join(""),
   );
   const encoded = texts.map(utf8);
-  for (const [at, text] of texts.entries()) expect(encoded[at]).toEqual(new TextEncoder().encode(text));
+  expect(texts.filter((text, at) => Buffer.compare(encoded[at]!, new TextEncoder().encode(text)) !== 0)).toEqual([]);
 });

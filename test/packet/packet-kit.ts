@@ -146,7 +146,7 @@ export function readEncapsulated(packet: Uint8Array): { readonly outer: ReadPack
 
 export function batchOf(...packets: readonly Uint8Array[]): PacketBatch {
   const batch = new PacketBatch({ packets: Math.max(1, packets.length) });
-  for (const packet of packets) expect(batch.append(packet)).toBe(true);
+  for (const packet of packets) if (!batch.append(packet)) throw new Error("the packets do not fit into a batch");
   return batch;
 }
 

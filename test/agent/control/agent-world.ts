@@ -53,7 +53,8 @@ export function makeAgent(
     io: { kind: "fabric", listen: `${machine}:4000`, router: "router:4000", vmListen: `${machine}:5000` },
     timings,
   });
-  return { agent: createAgent(env, config, { failed: (error) => failures.push(error) }), failures };
+  const layout = { endpoints: 1_024, outbounds: 1_024, ranges: 16_384, flows: 16_384, endedFlows: 1_024 };
+  return { agent: createAgent(env, config, { failed: (error) => failures.push(error), layout }), failures };
 }
 
 export async function startAgent(title: string, options: MakeAgent = {}): Promise<AgentWorld> {

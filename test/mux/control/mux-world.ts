@@ -84,7 +84,8 @@ export function makeMux(
     ...(options.timings === undefined ? {} : { timings: options.timings }),
     ...(options.packetsPerSecondMax === undefined ? {} : { packetsPerSecondMax: options.packetsPerSecondMax }),
   });
-  return { mux: createMux(env, config, { announcer: routes }), routes };
+  const layout = { trustedFlows: 16_384, untrustedFlows: 16_384 };
+  return { mux: createMux(env, config, { announcer: routes, layout }), routes };
 }
 
 export async function startMux(
