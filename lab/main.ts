@@ -14,14 +14,18 @@ import { muxCount } from "./site/size.js";
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
-async function check({ verb, words, all }: Options): Promise<boolean> {
+async function check({ verb, words, all, minutes }: Options): Promise<boolean> {
   const asked = checksFor(muxCount()).filter(
     ({ title }) => words.length === 0 || words.some((word) => title.includes(word)),
   );
   const chosen = asked.filter(({ onlyWithAll }) => all || onlyWithAll === undefined);
   for (const { title, onlyWithAll } of asked.filter((known) => !chosen.includes(known)))
     process.stdout.write(`--    ${title}: ${onlyWithAll ?? ""}, runs with --all\n`);
-  const { passed, failed } = await runChecks(chosen, { siteStays: verb !== null, idle: all });
+  const { passed, failed } = await runChecks(chosen, {
+    siteStays: verb !== null,
+    idle: all,
+    untilMs: minutes * 60_000,
+  });
   for (const line of results.table()) process.stdout.write(`${line}\n`);
   process.stdout.write(`${passed} passed, ${failed} failed\n`);
   process.stdout.write(`RESULT ${JSON.stringify({ passed, failed, ...results.keys() })}\n`);

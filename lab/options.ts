@@ -8,6 +8,8 @@ export interface Options {
   readonly managers: number;
   /** True: runs slow checks too. */
   readonly all: boolean;
+  /** No check begins later than this after the start of the command. */
+  readonly minutes: number;
   /** Runs only checks whose title contains one of these words. */
   readonly words: readonly string[];
 }
@@ -15,7 +17,7 @@ export interface Options {
 const VERBS = ["up", "check", "down", "packages"] as const;
 
 export function parseOptions(args: readonly string[]): Options | { readonly problem: string } {
-  let options: Options = { verb: null, muxes: 2, managers: MANAGERS_MAX, all: false, words: [] };
+  let options: Options = { verb: null, muxes: 2, managers: MANAGERS_MAX, all: false, minutes: Infinity, words: [] };
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     const verb = VERBS.find((known) => known === name);
@@ -28,6 +30,10 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
       if (!/^\d+$/.test(text) || count < least || count > most)
         return { problem: `${name} needs a whole number in ${least}..${most}, not "${text}"` };
       options = { ...options, [name.slice(2)]: count };
+    } else if (name === "--minutes") {
+      const text = inline ?? args[++at] ?? "";
+      if (!/^[1-9]\d*$/.test(text)) return { problem: `--minutes needs a whole number above 0, not "${text}"` };
+      options = { ...options, minutes: Number(text) };
     } else if (name.startsWith("-")) return { problem: `unknown option ${name}; --help lists all` };
     else options = { ...options, words: [...options.words, args[at] ?? ""] };
   }
@@ -35,6 +41,8 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
     return {
       problem: `${options.verb} takes no words; they choose checks, as in: npm run lab -- check ${options.words.join(" ")}`,
     };
+  if (options.minutes !== Infinity && options.verb !== null && options.verb !== "check")
+    return { problem: `${options.verb} runs no checks; --minutes belongs to check` };
   const size = args.find((arg) => /^--(muxes|managers)/.test(arg));
   if (size !== undefined && options.verb !== null && options.verb !== "up")
     return { problem: `${options.verb} uses the site as it is; ${size.replace(/=.*/s, "")} belongs to up` };

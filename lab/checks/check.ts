@@ -38,14 +38,23 @@ const endings: (() => Promise<unknown>)[] = [];
 /** Runs `action` after the last check, to restore the site as `up` created it. A site that ends then needs none. */
 export const atEnd = (action: () => Promise<unknown>): void => void endings.push(action);
 
-export async function runChecks(
-  checks: readonly Check[],
-  { siteStays, idle }: { readonly siteStays: boolean; readonly idle: boolean },
-): Promise<Outcome> {
+interface RunOptions {
+  readonly siteStays: boolean;
+  /** True: a missed goal fails its check. */
+  readonly idle: boolean;
+  /** Time in ms since the start of the process after which no check begins. */
+  readonly untilMs: number;
+}
+
+export async function runChecks(checks: readonly Check[], { siteStays, idle, untilMs }: RunOptions): Promise<Outcome> {
   let [passed, failed] = [0, 0];
   for (const check of checks) {
     const { title } = check;
     const startMs = performance.now();
+    if (startMs > untilMs) {
+      print(`--    ${title}: left out, the time is over`);
+      continue;
+    }
     const took = (): string => `(${((performance.now() - startMs) / 1_000).toFixed(1)} s)`;
     const hadFallen = new Set(fallen());
     missedGoals = [];
