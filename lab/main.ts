@@ -29,7 +29,7 @@ async function check({ verb, words, all, minutes }: Options): Promise<boolean> {
   for (const line of results.table()) process.stdout.write(`${line}\n`);
   process.stdout.write(`${passed} passed, ${failed} failed\n`);
   process.stdout.write(`RESULT ${JSON.stringify({ passed, failed, ...results.keys() })}\n`);
-  return failed === 0 && passed > 0;
+  return failed === 0 && chosen.length > 0;
 }
 
 async function upInTime(options: Options): Promise<void> {

@@ -41,8 +41,8 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
     return {
       problem: `${options.verb} takes no words; they choose checks, as in: npm run lab -- check ${options.words.join(" ")}`,
     };
-  if (options.minutes !== Infinity && options.verb !== null && options.verb !== "check")
-    return { problem: `${options.verb} runs no checks; --minutes belongs to check` };
+  if (options.minutes !== Infinity && options.verb !== null)
+    return { problem: `--minutes needs a lab that is removed afterwards; leave out "${options.verb}"` };
   const size = args.find((arg) => /^--(muxes|managers)/.test(arg));
   if (size !== undefined && options.verb !== null && options.verb !== "up")
     return { problem: `${options.verb} uses the site as it is; ${size.replace(/=.*/s, "")} belongs to up` };

@@ -4,7 +4,7 @@ import { basename, join, posix, relative, sep } from "node:path";
 import { expect, test } from "vitest";
 
 const root = join(import.meta.dirname, "../..");
-const OTHERS = new Set(["node_modules", "dist", "gen"]); // installed or generated
+const OTHERS = new Set(["node_modules", "dist", "gen", "coverage"]); // installed or generated
 
 function filesUnder(folder: string): readonly string[] {
   return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
