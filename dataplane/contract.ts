@@ -85,7 +85,7 @@ export interface Flows {
     nowMs: number,
     answer: (flows: readonly FlowRecord[], next: number | null) => void,
   ): void;
-  /** Removes flows that match every given field; an empty filter matches all. Returns their number. */
+  /** Ends flows that match every given field; an empty filter matches all. Returns their number. */
   reset(filter: FlowFilter, answer: (count: number) => void): void;
 }
 

@@ -9,7 +9,8 @@
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
  * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
- * acknowledges this data, which shows the number that it accepts.
+ * acknowledges this data, which shows the number that it accepts. A host that knows no numbers, after a restart, sends a
+ * keepalive first.
  */
 import { DROP } from "../../../dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../dataplane/event-ring.js";
@@ -40,6 +41,8 @@ import {
   hasSeenMachine,
   isAborted,
   isForeign,
+  knowsSequences,
+  learnSequences,
   markForeign,
   mayStillLive,
   repeatsSynAck,
@@ -346,7 +349,7 @@ export class FlowLife {
     }
     known.forget(entry); // the kernel must not forward the answer to the keepalive
     const isIdleTcp = nat.protocol(entry) === PROTOCOL_TCP && mayStillLive(nat, entry);
-    if (isIdleTcp && !nat.isDetached(entry) && sendKeepalive(this.#parts, entry, out)) {
+    if (isIdleTcp && !nat.isDetached(entry) && knowsSequences(nat, entry) && sendKeepalive(this.#parts, entry, out)) {
       nat.queues.move(entry, KEEPALIVE, nowMs);
       return;
     }
@@ -360,12 +363,15 @@ export class FlowLife {
     const { nat, known } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
     const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.#isUnanswered(entry));
-    if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign) {
+    // Those of a SYN flood must not stay beside the limit of half-open entries.
+    const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
+    if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
       return;
     }
     known.takeBack(entry);
-    sendResets(this.#parts, entry, this.#resets);
+    if (knowsSequences(nat, entry)) sendResets(this.#parts, entry, this.#resets);
+    else if (!nat.isDetached(entry)) sendKeepalive(this.#parts, entry, this.#resets);
     this.#report(entry, end, nowMs);
     abortTcp(nat, entry, nowMs);
   }
@@ -375,16 +381,21 @@ export class FlowLife {
    * connection, and `packet.entry` is `NOT_FOUND` now.
    */
   refuseAborted(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+    const { nat } = this.#parts;
     const { entry } = packet;
-    if (entry === NOT_FOUND || !isAborted(this.#parts.nat, entry)) return CONTINUE;
+    if (entry === NOT_FOUND || !isAborted(nat, entry)) return CONTINUE;
     if (startsTcpFlow(packet.inner)) {
       this.#remove(entry, nowMs);
       packet.entry = NOT_FOUND;
       return CONTINUE;
     }
     // The kernel may have forwarded a segment just before the abort. It may be the last one of its sender.
-    const { isFromVm, isHairpin, dipId, wasSent } = packet;
-    answerReset(packet, isFromVm || isHairpin ? dipId : WIRE_LINK, wasSent ? this.#resets : out);
+    const { inner, isFromVm, isHairpin, dipId, wasSent } = packet;
+    const outbox = wasSent ? this.#resets : out;
+    if (!knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
+      learnSequences(nat, packet);
+      sendResets(this.#parts, entry, outbox);
+    } else answerReset(packet, isFromVm || isHairpin ? dipId : WIRE_LINK, outbox);
     return wasSent ? DONE : DROP.flow_aborted;
   }
 

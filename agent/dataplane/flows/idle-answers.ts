@@ -3,7 +3,7 @@
  * 5961 §3). NAT entries therefore keep the last acknowledgement of each side: it is the number that this side expects
  * next.
  */
-import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
+import { WIRE_LINK } from "../../../dataplane/packet-batch.js";
 import { TCP_ACK, TCP_RST } from "../../../packet/tcp.js";
 import type { HostParts } from "../host-parts.js";
 import { buildSegment } from "../segment.js";
@@ -12,11 +12,10 @@ import type { Outbox } from "./waiting-resets.js";
 
 /**
  * Sends a keepalive to the machine: a sequence number before the window, which a live connection answers (RFC 9293
- * §3.8.4). False: the sequence numbers are not known.
+ * §3.8.4). So it does with almost any number, if the right one is not known. False: `out` is full.
  */
-export function sendKeepalive(parts: HostParts, entry: number, out: PacketBatch): boolean {
+export function sendKeepalive(parts: HostParts, entry: number, out: Outbox): boolean {
   const { nat } = parts;
-  if (!knowsSequences(nat, entry)) return false;
   const sequence = (nat.ackInside[entry]! - 1) >>> 0;
   return put(out, parts.tables.dipId(nat.dipSlot(entry)), {
     ...toMachine(parts, entry),

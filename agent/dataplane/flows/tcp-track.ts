@@ -51,7 +51,8 @@ const FOREIGN = 4;
 const ABORTED = 8;
 
 /** The last acknowledgement of both sides is known. */
-export const knowsSequences = (nat: NatState, entry: number): boolean => nat.acks[entry] === (ACK_INSIDE | ACK_OUTSIDE);
+export const knowsSequences = (nat: NatState, entry: number): boolean =>
+  (nat.acks[entry]! & ~ABORTED) === (ACK_INSIDE | ACK_OUTSIDE);
 
 export const isForeign = (nat: NatState, entry: number): boolean => (nat.acks[entry]! & FOREIGN) !== 0;
 
@@ -75,12 +76,20 @@ export const wasResetByRemote = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & RESET_BY_REMOTE) !== 0;
 
 export const isAborted = (nat: NatState, entry: number): boolean =>
-  nat.queues.queueOf[entry] === HOLD_RESET && nat.acks[entry] === ABORTED;
+  nat.queues.queueOf[entry] === HOLD_RESET && (nat.acks[entry]! & ABORTED) !== 0;
 
 /** This host ends the connection. The entry stays for as long as after any other reset. */
 export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
-  nat.acks[entry] = ABORTED;
+  nat.acks[entry]! |= ABORTED;
   nat.queues.move(entry, HOLD_RESET, nowMs);
+}
+
+/** Takes the numbers of both ends from one segment with ACK. Its receiver expects it, if nothing else is on the way. */
+export function learnSequences(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket): void {
+  const [ofSender, ofReceiver] = isFromVm ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
+  ofSender[entry] = batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
+  ofReceiver[entry] = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
+  nat.acks[entry]! |= ACK_INSIDE | ACK_OUTSIDE;
 }
 
 /** The machine has sent a segment that is no RST. */

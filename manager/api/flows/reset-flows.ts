@@ -1,6 +1,6 @@
 /**
  * `ananta flow reset`: ends open flows of a DIP or VIP. Hosts have the authoritative NAT state: they reset both ends
- * and remove the flows. MUXes remove their cached flows. Nothing is written to the log, because only current flows are
+ * and close the entries. MUXes remove their cached flows. Nothing is written to the log, because only current flows are
  * affected. MUXes and hosts have streams to only two replicas, so the other replicas are asked as well. A second
  * request to the same host finds nothing left.
  */

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { read, tcp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, HOST, rangeItem, remove, VIP } from "./agent-kit.js";
+import { AgentBench, DIP, HOST, rangeItem, remove, upsert, VIP } from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
 const [SERVICE, MACHINE] = [`${VIP}:80`, `${DIP}:8080`];
@@ -16,11 +16,15 @@ function abortAll(bench: AgentBench): void {
   bench.elapse(1);
 }
 
-function abortedInbound(): AgentBench {
-  const bench = new AgentBench();
+function connect(bench: AgentBench): void {
   bench.fromMux(tcp(CLIENT, SERVICE, "S"));
   bench.vm(tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
   bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
+}
+
+function abortedInbound(): AgentBench {
+  const bench = new AgentBench();
+  connect(bench);
   abortAll(bench);
   return bench;
 }
@@ -67,6 +71,7 @@ describe("a connection that the host has aborted", () => {
     const bench = abortedInbound();
     expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toHaveLength(1);
     expect(bench.vm(tcp(MACHINE, CLIENT, "SA")).toWire).toHaveLength(1);
+    bench.fromMux(tcp(CLIENT, SERVICE, "A"));
     abortAll(bench);
     bench.change(remove("endpoint/1/6/80/1"));
     expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toEqual([]);
@@ -88,17 +93,41 @@ describe("a connection that the host has aborted", () => {
   it("resets the calling end of a machine that reaches itself through the VIP", () => {
     const caller = `${DIP}:50000`;
     const bench = new AgentBench();
-    bench.fromMux(tcp(caller, SERVICE, "S"));
+    const seen = read(bench.fromMux(tcp(caller, SERVICE, "S")).toVm[0]!).flow.split(" > ")[0]!;
+    bench.vm(tcp(MACHINE, seen, "SA", { sequence: 100, acknowledgement: 1 }));
+    bench.fromMux(tcp(caller, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
     abortAll(bench);
     const { toVm, toWire } = bench.fromMux(tcp(caller, SERVICE, "A", { acknowledgement: 101 }));
     expect(segments(toVm)).toEqual([`${SERVICE} > ${caller} R 101`]);
     expect(toWire).toEqual([]);
   });
 
+  it("asks the machine for the numbers if a restart has lost them, and resets both ends", () => {
+    const former = new AgentBench();
+    former.agent.inheritFlows(new Uint8Array(), 1);
+    connect(former);
+    const bench = new AgentBench([]);
+    bench.agent.inheritFlows(former.agent.copyFlows(former.nowMs, true)!.bytes, 1);
+    bench.change(...HOST.map(upsert));
+    bench.elapse(1);
+    bench.agent.flows.reset({}, (count) => expect(count).toBe(1));
+    expect(bench.elapse(1).toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${MACHINE}`, flags: "A" }]);
+    const { toVm, toWire } = bench.vm(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 1 }));
+    expect(segments([...toVm, ...toWire])).toEqual([`${CLIENT} > ${MACHINE} R 1`, `${SERVICE} > ${CLIENT} R 101`]);
+  });
+
+  it("leaves no entry if it was half-open, so that a SYN flood cannot fill the table", () => {
+    const bench = new AgentBench();
+    bench.fromMux(tcp(CLIENT, SERVICE, "S"));
+    bench.vm(tcp(MACHINE, CLIENT, "SA"));
+    abortAll(bench);
+    expect(bench.agent.telemetry.gauges().flows).toBe(0);
+  });
+
   it("is not one that may belong to another host, after a restart", () => {
     const bench = new AgentBench();
     bench.agent.restarted();
-    bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
+    bench.fromMux(tcp(CLIENT, SERVICE, "FA", { sequence: 1, acknowledgement: 101 }));
     abortAll(bench);
     expect(bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 })).toWire).toEqual([]);
   });
