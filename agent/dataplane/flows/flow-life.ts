@@ -9,8 +9,8 @@
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
  * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
- * acknowledges this data, which shows the number that it accepts. A host that knows no numbers, after a restart, sends a
- * keepalive first.
+ * acknowledges this data, which shows the number that it accepts. A host that knows no numbers, after a restart, sends
+ * a keepalive first.
  */
 import { DROP } from "../../../dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../dataplane/event-ring.js";
