@@ -276,7 +276,10 @@ describe("damaged packets", () => {
       ).toBeGreaterThan(0);
       expect(Object.values(drops).filter((count) => count > 0).length).toBeGreaterThan(15);
       expect(Math.min(counts.toWire, counts.toVm)).toBeGreaterThan(PACKETS / 50);
-      for (let i = 0; i < 20; i++) agent.tick((nowMs += 10_000_000), out);
+      for (let i = 0; i < 20; i++) {
+        out.clear(); // idle flows end only when there is room for their resets
+        agent.tick((nowMs += 10_000_000), out);
+      }
       expect(agent.telemetry.gauges()).toMatchObject({
         flows: 0,
         entries: { "held-packets": 0, fragments: 0, "fragments-held": 0 },
