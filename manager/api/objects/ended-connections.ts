@@ -83,7 +83,9 @@ function ofPool(name: string, before: BackendPoolSpec, after: BackendPoolSpec): 
   const dips = (members: typeof serving): string => listed(members.map(({ dip }) => dip));
   return [
     ...(tcpOnDown === "reset" && downs.length > 0
-      ? [`BackendPool ${name}: TCP connections of ${dips(downs)} are reset at once, because tcpOnDown is reset`]
+      ? [
+          `BackendPool ${name}: TCP connections of ${dips(downs)} are reset with their next segment, because tcpOnDown is reset`,
+        ]
       : []),
     ...(seconds > 0 && drains.length > 0
       ? [`BackendPool ${name}: connections of ${dips(drains)} that are still open in ${seconds} s are reset`]

@@ -72,6 +72,6 @@ test("taking members down ends their TCP connections if the pool resets them", (
   const down = members({ adminState: "down" });
   expect(after(pool("web", [], { spec: { members: down } }))).toEqual([]);
   expect(after(pool("web", [], { spec: { members: down, tcpOnDown: "reset" } }))).toEqual([
-    "BackendPool default/web: TCP connections of 10.0.0.1 are reset at once, because tcpOnDown is reset",
+    "BackendPool default/web: TCP connections of 10.0.0.1 are reset with their next segment, because tcpOnDown is reset",
   ]);
 });
