@@ -105,8 +105,8 @@ await runBenchmark({
     print(`the MUX's XDP program: ${xdp} ns per packet; a minimal encapsulation: ${minimal} ns`);
     const { measured, recordsRatio, upgradeGapMs } = await withSite(async () => ({
       measured: await measureWays(options),
-      recordsRatio: records === 1 ? await compareRecords(rounds, seconds) : null,
       upgradeGapMs: upgrade === 1 ? await measureUpgrades() : Number.NaN,
+      recordsRatio: records === 1 ? await compareRecords(rounds, seconds) : null, // last: it changes the ways
     }));
     printTable(measured, rounds, seconds);
     // as above, all ways have samples

@@ -32,27 +32,28 @@ function latencyMs(output: string, percent: number): number {
   return Number(value) * (UNITS[unit] ?? Number.NaN);
 }
 
-/** `connections`: all requests use the same ones, or each request uses a new one. */
-export async function measureRequests(
-  { address, webPort }: Way,
-  seconds: number,
-  connections: "kept" | "new" = "kept",
-): Promise<Requests> {
+/** All requests use the same connections, or each request uses a new one. */
+type Connections = "kept" | "new";
+
+export function wrk({ address, webPort }: Way, seconds: number, connections: Connections): string {
   const header = connections === "new" ? `-H "Connection: close"` : "";
-  const output = await on(
-    "client",
-    `wrk --latency -t 1 -c ${CONNECTIONS} -d ${seconds} ${header} http://${address}:${webPort}/who`,
-  );
-  const problem = /(Non-2xx|Socket errors).*/.exec(output);
-  if (problem !== null) throw new Error(`wrk to ${address}: ${problem[0]}`);
-  return {
-    perSecond: Number(/Requests\/sec: +([\d.]+)/.exec(output)?.[1]),
-    p50Ms: latencyMs(output, 50),
-    p99Ms: latencyMs(output, 99),
-  };
+  return `wrk --latency -t 1 -c ${CONNECTIONS} -d ${seconds} ${header} http://${address}:${webPort}/who`;
 }
 
+export function readWrk(output: string): Requests {
+  const perSecond = /Requests\/sec: +([\d.]+)/.exec(output)?.[1];
+  if (perSecond === undefined || /Non-2xx|Socket errors/.test(output)) throw new Error(`wrk has failed:\n${output}`);
+  return { perSecond: Number(perSecond), p50Ms: latencyMs(output, 50), p99Ms: latencyMs(output, 99) };
+}
+
+export const measureRequests = async (
+  way: Way,
+  seconds: number,
+  connections: Connections = "kept",
+): Promise<Requests> => readWrk(await on("client", wrk(way, seconds, connections), seconds + 30));
+
 interface Report {
+  readonly error?: string;
   readonly end: {
     readonly sum_sent: { readonly retransmits: number };
     readonly sum_received: { readonly bits_per_second: number; readonly bytes: number };
@@ -60,12 +61,20 @@ interface Report {
 }
 
 /** `up`: from the client to the machine; `down`: the other direction. */
-export async function measureBytes(way: Way, direction: "up" | "down", seconds: number): Promise<Bytes> {
+type Direction = "up" | "down";
+
+export const iperf = ({ address }: Way, direction: Direction, seconds: number): string =>
+  `iperf3 -J -t ${seconds} ${direction === "down" ? "-R" : ""} -c ${address}`;
+
+export function readIperf(output: string): Report["end"] {
+  const { error, end } = JSON.parse(output) as Report;
+  if (error !== undefined) throw new Error(`iperf3 has failed: ${error}`);
+  return end;
+}
+
+export async function measureBytes(way: Way, direction: Direction, seconds: number): Promise<Bytes> {
   const before = cpuSeconds(way);
-  const reverse = direction === "down" ? "-R" : "";
-  const { end } = JSON.parse(
-    await on("client", `iperf3 -J -t ${seconds} ${reverse} -c ${way.address}`, seconds + 30),
-  ) as Report;
+  const end = readIperf(await on("client", iperf(way, direction, seconds), seconds + 30));
   const after = cpuSeconds(way);
   const gigabytes = end.sum_received.bytes / 1e9;
   return {

@@ -1,38 +1,80 @@
-/** Compares real connections through hosts with and without records of flows. */
+/**
+ * Compares real connections through a host with records of flows and an equal one without. Two runs of a client, one
+ * after the other, differ by far more than records cost. So both hosts have a client, and these take short turns.
+ */
+import { setTimeout } from "node:timers/promises";
+import { Program } from "../../lab/site/commands.js";
 import { print, progress } from "../measure/benchmark.js";
 import { resultNumber, spreadOf, spreadText } from "../measure/statistics.js";
-import { measureBytes, measureRequests } from "./measure.js";
-import { restartAgents, WAYS } from "./site.js";
+import { iperf, readIperf, readWrk, wrk } from "./measure.js";
+import { makeTwins, WAYS, type Way } from "./site.js";
 
-type Rates = ReadonlyMap<string, number>;
+const TURN_MS = 25;
+/** Each host gets this many times `seconds` of traffic in a measurement. */
+const LENGTH = 2;
 
-/**
- * Returns the smallest median of the ratios of a rate with records to the same rate without them. Each round measures
- * both, one after the other, and the order changes from round to round.
- */
+interface Client {
+  readonly unit: string;
+  readonly command: (way: Way, seconds: number) => string;
+  readonly rate: (output: string) => number;
+}
+
+const CLIENTS: readonly Client[] = [
+  {
+    unit: "requests/s",
+    command: (way, seconds) => wrk(way, seconds, "kept"),
+    rate: (output) => readWrk(output).perSecond,
+  },
+  {
+    unit: "Gbit/s",
+    command: (way, seconds) => iperf(way, "up", seconds),
+    rate: (output) => readIperf(output).sum_received.bits_per_second,
+  },
+];
+
+/** The ways through host1 and host2. */
+const TWINS = WAYS.filter(({ agent }) => agent !== null);
+
+/** Returns the smallest median of the ratios of a rate with records to the same rate without them. */
 export async function compareRecords(rounds: number, seconds: number): Promise<number | null> {
   const ratios = new Map<string, number[]>();
   for (let round = 1; round <= rounds; round++) {
-    const withRecordsFirst = round % 2 === 1;
-    const first = await measureRates(withRecordsFirst, seconds);
-    const second = await measureRates(!withRecordsFirst, seconds);
-    const [kept, none] = withRecordsFirst ? [first, second] : [second, first];
-    // both have the same ways
-    for (const [name, rate] of kept) ratios.set(name, [...(ratios.get(name) ?? []), rate / none.get(name)!]);
+    for (const { name, title } of TWINS) {
+      // Each host keeps the records once, so that other differences between the two cancel out.
+      const [first, second] = [await compareHosts(name, 1, seconds), await compareHosts(name, 2, seconds)];
+      CLIENTS.forEach(({ unit }, at) => {
+        const row = `${title}, ${unit}`;
+        ratios.set(row, [...(ratios.get(row) ?? []), Math.sqrt(first[at]! / second[at]!)]); // one ratio per client
+      });
+    }
     progress(`records of flows: round ${round} of ${rounds} is over`);
   }
-  print("\nwith records of flows, compared with hosts that keep none; median [smallest..largest] of the rounds");
+  print("\nwith records of flows, compared with a host that keeps none; median [smallest..largest] of the rounds");
   const spreads = [...ratios].map(([name, values]) => ({ name, spread: spreadOf(values) }));
   for (const { name, spread } of spreads) print(`${name.padEnd(50)} ${spreadText(spread, 3)}`);
   return resultNumber(Math.min(...spreads.map(({ spread }) => spread.median)), 3);
 }
 
-async function measureRates(keepsRecords: boolean, seconds: number): Promise<Rates> {
-  await restartAgents(keepsRecords);
-  const rates = new Map<string, number>();
-  for (const way of WAYS.filter(({ agent }) => agent !== null)) {
-    rates.set(`${way.title}, requests/s`, (await measureRequests(way, seconds)).perSecond);
-    rates.set(`${way.title}, Gbit/s`, (await measureBytes(way, "up", seconds)).gbps);
+/** Returns for each client its rate through host1, divided by that through host2. */
+async function compareHosts(like: Way["name"], keeper: 1 | 2, seconds: number): Promise<readonly number[]> {
+  await makeTwins(like, keeper);
+  const ratios: number[] = [];
+  for (const { command, rate } of CLIENTS) {
+    const outputs = await inTurns(TWINS.map((way) => command(way, TWINS.length * LENGTH * seconds)));
+    const [first, second] = outputs.map(rate);
+    ratios.push(first! / second!); // one for each twin
   }
-  return rates;
+  return ratios;
+}
+
+/** Runs commands on the client, and stops all but one at any time. Resolves with their outputs. */
+async function inTurns(commands: readonly string[]): Promise<readonly string[]> {
+  const programs = commands.map((command) => new Program("client", command));
+  const outputs = Promise.all(programs.map((program) => program.ended()));
+  for (let turn = 0; ; turn = (turn + 1) % programs.length) {
+    for (const program of programs) if (program !== programs[turn]) program.signal("SIGSTOP");
+    programs[turn]?.signal("SIGCONT");
+    const ended = await Promise.race([outputs, setTimeout(TURN_MS, null)]);
+    if (ended !== null) return ended;
+  }
 }

@@ -9,7 +9,7 @@
 import { setTimeout } from "node:timers/promises";
 import { whyNot } from "../../lab/requirements.js";
 import { isReady, startAgent, startMux } from "../../lab/site/ananta.js";
-import { on } from "../../lab/site/commands.js";
+import { on, until } from "../../lab/site/commands.js";
 import { service, TENANT } from "../../lab/site/objects.js";
 import { muxCable, serverSide, type Addresses, type Machine } from "../../lab/site/plan.js";
 import { stopProcess } from "../../lab/site/processes.js";
@@ -65,13 +65,21 @@ export const WAYS: readonly Way[] = [
   { name: "nftables", title: "nftables DNAT at the host", address: TRANSLATED, webPort: 80, mux: null, agent: null },
 ];
 
-/** Restarts the agents with or without records of flows. Resolves when they forward. */
-export async function restartAgents(keepsRecords: boolean): Promise<void> {
+/** Lets the router send a VIP's packets to one MUX only: BIRD's own routes have a higher metric. */
+const routeVip = (host: number, mux: number): Promise<string> =>
+  on("router", `ip route replace ${vipOf(host).ipv4}/32 via ${serverSide(muxCable(mux)).ipv4} metric 1`);
+
+/**
+ * Makes the two ways through Ananta equal to one of them, except that only the host `keeper` keeps records of flows.
+ * Resolves when they forward.
+ */
+export async function makeTwins(like: WayName, keeper: 1 | 2): Promise<void> {
   for (const n of [1, 2]) {
+    await routeVip(n, like === "kernel" ? 1 : 2);
     await stopProcess(`host${n}`);
-    startAgent(n, MACHINES, { fast: n === 1, flowRecords: keepsRecords ? undefined : 0 });
+    startAgent(n, MACHINES, { fast: like === "kernel", flowRecords: n === keeper ? undefined : 0 });
   }
-  for (const n of [1, 2]) while (!(await isReady(`host${n}`))) await setTimeout(200);
+  for (const n of [1, 2]) await until(`host${n} to be ready`, 60, () => isReady(`host${n}`));
   await setTimeout(2_000); // the MUXes find the hosts again
 }
 
@@ -114,9 +122,7 @@ async function makeSite(): Promise<void> {
   );
   // The lab's cables cut segments and compute checksums, as network cards do. Here no processor time may go into that.
   await on("router", "for name in $(ls /sys/class/net | grep -v lo); do ethtool -K $name tx on; done");
-  // Each VIP is announced by one MUX only, because BIRD's own routes have a higher metric.
-  for (const n of [1, 2])
-    await on("router", `ip route add ${vipOf(n).ipv4}/32 via ${serverSide(muxCable(n)).ipv4} metric 1`);
+  for (const n of [1, 2]) await routeVip(n, n);
   await on("router", `ip route add ${TRANSLATED}/32 via ${serverSide(10 + PLAIN.host).ipv4}`);
   await on(
     "host3",

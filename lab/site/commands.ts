@@ -94,8 +94,13 @@ export class Program {
     return this.#output;
   }
 
-  async stop(signal: NodeJS.Signals = "SIGINT"): Promise<string> {
+  /** Does nothing if the program has ended. */
+  signal(signal: NodeJS.Signals): void {
     this.#child.kill(signal);
+  }
+
+  async stop(signal: NodeJS.Signals = "SIGINT"): Promise<string> {
+    this.signal(signal);
     return this.ended();
   }
 }
