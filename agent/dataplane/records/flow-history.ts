@@ -114,17 +114,18 @@ export class FlowHistory {
     words[at + COUNTED + side] = counted;
     if (counted < 0) this.#total(at, side);
     const now = nowMs | 0;
+    const state = words[at + STATE]!;
     if (this.#isOn) {
-      if (words[at + LAST + side] !== now) {
-        if (words[at + LAST + 1 - side] !== now) this.#pause(at, now);
-        words[at + LAST + side] = now;
-      }
+      const longestMs = state >> 4;
+      if (((now - words[at + LAST]!) | 0) > longestMs && ((now - words[at + LAST + 1]!) | 0) > longestMs)
+        this.#pause(at, now);
+      words[at + LAST + side] = now;
       const run = words[at + UNANSWERED]!;
       words[at + UNANSWERED] = side === REMOTE ? (run > 0 ? run + 1 : 1) : run < 0 ? run - 1 : -1;
     } else if (side === MACHINE) return;
 
     const dataBytes = header.offset + totalBytes - header.payloadOffset;
-    const flags = words[at + STATE]! >> side;
+    const flags = state >> side;
     if (header.protocol !== PROTOCOL_TCP) {
       if (dataBytes > 0 && (flags & HAS_DATA) === 0) this.#first(at, side, HAS_DATA, now);
       return;
