@@ -1,8 +1,8 @@
-/** Durations in text: "500ms", "10s", "1.5m", or plain seconds. */
+/** Durations in text: "500ms", "10s", "1.5m", "2h", "7d", or plain seconds. */
 import { AnantaError } from "../../core/errors.js";
 import { UsageError } from "./exit-codes.js";
 
-const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 
 /** Longest wait in ms that timers of Node.js can measure, 24.8 days. */
 const WAIT_MS_MAX = 2 ** 31 - 1;
@@ -16,7 +16,7 @@ export function parseDuration(text: string, where: string): number {
 
 /** Like `parseDuration`, for a period in the past or future that nobody waits for. */
 export function parsePeriod(text: string, where: string): number {
-  const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h)?$/.exec(text.trim());
+  const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)?$/.exec(text.trim());
   const ms = Number(match?.[1] ?? 0) * (UNITS_MS[match?.[2] ?? "s"] ?? 0);
   if (ms >= 1 && ms <= Number.MAX_SAFE_INTEGER) return Math.round(ms);
   throw new UsageError(`${where}: "${text}" is not a time span; write for example 500ms, 10s or 1m`);

@@ -57,7 +57,7 @@ describe("durations", () => {
     expect(["500ms", "10s", "1.5m", "3"].map((text) => parseDuration(text, "--timeout"))).toEqual([
       500, 10_000, 90_000, 3_000,
     ]);
-    for (const wrong of ["", "0", "-1s", "1d", "1e9h"])
+    for (const wrong of ["", "0", "-1s", "1w", "1e9h"])
       expect(() => parseDuration(wrong, "--timeout")).toThrow(`--timeout: "${wrong}" is not`);
     expect(() => parseDuration("720h", "--timeout")).toThrow('--timeout: "720h" is too long; use at most 596h');
   });
@@ -66,6 +66,9 @@ describe("durations", () => {
     const dayMs = 86_400_000;
     expect(parsePeriod("720h", "--horizon")).toBe(30 * dayMs);
     expect(parsePastTime("720h", 40 * dayMs, "--since")).toBe(10 * dayMs);
+    expect([parsePeriod("7d", "--for"), parsePastTime("30d", 40 * dayMs, "--since")]).toEqual([7 * dayMs, 10 * dayMs]);
+    expect(parsePastTime("1972-02-29", 1_000 * dayMs, "--at")).toBe(789 * dayMs);
+    expect(() => parsePastTime("1971-02-29T12:00:00", 1_000 * dayMs, "--at")).toThrow("is not a time");
   });
 
   it("are printed in a short form", () => {
