@@ -1,8 +1,6 @@
 /** [pure] One capture at one MUX or host: which packets it keeps, and when it ends. */
 import { parseFilter } from "../../packet/filter/parse-filter.js";
 import type { PacketTest } from "../../packet/filter/primitives.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { TCP_RST } from "../../packet/tcp.js";
 import type { CaptureScope } from "./capture-scope.js";
 import { PacketStore } from "./packet-store.js";
 import type { SeenPacket } from "./seen-packet.js";
@@ -82,8 +80,7 @@ export class Capture {
       this.packets++;
       this.bytes += form.length;
     }
-    const { header } = forms[0]!; // count > 0
-    if (this.spec.trigger === null || header.protocol !== PROTOCOL_TCP || (header.tcpFlags & TCP_RST) === 0) return;
+    if (this.spec.trigger === null || !forms[0]!.isReset) return; // count > 0
     this.events++;
     this.store.mark(timeMs);
   }

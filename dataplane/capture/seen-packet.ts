@@ -2,8 +2,10 @@
 import { createPacketHeader, type PacketHeader, clearTransport } from "../../packet/header.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import { innerFamily } from "../../packet/ip-in-ip.js";
+import { PROTOCOL_TCP } from "../../packet/ipv4.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import { parseIpHeader, parsePorts } from "../../packet/parse.js";
+import { TCP_RST } from "../../packet/tcp.js";
 import { mixWords } from "../flow-hash.js";
 import type { PacketBatch } from "../packet-batch.js";
 import type { CaptureScope } from "./capture-scope.js";
@@ -46,6 +48,21 @@ export class SeenPacket {
   /** `flowNumber` of the packet; 0: it is no IP packet. */
   get flow(): number {
     return this.isValid ? flowNumber(this.header) : 0;
+  }
+
+  get isReset(): boolean {
+    return this.isValid && this.header.protocol === PROTOCOL_TCP && (this.header.tcpFlags & TCP_RST) !== 0;
+  }
+
+  goesToSourceOf({ header: other }: SeenPacket): boolean {
+    const { destination0, destination1, destination2, destination3, destinationPort } = this.header;
+    return (
+      destinationPort === other.sourcePort &&
+      isSameAddress(
+        [destination0, destination1, destination2, destination3],
+        [other.source0, other.source1, other.source2, other.source3],
+      )
+    );
   }
 
   isIn({ vip, dipIds, locators, isAll }: CaptureScope): boolean {

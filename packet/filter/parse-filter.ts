@@ -218,8 +218,9 @@ class Parser {
 }
 
 function portOf(text: string): number {
-  const port = numberOf(text, 65_535, "a port; write its number");
-  if (port === 0) throw wrong(`"0" is not a port; use 1 to 65535`);
+  if (!/^\d+$/.test(text)) throw wrong(`"${text}" is not a port; write its number`);
+  const port = Number(text);
+  if (port === 0 || port > 65_535) throw wrong(`"${text}" is not a port; use 1 to 65535`);
   return port;
 }
 

@@ -107,6 +107,7 @@ test.each([
   ["vlan 5", '"vlan" at character 1 is not supported; use ip,'],
   ["tcp and bananas", '"bananas" at character 9 is not understood'],
   ["host web", '"web" is not an IP address; names are not looked up'],
+  ["port 99999", '"99999" is not a port; use 1 to 65535'],
   ["port http", '"http" is not a port; write its number'],
   ["port 0", '"0" is not a port'],
   ["port 70000", '"70000" is not a port'],

@@ -150,6 +150,21 @@ describe.skipIf(!hasTshark)("ananta capture", () => {
     expect((await ananta("capture", "list")).out).toMatch(/rare +vip default\/web +<none> +until 2030-01-02/);
   });
 
+  test.each(["--vip web", "--dip 10.0.1.1"])("with %s has the resets of a host to both ends", async (selection) => {
+    await start(`capture both resets ${selection}`);
+    await site.apply(poolObject("web", ["10.0.1.1"]));
+    const to = destination(VIP, 80);
+    const application = { connected: () => {}, received: () => {}, ended: () => {} };
+    site.clients[0]!.connect(to.address, to.port, application, site.nowMs); // the site has some
+    await site.advance(1_000);
+    await ananta("capture", "start", ...selection.split(" "), "--filter", "tcp[tcpflags] & tcp-rst != 0");
+    expect((await ananta("flow", "reset", "--vip", "web")).code).toBe(0);
+    await site.advance(500);
+    await ananta("capture", "get", "/home/both.pcapng");
+    const places = (await shown("/home/both.pcapng")).map(({ at }) => at);
+    expect(places).toEqual(["host-1 to-machine", "host-1 sent"]);
+  });
+
   test("ends at its time, and names what is wrong with a request", async () => {
     await start("capture ends");
     const started = await ananta("capture", "start", "--host", "host-2", "--for", "10", "--name", "short");
@@ -177,6 +192,15 @@ describe.skipIf(!hasTshark)("ananta capture", () => {
     expect((await ananta("capture", "stop")).err).toContain("no capture is running");
     expect((await ananta("capture", "stop", "other")).err).toContain('has a capture "other"');
   });
+});
+
+test("the name of a capture is not given to one of other hosts", async () => {
+  await start("name of a capture");
+  await ananta("capture", "start", "--dip", "10.0.1.1", "--name", "one");
+  await ananta("capture", "stop");
+  const { code, err } = await ananta("capture", "start", "--vip", "web", "--name", "one");
+  expect([code, err]).toEqual([1, expect.stringContaining('capture "one" takes other packets')]);
+  expect((await ananta("capture", "list")).out).not.toContain("host-2");
 });
 
 test("only operators read packets, and the history names them", async () => {

@@ -48,9 +48,21 @@ export class CaptureService {
       trigger,
       packetBytes,
     };
+    await this.#refuseNameOfOther(start, places);
     // Recorded first: nobody reads packets without a trace, even if this replica fails now.
     await recordAction(this.#replica, call, { action: "captured", subject });
     return this.#ask(places, { start });
+  }
+
+  /** Hosts that had no part in an earlier capture would accept its name. MUXes take part in all captures. */
+  async #refuseNameOfOther(
+    { name, about }: { readonly name: string; readonly about: string },
+    { muxes }: Places,
+  ): Promise<void> {
+    const answers = await this.#places.ask({ muxes, hosts: [] }, { list: true });
+    const known = [...answers.muxes.values()].flatMap(({ captures }) => captures ?? []);
+    if (known.some((other) => other.name === name && other.about !== about))
+      throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
   }
 
   async stop(request: ananta.v1.StopCaptureRequest.$Properties): Promise<Response> {
