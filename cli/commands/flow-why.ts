@@ -155,7 +155,7 @@ function documentOf({
     record: recordDocument(record),
     ledger,
     hops: hopsOf(record, muxes),
-    events: eventsOf(record).map(({ atMs, what }) => ({ at: timeText(atMs), what })),
+    events: eventsOf(record, muxes).map(({ atMs, what }) => ({ at: timeText(atMs), what })),
     olderConnections: others,
     silentHosts: silent,
   };
@@ -205,7 +205,7 @@ function textOf({ paint }: Context, answer: Answer): string {
     hopsOf(record, muxes).map(({ hop, name, found }) => [hop, name, found]),
   );
   const events = createTable(["TIME", "AFTER", "EVENT"], paint).render(
-    eventsOf(record).map(({ atMs, what }) => [timeText(atMs), secondsText(atMs - firstPacketAtMs), what]),
+    eventsOf(record, muxes).map(({ atMs, what }) => [timeText(atMs), secondsText(atMs - firstPacketAtMs), what]),
   );
   return [fields, hops, `${events}${missing}`].join("\n");
 }

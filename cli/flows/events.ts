@@ -11,7 +11,7 @@ export interface FlowEvent {
 /** Shorter pauses are not listed. */
 const PAUSE_MIN_MS = 1_000;
 
-export function eventsOf(record: FlowRecord): readonly FlowEvent[] {
+export function eventsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonly FlowEvent[] {
   const { client, server, longestPauseMs, longestPauseEndAtMs, end } = record;
   const events: FlowEvent[] = [];
   const add = (atMs: number | null, what: string): void => {
@@ -25,6 +25,7 @@ export function eventsOf(record: FlowRecord): readonly FlowEvent[] {
   add(record.closedAtMs, end.startsWith("reset by") ? "reset" : "first FIN");
   add(client.lastPacketAtMs, "last packet of the client");
   add(server.lastPacketAtMs, "last packet of the server");
+  for (const { name, resetAtMs } of muxes) add(resetAtMs, `${name} resets the client's connection`);
   if (end !== "") add(record.endedAtMs, `end: ${end}`);
   return events.sort((a, b) => a.atMs - b.atMs);
 }
@@ -78,9 +79,9 @@ function muxHops({ mux }: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop
   if (muxes.length === 0)
     return mux === "" ? [] : [{ hop: "mux", name: mux, found: "sent the first packet to the host" }];
   return muxes.map(({ name, packets, countsAll, resetAtMs }) => {
-    const atLeast = countsAll ? "" : "at least ";
+    const count = countsAll ? packetsText(packets) : packets === 0 ? "packets" : `at least ${packetsText(packets)}`;
     const reset = resetAtMs === null ? "" : ", and reset the client's connection";
-    return { hop: "mux", name, found: `passed ${atLeast}${packetsText(packets)} on to the host${reset}` };
+    return { hop: "mux", name, found: `passed ${count} on to the host${reset}` };
   });
 }
 

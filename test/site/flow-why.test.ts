@@ -145,8 +145,9 @@ describe("flow why", () => {
     await site.apply(vipObject("web", VIP, { rules: RULES }));
     connection.send(HELLO);
     await site.advance(200);
-    const { code, verdict, hops } = await why(connection);
+    const { code, verdict, hops, events } = await why(connection);
     expect({ code, verdict }).toMatchObject({ code: 3, verdict: { cause: "reset", by: "mux" } });
+    expect(events.at(-1)?.what).toMatch(/^mux-[12] resets the client's connection$/);
     expect(verdict.text).toMatch(/^reset by mux-[12] at \d\d:\d\d:\d\d: /);
     expect(hops.find(({ found }) => found.endsWith("and reset the client's connection"))).toBeDefined();
   });
