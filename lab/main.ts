@@ -9,6 +9,8 @@ import { results } from "./checks/results.js";
 import { parseOptions, type Options } from "./options.js";
 import { missingPackages, whyNot } from "./requirements.js";
 import { CommandError } from "./site/commands.js";
+import { SITE } from "./site/plan.js";
+import { connectionOfOperator } from "./site/site-file.js";
 import { down, downIfInterrupted, up } from "./site/site.js";
 import { muxCount } from "./site/size.js";
 
@@ -32,6 +34,8 @@ async function check({ verb, words, all, minutes }: Options): Promise<boolean> {
   return failed === 0 && chosen.length > 0;
 }
 
+const clientShell = (): string => `ip netns exec ${SITE}-client env ${connectionOfOperator()} bash`;
+
 async function upInTime(options: Options): Promise<void> {
   const startMs = performance.now();
   await up(options);
@@ -45,6 +49,7 @@ async function run(options: Options): Promise<boolean> {
       return true;
     case "up":
       await upInTime(options);
+      say(`[lab] to use it, open a shell on its client, where npx ananta, curl and others work:\n${clientShell()}`);
       return true;
     case "check":
       return check(options);
