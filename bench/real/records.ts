@@ -40,7 +40,8 @@ export async function compareRecords(rounds: number, seconds: number): Promise<n
   const ratios = new Map<string, number[]>();
   for (let round = 1; round <= rounds; round++) {
     for (const { name, title } of TWINS) {
-      // Each host keeps the records once, so that other differences between the two cancel out.
+      // Each host keeps the records once. The quotient of the two results has their effect twice, and no other
+      // difference between the hosts.
       const [first, second] = [await compareHosts(name, 1, seconds), await compareHosts(name, 2, seconds)];
       CLIENTS.forEach(({ unit }, at) => {
         const row = `${title}, ${unit}`;
