@@ -15,7 +15,7 @@ import { datagramDocument, datagramText } from "../scope/datagram-text.js";
 import { readService, readSite } from "../scope/facts.js";
 import { captured, type TestCapture } from "../scope/test-capture.js";
 import { ownDrops, withOwnDrops } from "../scope/own-drops.js";
-import { connectionWords, type Reported, writeReport } from "../scope/report.js";
+import { checkReportName, connectionWords, type Reported, writeReport } from "../scope/report.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
 import { withTestMachine } from "../scope/test-machine.js";
@@ -44,6 +44,11 @@ async function explainSymptom(context: Context, name: string | undefined): Promi
     ),
   );
   return SCOPE_EXIT[isPossiblyOurs ? "L4 OK" : "behind the backend"];
+}
+
+function refuseSymptom(test: Command): void {
+  if (test.optsWithGlobals()["symptom"] !== undefined)
+    throw new UsageError(`--symptom runs no test; leave it out, or leave out "${test.name()}" and its arguments`);
 }
 
 interface ScopeOptions {
@@ -92,7 +97,7 @@ export function scopeCommand(context: Context): Command {
       ]),
     )
     .option("--force", "test even if this machine is a member of the VIP's pools")
-    .option("--report <file>", "also write a ZIP archive for somebody else, with all facts and without secrets")
+    .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(
       context.action((vip: string, port: string, options: ScopeOptions, command: Command) =>
@@ -108,7 +113,7 @@ export function scopeCommand(context: Context): Command {
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
     .option("--force", "test even if this machine is a member of the VIP's pools")
-    .option("--report <file>", "also write a ZIP archive for somebody else, with all facts and without secrets")
+    .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(
       context.action(
@@ -137,6 +142,7 @@ async function scopeOutbound(
   { tenant, output }: ScopeOptions,
   command: Command,
 ): Promise<ExitCode> {
+  refuseSymptom(command);
   const dip = parseIpAddress(written);
   if (dip === null) throw new UsageError(`dip: "${written}" is not an IP address`);
   const client = context.client(command);
@@ -150,7 +156,10 @@ async function scopeOutbound(
   if (isStructured(output)) {
     const document = { outcome: verdict.outcome, ...causeDocument(verdict), tenant, dip };
     context.print(serialize({ apiVersion: API_VERSION, kind: "Scope", ...document }, output));
-  } else context.print(verdictText(`connections of ${dip} to the outside`, verdict, context.paint, true));
+  } else {
+    const can = verdict.cause === null ? "can open connections" : "cannot open all its connections";
+    context.print(verdictText(`${dip} ${can} to the outside`, verdict, context.paint, true));
+  }
   return SCOPE_EXIT[verdict.outcome];
 }
 
@@ -160,11 +169,13 @@ async function scopeTcp(
   options: ScopeOptions,
   command: Command,
 ): Promise<ExitCode> {
+  refuseSymptom(command);
   const client = context.client(command);
   const attempts = wholeNumber(options.attempts, ATTEMPTS_MAX, "--attempts");
   const from = options.from === undefined ? null : parseIpAddress(options.from);
   if (options.from !== undefined && from === null)
     throw new UsageError(`--from: "${options.from}" is not an IP address`);
+  if (options.report !== undefined) await checkReportName(context, options.report);
   const service = await serviceOf(client, { protocol: "tcp", ...asked, tenant: options.tenant });
   const connect = (services: ServiceClient): Promise<readonly Trial[]> => connectAll(services, service, attempts);
   const { result: trials, capture } =
@@ -194,8 +205,10 @@ async function scopeUdp(
   options: ScopeOptions & { readonly payload: string },
   command: Command,
 ): Promise<ExitCode> {
+  refuseSymptom(command);
   const { tenant, payload } = options;
   const client = context.client(command);
+  if (options.report !== undefined) await checkReportName(context, options.report);
   const service = await serviceOf(client, { protocol: "udp", ...asked, tenant });
   const bytes = new TextEncoder().encode(payload);
   const { result, capture } = await tested(context, service, options, command, (services) =>

@@ -2,17 +2,21 @@
 import { createTable, type Paint } from "../terminal/table.js";
 import type { Counted, DatagramResult } from "./datagram.js";
 import type { Service } from "./test-connections.js";
-import { causeDocument, endpointText, verdictText } from "./text.js";
+import { causeDocument, endpointText, failOpenText, verdictText } from "./text.js";
 
 const ANSWERS = {
   answered: "was answered",
   refused: "was refused by the machine",
-  silent: "got no answer, which many UDP services never send",
+  silent: "got no answer",
   unsent: "could not be sent",
 } as const;
 
-export function datagramText(service: Service, { answer, counted, verdict }: DatagramResult, paint: Paint): string {
-  const head = verdictText(`a datagram to ${endpointText(service)} ${ANSWERS[answer]}`, verdict, paint);
+export function datagramText(service: Service, result: DatagramResult, paint: Paint): string {
+  const { answer, counted, facts, verdict } = result;
+  const isUsual = answer === "silent" && verdict.cause === null;
+  const outcome = `${ANSWERS[answer]}${isUsual ? ", which many UDP services never send" : ""}`;
+  const head =
+    verdictText(`a datagram to ${endpointText(service)} ${outcome}`, verdict, paint) + failOpenText(facts, verdict);
   if (counted.length === 0) return head;
   const rows = counted.map((one) => [one.hop, one.name, one.counts, one.before, one.after, growthOf(one)]);
   return `${head}\n${createTable(["HOP", "NAME", "COUNTER", "BEFORE", "AFTER", "GROWTH"], paint).render(rows)}`;

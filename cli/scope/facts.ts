@@ -39,7 +39,7 @@ export interface ServiceFacts {
   readonly vip: { readonly tenant: string; readonly name: string } | null;
   /** Why the VIP is not announced; "": it is. */
   readonly notAnnounced: string;
-  /** Ports of the VIP for this protocol, as text; "all" for an all-port rule. */
+  /** Ports of the VIP, one text for each protocol that has some: "TCP port 80, 443". */
   readonly ports: readonly string[];
   /** Rule that takes the port; "": none does. */
   readonly rule: string;
@@ -125,7 +125,7 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   return {
     vip: { tenant: vip.metadata?.tenant ?? "", name: vip.metadata?.name ?? "" },
     notAnnounced: announced === undefined || announced.status === true ? "" : (announced.message ?? ""),
-    ports: portsOf(vip, flow),
+    ports: [...portsOf(vip, "tcp"), ...portsOf(vip, "udp")],
     ...{ rule, pool, leftOut: response.leftOut },
     members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, status))),
   };
@@ -195,10 +195,12 @@ function memberFacts(
   };
 }
 
-function portsOf({ vip }: ApiObject, { protocol }: Flow): readonly string[] {
-  const { RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL } = ananta.v1.RuleProtocol;
-  const takes = new Set<number>([protocol, RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL]);
+function portsOf({ vip }: ApiObject, protocol: "tcp" | "udp"): readonly string[] {
+  const { RULE_PROTOCOL_TCP, RULE_PROTOCOL_UDP, RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL } = ananta.v1.RuleProtocol;
+  const own = protocol === "tcp" ? RULE_PROTOCOL_TCP : RULE_PROTOCOL_UDP;
+  const takes = new Set<number>([own, RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL]);
   const rules = (vip?.rules ?? []).filter((rule) => takes.has(rule.protocol ?? 0));
-  const natPorts = (vip?.inboundNat ?? []).filter((nat) => (nat.protocol === "udp" ? 17 : 6) === (protocol as number));
-  return [...rules.map(({ port }) => (port ? String(port) : "all")), ...natPorts.map(({ ports }) => ports ?? "")];
+  const natPorts = (vip?.inboundNat ?? []).filter((nat) => (nat.protocol === "udp") === (protocol === "udp"));
+  const ports = [...rules.map(({ port }) => (port ? String(port) : "all")), ...natPorts.map((nat) => nat.ports ?? "")];
+  return ports.length === 0 ? [] : [`${protocol.toUpperCase()} port ${ports.join(", ")}`];
 }

@@ -5,6 +5,8 @@
  */
 import type { Context } from "../context.js";
 import type { ConnectionOptions } from "../connection.js";
+import { expectNoFile, writeNewFile } from "../new-file.js";
+import { UsageError } from "../terminal/exit-codes.js";
 import type { ServiceFacts } from "./facts.js";
 import type { TestCapture } from "./test-capture.js";
 import { withoutSecrets } from "./secrets.js";
@@ -20,7 +22,7 @@ export interface Reported {
   readonly text: string;
   readonly json: string;
   readonly facts: ServiceFacts;
-  /** Failed flows, as `ananta flow why` takes them. */
+  /** Failed flows, or else one that opened, as `ananta flow why` takes them. */
   readonly flows: readonly string[];
   readonly capture?: TestCapture;
 }
@@ -52,7 +54,13 @@ function commandsFor({ facts, flows }: Reported): ReadonlyMap<string, readonly s
 
 const fileName = (address: string): string => address.replaceAll(":", "-");
 
-/** Writes the archive. Replaces a file of this name. */
+/** Refuses a name before the test runs, whose connections would be in vain. */
+export async function checkReportName(context: Context, path: string): Promise<void> {
+  if (/^(-|$)/.test(path)) throw new UsageError(`--report: "${path}" is not a file name; write for example report.zip`);
+  await expectNoFile(context.shell.env.disk, path);
+}
+
+/** Writes the archive to a new file. */
 export async function writeReport(
   context: Context,
   path: string,
@@ -77,24 +85,14 @@ export async function writeReport(
     `Made by ananta ${context.shell.version} at ${now.toISOString()} with\n\n    ananta ${reported.command}\n\n` +
     "result.txt says whether the load balancer causes the fault. Secrets were removed.\n\n" +
     `goal/     what is configured\nactual/   what is in force\nhistory/  changes, and results of health probes\n` +
-    `flows/    what happened to failed connections\ncapture/  headers of the test's packets at MUXes and hosts, for Wireshark\n\nCommands and the files with their output:\n\n${list}`;
+    `flows/    what happened to failed connections, or to one that opened\ncapture/  headers of the test's packets at MUXes and hosts, for Wireshark\n\nCommands and the files with their output:\n\n${list}`;
   const { packets = null, log = null } = reported.capture ?? {};
   if (log !== null) files.set("capture/log.txt", log);
   const archived = [...new Map([["README.txt", about], ...files])].map(([name, text]): ArchivedFile => {
     return { name, content: new TextEncoder().encode(withoutSecrets(text)) };
   });
   if (packets !== null) archived.push({ name: "capture/packets.pcapng", content: packets });
-  const bytes = zipFile(archived, now);
-  // A folder is refused here: `remove` would delete it with its content.
-  await (await disk.openFile(path)).close();
-  await disk.remove(path); // a longer file would keep its end
-  const file = await disk.openFile(path);
-  try {
-    await file.writeAt(0, bytes);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await writeNewFile(disk, path, [zipFile(archived, now)]);
   context.notify(`report written to ${path}`);
 }
 

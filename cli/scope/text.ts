@@ -23,7 +23,7 @@ const NEXT_OUTBOUND = "If the application fails nevertheless, look at the machin
 
 export function scopeText(result: ScopeResult, paint: Paint): string {
   const { verdict, facts, hairpinsDropped } = result;
-  const lines = [verdictText(trialText(result), verdict, paint)];
+  const lines = [verdictText(trialText(result), verdict, paint), failOpenText(facts, verdict)];
   if (hairpinsDropped !== null && hairpinsDropped > 0)
     lines.push(
       `\nThe host of this machine has dropped ${hairpinsDropped} of them, because the VIP led them back to it.\n`,
@@ -32,6 +32,12 @@ export function scopeText(result: ScopeResult, paint: Paint): string {
   if (facts.leftOut > 0) lines.push(`${facts.leftOut} more members were not checked\n`);
   return lines.join("");
 }
+
+/** Explains a service that works although all its members are down. */
+export const failOpenText = ({ members, leftOut }: ServiceFacts, { cause }: Verdict): string =>
+  cause === null && leftOut === 0 && members.length > 0 && members.every(({ health }) => health === "down")
+    ? "\nNo member is up, so all of them get connections (allDown: failOpen).\n"
+    : "";
 
 /** `tested`: what was tested, and how it went. */
 export function verdictText(
@@ -60,9 +66,12 @@ export const endpointText = ({ destination, destinationPort }: Service): string 
   `${destination.includes(":") ? `[${destination}]` : destination}:${destinationPort}`;
 
 /** Text such as "3 of 8 connections to 203.0.113.10:80 failed (silent)". */
-function trialText({ service, tested }: ScopeResult): string {
+function trialText({ service, tested, verdict }: ScopeResult): string {
   const to = endpointText(service);
-  if (tested.length === 0) return `a new connection to ${to}, by the configuration and the machines`;
+  if (tested.length === 0) {
+    const would = verdict.cause === null ? "would open" : "would fail";
+    return `a new connection to ${to} ${would}, judged by the configuration and the machines`;
+  }
   const failed = tested.filter(({ result }) => result !== "open");
   if (failed.length > 0) {
     const how = [...new Set(failed.map(({ result }) => result))].join(", ");

@@ -108,7 +108,7 @@ function configurationFault({ vip, notAnnounced, rule, ports, members }: Service
   if (vip === null) return finding("no-vip", "no VIP has this address");
   if (notAnnounced !== "") return finding("not-announced", `VIP ${vip.name} is not announced: ${notAnnounced}`);
   if (rule === "") {
-    const served = ports.length === 0 ? "no port of this protocol" : `port ${ports.join(", ")}`;
+    const served = ports.length === 0 ? "no port" : ports.join(" and ");
     return finding("wrong-vip-port", `VIP ${vip.name} has no rule for this port; it serves ${served}`);
   }
   return members.length === 0 ? finding("no-members", "the pool has no members") : null;

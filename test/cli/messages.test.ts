@@ -96,6 +96,8 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   '--snaplen: "7" is not a number of bytes; use 64 to 65535': ["capture start --dip 10.1.0.4 --snaplen 7"],
   '--for: "200h" is out of bounds; use 1s to 168h': ["capture start --dip 10.1.0.4 --for 200h"],
   "no capture is running": ["capture stop"],
+  '--report: "-o" is not a file name; write for example report.zip': ["scope tcp web 80 --report -o"],
+  '--symptom runs no test; leave it out, or leave out "tcp" and its arguments': ["scope tcp web 80 --symptom timeout"],
   "2 are running; name one of dns, web": ["capture stop", { captures: ["dns", "web"] }],
   "there are no captures": ["capture get packets.pcapng"],
   'there is no capture "web"': ["capture get packets.pcapng web"],
@@ -108,9 +110,9 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   '--symptom: "slow" is not known; use http-STATUS, connection-refused, connection-reset, timeout, tls-certificate, tls-handshake, dns-nxdomain, dns-timeout, no-x-forwarded-for':
     ["scope --symptom slow"],
   "no host runs 10.1.0.4": ["dip sockets 10.1.0.4"],
-  "host-1 does not see into 10.1.0.4: this host runs no containers": [
+  "host-1 does not see into 10.1.0.4: the machines of a built-in network are simulated": [
     "dip sockets 10.1.0.4",
-    { hiddenBecause: "this host runs no containers" },
+    { hiddenBecause: "the machines of a built-in network are simulated" },
   ],
   '"web" is not VIP:PORT or VIP:PORT/PROTOCOL; write for example 203.0.113.10:40001/tcp': ["snat who web"],
   '--at: "noon" is not a time; write 2026-05-01T12:00:00Z, or how long ago, as 90s or 2h': [

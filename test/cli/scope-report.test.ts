@@ -53,7 +53,7 @@ test("secrets are removed, and what is needed to find the fault stays", () => {
   expect(withoutSecrets("description: password: x; port: 80")).toContain("port: 80");
 });
 
-test("the archive replaces a file, and never a folder", async () => {
+test("the archive replaces no file and no folder", async () => {
   const folder = mkdtempSync(join(tmpdir(), "ananta-report-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const { clock } = new VirtualWorld({ seed: testSeed("report") }).env("desk");
@@ -67,7 +67,9 @@ test("the archive replaces a file, and never a folder", async () => {
   const report = (path: string): Promise<void> =>
     writeReport(context, path, { command: "scope tcp web 80", text: "L4 OK", json: "{}", facts, flows: [] }, {});
 
-  writeFileSync(join(folder, "report.zip"), "x".repeat(100_000));
+  writeFileSync(join(folder, "notes.txt"), "mine");
+  await expect(report("notes.txt")).rejects.toMatchObject({ code: "ALREADY_EXISTS" });
+  expect(readFileSync(join(folder, "notes.txt"), "utf8")).toBe("mine");
   await report("report.zip");
   expect(unzip(readFileSync(join(folder, "report.zip"))).get("result.txt")).toBe("L4 OK");
   await expect(report(".")).rejects.toMatchObject({ code: "STORAGE_FAILED" });

@@ -136,7 +136,7 @@ spec:
     expect(udp.stdout).toMatch(/packets of this flow +0 +1 +\+1/);
     const wrongPort = site.ananta("scope", "tcp", "demo", "81");
     expect(wrongPort.code).toBe(1);
-    expect(wrongPort.stdout).toContain("VIP demo has no rule for this port; it serves port 80");
+    expect(wrongPort.stdout).toContain("VIP demo has no rule for this port; it serves TCP port 80 and UDP port 53");
   });
 
   test("a MUX is drained and undrained: the other one announces meanwhile, and the last one is not drained without --force", async () => {

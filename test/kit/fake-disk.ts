@@ -348,10 +348,11 @@ export class FakeDisk {
 
   #list(folder: string): readonly string[] {
     const names = new Set<string>();
-    const prefix = `${folder}/`;
+    const prefix = folder === "" || folder === "/" ? folder : `${folder}/`; // "": the current folder
     for (const path of [...this.#files.keys(), ...this.#stores.keys(), ...this.#folders]) {
       if (path.startsWith(prefix)) names.add(path.slice(prefix.length).split("/")[0] ?? "");
     }
+    names.delete(""); // of absolute paths, which are not in the current folder
     return [...names].sort();
   }
 

@@ -82,6 +82,16 @@ describe("scope", () => {
     await site.advance(3_000);
   });
 
+  it("says why a pool serves although all its members are down", async () => {
+    await site.apply(web({ members: DIPS.map((dip) => ({ dip, adminState: "down" })) }));
+    const { code, out } = await scope();
+    expect(out).toContain("No member is up, so all of them get connections (allDown: failOpen)");
+    expect(code).toBe(0);
+    await site.apply(web());
+    await site.advance(3_000);
+    expect((await scope()).out).not.toContain("failOpen");
+  });
+
   it("names machines on which nothing listens", async () => {
     const machines = DIPS.map((_, at) => site.machine(at + 1));
     for (const machine of machines) machine.unlisten(BACKEND_PORT);
@@ -157,7 +167,9 @@ describe("scope", () => {
       "host +1",
       "machine +1",
     ]);
-    expect((await scope(`udp ${VIP} 91`)).out).toContain("it serves port 90");
+    const wrongPort = (await scope(`udp ${VIP} 80`)).out;
+    expect(wrongPort).toContain("got no answer\n");
+    expect(wrongPort).toContain("it serves TCP port 80 and UDP port 90");
     expect((await scope(`udp ${VIP} 90 --report datagram.zip`)).code).toBe(0);
     const captured = (await archived("datagram.zip")).get("capture/packets.pcapng") ?? "";
     expect(captured).toContain("as the router sent it");
@@ -168,6 +180,9 @@ describe("scope", () => {
   it("writes an archive with the result, the configuration, the state and the history", async () => {
     const { code, err } = await scope(`tcp ${VIP} 80 --report report.zip`);
     expect([code, err]).toEqual([0, "report written to report.zip\n"]);
+    const again = await scope(`tcp ${VIP} 80 --report report.zip`);
+    expect(again, "refused before the test").toMatchObject({ code: 1, out: "" });
+    expect(again.err).toContain("report.zip exists already");
     const files = await archived("report.zip");
     expect(files.get("README.txt")).toContain(`ananta scope tcp ${VIP} 80`);
     expect(files.get("result.txt")).toMatch(/^L4 OK/);
@@ -189,7 +204,7 @@ describe("scope", () => {
 
   it("answers for another client without a connection", async () => {
     const { code, out } = await scope(`tcp web 80 --from 198.51.100.77`);
-    expect([code, out.split(",")[0]]).toEqual([0, "L4 OK: a new connection to 203.0.113.10:80"]);
+    expect([code, out.split(",")[0]]).toEqual([0, "L4 OK: a new connection to 203.0.113.10:80 would open"]);
     expect((await scope(`tcp web 80 --from nowhere`)).code).toBe(2);
   });
 });
