@@ -25,14 +25,16 @@ export interface SocketView {
 /** Maximum number of namespaces that are searched. */
 const NAMESPACES_MAX = 4_096;
 
+const NO_PROCESS = "no process of this host has the address: a virtual machine, or stopped";
+const OWN = "/proc/self/net";
+
 export async function socketsOf({ address, nic }: LocalMachine): Promise<SocketView> {
-  const folders = nic === null ? ["/proc/self/net"] : await namespacesWith(address);
-  const [folder, another] = folders;
-  if (folder === undefined) return hidden("no process of this host has the address: a virtual machine, or stopped");
+  const [namespace, another] = nic === null ? [await ownNamespace()] : await namespacesWith(address);
   // Tenants may have machines with the same address.
   if (another !== undefined) return hidden("several containers of this host have the address");
-  const table = (name: string): Promise<string> => readFile(`${folder}/${name}`, "latin1").catch(() => "");
-  const [tcp, tcp6, udp, udp6, netstat] = await Promise.all(["tcp", "tcp6", "udp", "udp6", "netstat"].map(table));
+  const tables = namespace && (await readTables(namespace, ["tcp", "tcp6", "udp", "udp6", "netstat"]));
+  if (!tables) return hidden(NO_PROCESS);
+  const [tcp, tcp6, udp, udp6, netstat] = tables;
   const sockets = [
     ...[tcp, tcp6].flatMap((text) => listeningSockets("tcp", text ?? "")),
     ...[udp, udp6].flatMap((text) => listeningSockets("udp", text ?? "")),
@@ -42,39 +44,60 @@ export async function socketsOf({ address, nic }: LocalMachine): Promise<SocketV
 
 export const hidden = (reason: string): SocketView => ({ hiddenBecause: reason, sockets: [], listenOverflows: 0 });
 
-/** A network namespace: the folder of one of its processes, and the tables with its addresses. */
+/** A network namespace, and the folders `/proc/PID/net` of its processes. */
 interface Namespace {
-  readonly folder: string;
+  /** Every namespace has its own inode for the same table, which needs no right to the process. */
+  readonly inode: number | null;
+  readonly folders: readonly string[];
+}
+
+/** A namespace and the tables with its addresses. */
+interface FoundNamespace extends Namespace {
   readonly trie: string;
   readonly ipv6: string;
 }
 
+const ownNamespace = async (): Promise<Namespace> => ({ inode: await inodeOf(OWN), folders: [OWN] });
+
+/**
+ * Reads tables through a process that is still in the namespace afterwards: those of one that has ended would seem
+ * empty. Null: there is no such process. A table that the kernel lacks, as without IPv6, is "".
+ */
+async function readTables({ inode, folders }: Namespace, names: readonly string[]): Promise<readonly string[] | null> {
+  for (const folder of folders) {
+    const tables = await Promise.all(names.map((name) => readFile(`${folder}/${name}`, "latin1").catch(() => "")));
+    if ((await inodeOf(folder)) === inode) return tables;
+  }
+  return null;
+}
+
 /** Time in ms for which a search is used again. Questions about many machines come together. */
 const SEARCH_MS = 1_000;
-let lastSearch: { readonly atMs: number; readonly found: Promise<readonly Namespace[]> } | null = null;
+let lastSearch: { readonly atMs: number; readonly found: Promise<readonly FoundNamespace[]> } | null = null;
 
-/** Folders `/proc/PID/net` of other namespaces that have the address, one for each namespace. */
-async function namespacesWith(address: IpAddress): Promise<readonly string[]> {
+/** Other namespaces that have the address. */
+async function namespacesWith(address: IpAddress): Promise<readonly Namespace[]> {
   const nowMs = performance.now();
   if (lastSearch === null || nowMs - lastSearch.atMs > SEARCH_MS)
     lastSearch = { atMs: nowMs, found: otherNamespaces() };
-  const namespaces = await lastSearch.found;
-  return namespaces.filter((tables) => hasAddress(address, tables)).map(({ folder }) => folder);
+  return (await lastSearch.found).filter((tables) => hasAddress(address, tables));
 }
 
-async function otherNamespaces(): Promise<readonly Namespace[]> {
+async function otherNamespaces(): Promise<readonly FoundNamespace[]> {
   const processes = (await readdir("/proc").catch(() => [])).filter((name) => /^[0-9]+$/.test(name));
-  // Every namespace has its own inode for the same table, which needs no right to the process.
-  const seen = new Set([await inodeOf("/proc/self/net")]);
-  const found: Namespace[] = [];
+  const own = await inodeOf(OWN);
+  const byInode = new Map<number, string[]>();
   for (const pid of processes) {
     const folder = `/proc/${pid}/net`;
     const inode = await inodeOf(folder);
-    if (inode === null || seen.has(inode)) continue;
-    if (seen.size > NAMESPACES_MAX) break;
-    seen.add(inode);
-    const table = (name: string): Promise<string> => readFile(`${folder}/${name}`, "latin1").catch(() => "");
-    found.push({ folder, trie: await table("fib_trie"), ipv6: await table("if_inet6") });
+    if (inode === null || inode === own) continue;
+    if (!byInode.has(inode) && byInode.size < NAMESPACES_MAX) byInode.set(inode, []);
+    byInode.get(inode)?.push(folder);
+  }
+  const found: FoundNamespace[] = [];
+  for (const [inode, folders] of byInode) {
+    const [trie = "", ipv6 = ""] = (await readTables({ inode, folders }, ["fib_trie", "if_inet6"])) ?? [];
+    found.push({ inode, folders, trie, ipv6 });
   }
   return found;
 }
