@@ -270,6 +270,35 @@ it.skipIf(!isRoot)(`the agent decides about a client with the ports of a connect
   }
 });
 
+it.skipIf(!isRoot)(
+  "a known flow is closed also if its last acknowledgement passes before the agent reads its FINs",
+  () => {
+    const kernel = new HostKernel();
+    try {
+      const host = new KernelHost(kernel);
+      const client = "198.51.100.7:40018";
+      const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
+        host.wire(encapsulate(tcp(client, `${VIP}:443`, flags, { sequence, acknowledgement }), MUX, DIP));
+      const fromMachine = (flags: string, sequence: number, acknowledgement: number): Sent =>
+        host.vmOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, flags, { sequence, acknowledgement }));
+      host.elapse(20); // the kernel learns the endpoints
+      fromClient("S", 100, 0);
+      fromMachine("SA", 500, 101);
+      for (let packet = 0; packet < 20; packet++) fromClient("A", 101, 501);
+      fromMachine("A", 501, 101);
+      host.elapse(20); // the flow becomes known
+      fromClient("FA", 101, 501);
+      fromMachine("FA", 501, 102);
+      fromClient("A", 102, 502);
+      host.elapse(20);
+      const { flows } = host.agent.findFlows({}, 10, host.nowMs);
+      expect(flows.map(({ end }) => end)).toEqual(["closed by the remote first"]);
+    } finally {
+      kernel.close();
+    }
+  },
+);
+
 it.skipIf(!isRoot)(`kernel and pipeline of a host send the same bytes (${needsRoot})`, { timeout: 1_800_000 }, () => {
   const random = createRandom(SEED);
   const kernel = new HostKernel();

@@ -37,7 +37,7 @@ import { CLOSING, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
-import { endOfRemote, hasBothFins, restoreTcp } from "./tcp-track.js";
+import { endOfRemote, hasBothFins, restoreTcp, trackKnownAcks } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
@@ -178,6 +178,9 @@ export class KnownFlows {
     const packetsOut = this.#since(record, 1);
     const readMs = this.#readMs[record]!;
     this.#readMs[record] = this.nowMs;
+    // Also without new packets: a FIN that they have acknowledged may have been tracked only after them.
+    if (nat.protocol(entry) === PROTOCOL_TCP)
+      trackKnownAcks(nat, entry, words[at + RECORD_ACKNOWLEDGED + 1]!, words[at + RECORD_ACKNOWLEDGED]!, this.nowMs);
     if (packetsIn + packetsOut === 0) return false;
     const bytesIn = this.#since(record, 2);
     const bytesOut = this.#since(record, 3);

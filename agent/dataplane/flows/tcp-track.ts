@@ -128,6 +128,25 @@ export function repeatsSynAck(nat: NatState, { batch, inner, entry }: HostPacket
 /** The acknowledgement number `ack` covers `end`, modulo 2^32. */
 const covers = (ack: number, end: number): boolean => ((ack - end) | 0) >= 0;
 
+const BOTH_FINS_ACKED = FIN_INSIDE_ACKED | FIN_OUTSIDE_ACKED;
+
+/** Queue of a connection whose FINs are both acknowledged. */
+const holdOf = (flags: number): number => ((flags & REMOTE_CLOSED_FIRST) !== 0 ? HOLD_REMOTE : HOLD_OWN);
+
+/**
+ * Updates an entry from the newest acknowledgements that the kernel has forwarded. The last one of a connection may be
+ * among them: it can pass while its FINs still wait in the kernel's log.
+ */
+export function trackKnownAcks(nat: NatState, entry: number, inside: number, outside: number, nowMs: number): void {
+  let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
+  if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0 || !knowsSequences(nat, entry)) return;
+  if ((flags & FIN_OUTSIDE) !== 0 && covers(inside, nat.finOutside[entry]!)) flags |= FIN_OUTSIDE_ACKED;
+  if ((flags & FIN_INSIDE) !== 0 && covers(outside, nat.finInside[entry]!)) flags |= FIN_INSIDE_ACKED;
+  nat.tcpFlags[entry] = flags;
+  const isClosed = (flags & BOTH_FINS_ACKED) === BOTH_FINS_ACKED;
+  if (isClosed && nat.queues.queueOf[entry] === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
+}
+
 /** Updates the packet's NAT entry from its TCP segment. */
 export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void {
   const { entry, inner, isFromVm } = packet;
@@ -164,9 +183,8 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   }
   nat.tcpFlags[entry] = flags;
 
-  const isClosed = (flags & FIN_INSIDE_ACKED) !== 0 && (flags & FIN_OUTSIDE_ACKED) !== 0;
-  if (isClosed) {
-    const hold = (flags & REMOTE_CLOSED_FIRST) !== 0 ? HOLD_REMOTE : HOLD_OWN;
+  if ((flags & BOTH_FINS_ACKED) === BOTH_FINS_ACKED) {
+    const hold = holdOf(flags);
     // A retransmitted FIN means that the last ACK was lost. TIME-WAIT then starts again, and so does the hold time.
     if (queue !== hold || isFin) queues.move(entry, hold, nowMs);
     return;
