@@ -102,7 +102,7 @@ const lostPackets: Check = {
 const SLOW = `node -e "require('http').createServer((asked, answer) => setTimeout(() => answer.end('done'), asked.url === '/slow' ? 2000 : 0)).listen(${PORT})"`;
 
 interface Flows {
-  readonly items: readonly { readonly flow: string }[];
+  readonly items: readonly { readonly flow: string; readonly firstPacketAt: string }[];
 }
 interface Difference {
   readonly rows: readonly { readonly what: string; readonly isWorse: boolean }[];
@@ -111,6 +111,7 @@ interface Difference {
 const compared: Check = {
   title: "flow list finds a slow request of curl by its time and VIP, and flow diff says that the server was slow",
   async run() {
+    const begunAt = new Date().toISOString();
     const server = new Program(CONTAINER.name, SLOW);
     await listening(CONTAINER.name, PORT);
     /** Returns the time at which an application would write its log. */
@@ -126,8 +127,8 @@ const compared: Check = {
     const flow = (localPort: number): string => `tcp:${CLIENT.ipv4}:${localPort}->${VIP}:7000`;
     const at = async (time: string): Promise<string> => {
       const { items } = (await answerTo(`flow list --vip ${VIP} --remote ${CLIENT.ipv4} --at ${time}`)) as Flows;
-      // At this time, the host may also have ended UDP flows of other checks.
-      return items.flatMap((item) => (item.flow.startsWith("tcp") ? [item.flow] : [])).join();
+      // At this time, the host may also have ended flows of earlier checks.
+      return items.flatMap((item) => (item.firstPacketAt >= begunAt ? [item.flow] : [])).join();
     };
     const found = [await at(goodAt), await at(badAt)];
     const { rows } = (await answerTo(`flow diff '${flow(45_050)}' '${flow(45_051)}'`)) as Difference;
