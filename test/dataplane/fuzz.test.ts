@@ -101,7 +101,8 @@ const CHANCE: readonly HostItem[] = [
     },
   ),
 ];
-const OWNERS = ["10.0.0.8", "10.0.0.9", "2001:db8:bb::9"];
+/** Locators of the owners. Two are on this host: a packet for another of its machines may be passed on to them. */
+const OWNERS = ["10.0.0.8", "10.0.0.9", "2001:db8:bb::9", DIP, "2001:db8:bb::1"];
 
 const isInside = (address: string): boolean => address.startsWith("10.") || address.startsWith("fd00:");
 
@@ -149,7 +150,9 @@ function hostFault(
   if (link === WIRE_LINK) {
     const isDip = source === DIP || source === DIP6;
     if (!outside.includes(source)) return `from ${source}`;
-    return isDip && !isInside(destination) ? "from a DIP to the outside" : null;
+    // A machine that calls its only outbound VIP keeps its DIP as the source.
+    const staysInSite = isInside(destination) || destination === (source === DIP ? VIP : VIP6);
+    return isDip && !staysInSite ? "from a DIP to the outside" : null;
   }
   if (link === HOST_LINK) return null; // to the host's own probes
   const own = machines.get(link);
