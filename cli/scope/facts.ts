@@ -45,6 +45,8 @@ export interface ServiceFacts {
   readonly rule: string;
   readonly pool: string;
   readonly members: readonly MemberFacts[];
+  /** A rule balances the port, and all members of its pool are down. Ports of inbound NAT ignore health. */
+  readonly isAllDown: boolean;
   /** Number of members that were not checked. */
   readonly leftOut: number;
 }
@@ -112,7 +114,7 @@ export async function membersOfVip(client: Client, address: string): Promise<rea
 
 export async function readService(client: Client, flow: Flow): Promise<ServiceFacts> {
   const vip = await vipAt(client, flow.destination);
-  const nothing = { notAnnounced: "", ports: [], rule: "", pool: "", members: [], leftOut: 0 };
+  const nothing = { notAnnounced: "", ports: [], rule: "", pool: "", members: [], isAllDown: false, leftOut: 0 };
   if (vip === null) return { vip: null, ...nothing };
   const { response } = await client.read(
     operator.checkMembers,
@@ -122,11 +124,13 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   const { tenant, pool, rule } = response;
   const status = pool === "" ? [] : await poolStatus(client, { tenant, name: pool });
   const announced = vip.status?.conditions?.find(({ type }) => type === "Announced");
+  const isBalanced = (vip.vip?.rules ?? []).some(({ name }) => name === rule);
   return {
     vip: { tenant: vip.metadata?.tenant ?? "", name: vip.metadata?.name ?? "" },
     notAnnounced: announced === undefined || announced.status === true ? "" : (announced.message ?? ""),
     ports: [...portsOf(vip, "tcp"), ...portsOf(vip, "udp")],
     ...{ rule, pool, leftOut: response.leftOut },
+    isAllDown: isBalanced && status.length > 0 && status.every(({ health }) => health === "down"),
     members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, status))),
   };
 }

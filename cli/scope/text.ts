@@ -34,10 +34,8 @@ export function scopeText(result: ScopeResult, paint: Paint): string {
 }
 
 /** Explains a service that works although all its members are down. */
-export const failOpenText = ({ members, leftOut }: ServiceFacts, { cause }: Verdict): string =>
-  cause === null && leftOut === 0 && members.length > 0 && members.every(({ health }) => health === "down")
-    ? "\nNo member is up, so all of them get connections (allDown: failOpen).\n"
-    : "";
+export const failOpenText = ({ isAllDown }: ServiceFacts, { cause }: Verdict): string =>
+  cause === null && isAllDown ? "\nNo member is up, so all of them get connections (allDown: failOpen).\n" : "";
 
 /** `tested`: what was tested, and how it went. */
 export function verdictText(
@@ -69,7 +67,7 @@ export const endpointText = ({ destination, destinationPort }: Service): string 
 function trialText({ service, tested, verdict }: ScopeResult): string {
   const to = endpointText(service);
   if (tested.length === 0) {
-    const would = verdict.cause === null ? "would open" : "would fail";
+    const would = verdict.cause === null ? "would open" : "may fail"; // members that are down may still serve
     return `a new connection to ${to} ${would}, judged by the configuration and the machines`;
   }
   const failed = tested.filter(({ result }) => result !== "open");

@@ -54,14 +54,12 @@ export class SeenPacket {
     return this.isValid && this.header.protocol === PROTOCOL_TCP && (this.header.tcpFlags & TCP_RST) !== 0;
   }
 
+  /** Compares addresses only: a machine may see another port of its client. */
   goesToSourceOf({ header: other }: SeenPacket): boolean {
-    const { destination0, destination1, destination2, destination3, destinationPort } = this.header;
-    return (
-      destinationPort === other.sourcePort &&
-      isSameAddress(
-        [destination0, destination1, destination2, destination3],
-        [other.source0, other.source1, other.source2, other.source3],
-      )
+    const { destination0, destination1, destination2, destination3 } = this.header;
+    return isSameAddress(
+      [destination0, destination1, destination2, destination3],
+      [other.source0, other.source1, other.source2, other.source3],
     );
   }
 

@@ -195,7 +195,7 @@ const report: Check = {
     await server.stop("SIGKILL");
     await until("the probe to fail", 15, () => isDown(name));
     const [file, folder] = [inFolder("report.zip"), inFolder("report")];
-    rmSync(file, { force: true }); // of an earlier run in this lab
+    for (const path of [file, folder]) rmSync(path, { recursive: true, force: true }); // of an earlier run in this lab
     const { code } = await runAnanta(`scope tcp ${address} 80 --report ${file}`);
     await ananta(`delete vip/${name} pool/${name}`);
     await shell(`unzip -q ${file} -d ${folder}`);

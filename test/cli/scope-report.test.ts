@@ -63,7 +63,16 @@ test("the archive replaces no file and no folder", async () => {
     outputOf: () => Promise.resolve(""),
     notify: () => undefined,
   } as unknown as Context;
-  const facts = { vip: null, notAnnounced: "", ports: [], rule: "", pool: "", members: [], leftOut: 0 };
+  const facts = {
+    vip: null,
+    notAnnounced: "",
+    ports: [],
+    rule: "",
+    pool: "",
+    members: [],
+    isAllDown: false,
+    leftOut: 0,
+  };
   const report = (path: string): Promise<void> =>
     writeReport(context, path, { command: "scope tcp web 80", text: "L4 OK", json: "{}", facts, flows: [] }, {});
 

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { Captures } from "../../dataplane/capture/captures.js";
 import type { CaptureSpec } from "../../dataplane/capture/capture.js";
 import { DROP, DROP_REASONS } from "../../dataplane/drop-reasons.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
+import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import { addressWords } from "../../packet/address-words.js";
 import { batchOf, tcp } from "../packet/packet-kit.js";
 
@@ -73,6 +73,18 @@ test("a dropped packet has its reason, also if it was answered", () => {
   captures.process(batchOf(segment), 2, new PacketBatch(), (_batch, _nowMs, out) => void out.append(segment));
   const { packets } = captures.read("rare", 0, 1 << 20)!;
   expect(packets.map(({ drop }) => drop)).toEqual([DROP.rule_removed, -1, -1, -1]);
+});
+
+test("a host's two resets stay together, also if the machine sees another port of the client", () => {
+  const captures = newCaptures();
+  captures.start(spec({ trigger: null, scope: { ...spec().scope, isAll: false, dipIds: new Set([1]) } }), 0);
+  const out = new PacketBatch();
+  out.append(tcp("198.51.100.7:1024", "10.0.0.1:8080", "R"), 1);
+  out.append(tcp("203.0.113.10:80", "198.51.100.7:40000", "R"), WIRE_LINK);
+  out.append(tcp("198.51.100.7:1025", "10.0.0.1:8080", "R"), 1);
+  out.append(tcp("203.0.113.10:80", "198.51.100.8:1025", "R"), WIRE_LINK); // to another client
+  captures.sent(out, 0, 1);
+  expect(captures.list()).toMatchObject([{ packets: 3 }]);
 });
 
 test("it names the captures that hold packets of a flow, in either direction", () => {

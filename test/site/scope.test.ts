@@ -87,7 +87,12 @@ describe("scope", () => {
     const { code, out } = await scope();
     expect(out).toContain("No member is up, so all of them get connections (allDown: failOpen)");
     expect(code).toBe(0);
-    await site.apply(web());
+    expect((await scope("tcp web 80 --from 198.51.100.77")).out).toContain("203.0.113.10:80 may fail");
+    const direct = { name: "direct", protocol: "tcp", ports: "50000-50001", pool: "web", backendPort: BACKEND_PORT };
+    await site.apply(vip(RULE, { inboundNat: [direct] }));
+    const ofNat = await scope(`tcp ${VIP} 50000`);
+    expect([ofNat.code, ofNat.out.includes("failOpen")], "inbound NAT ignores health").toEqual([0, false]);
+    await site.apply(web(), vip());
     await site.advance(3_000);
     expect((await scope()).out).not.toContain("failOpen");
   });
