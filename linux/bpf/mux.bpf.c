@@ -207,6 +207,9 @@ static __always_inline enum verdict judge_ports(void *flows, const void *key, in
     return judge_flow(flow, key, family, from, inner, acts, target);
   if (inner->protocol != IPPROTO_TCP) return UNKNOWN;
   if (flow && acts && inner->tcp_flags & TCP_SYN) bpf_map_delete_elem(flows, key);
+  // The socket filter has the largest frame, and no room for the copies: Linux 6.1 rounds each frame up to 32 bytes.
+  if (!acts && family == 4) return judge_young4(key, from, inner, 0, target);
+  if (!acts) return judge_young6(key, from, inner, 0, target);
   struct received from_copy = *from;
   struct inner inner_copy = *inner;
   struct target found = {};
