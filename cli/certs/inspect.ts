@@ -4,6 +4,7 @@ import { readdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { AnantaError } from "../../core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../core/identity.js";
+import { nameInOneLine } from "../../runtime/node/tls/certificates.js";
 import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } from "./authority.js";
 import { failed, readIfPresent } from "./files.js";
 
@@ -87,8 +88,8 @@ function facts(path: string, certificate: X509Certificate, around: Surroundings)
     path,
     identity: certificate.ca ? `ca ${authorityId(certificate)}` : identity === null ? "" : identityPath(identity),
     trustDomain: identity?.trustDomain ?? trustDomainOf(certificate) ?? "",
-    subject: certificate.subject.replaceAll("\n", ", "),
-    issuer: certificate.issuer.replaceAll("\n", ", "),
+    subject: nameInOneLine(certificate.subject),
+    issuer: nameInOneLine(certificate.issuer),
     serialNumber: certificate.serialNumber.toLowerCase(),
     fingerprint: certificate.fingerprint256,
     hosts: hostsOf(certificate),

@@ -91,9 +91,20 @@ export function nameOf(certificate: X509Certificate): string {
   return identity === null ? commonName(certificate.subject) : identityPath(identity);
 }
 
-/** The common name in a subject or issuer of an X.509 certificate, or all of it in one line. */
-export const commonName = (subject: string): string =>
-  /^CN=(.*)$/m.exec(subject)?.[1] ?? subject.replaceAll("\n", ", ");
+/** Maximum length of a common name (RFC 5280, appendix A.1). Strangers choose their names, and logs repeat them. */
+const NAME_CHARACTERS_MAX = 64;
+
+/**
+ * The common name in a subject or issuer of an X.509 certificate, or all of it in one line. For an empty name, which RFC
+ * 5280 §4.1.2.6 allows, Node.js gives undefined, whatever its types say.
+ */
+export function commonName(name: string | undefined): string {
+  if (name === undefined || name === "") return "(no name)";
+  return (/^CN=(.*)$/m.exec(name)?.[1] ?? nameInOneLine(name)).slice(0, NAME_CHARACTERS_MAX);
+}
+
+/** A subject or issuer in one line; "" for an empty one. */
+export const nameInOneLine = (name: string | undefined): string => (name ?? "").replaceAll("\n", ", ");
 
 /** Says by how much a certificate is out of its time at `nowMs`; null: it is valid. */
 export function timeProblem(certificate: X509Certificate, nowMs: number): string | null {

@@ -28,12 +28,17 @@ const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   "CERT_SIGNATURE_FAILURE",
 ]);
 
+/** Never throws: a stranger chooses every byte of the certificate. */
 export function checkPeer(socket: TLSSocket, checker: Checker): PeerCheck {
-  const certificate = socket.getPeerX509Certificate();
-  if (certificate === undefined) return refused("it presents no certificate: give it one of this site");
-  // Node.js gives a code here, whatever its types say.
-  const code = socket.authorized ? null : String(socket.authorizationError);
-  return checkCertificate(certificate, code, checker);
+  try {
+    const certificate = socket.getPeerX509Certificate();
+    if (certificate === undefined) return refused("it presents no certificate: give it one of this site");
+    // Node.js gives a code here, whatever its types say.
+    const code = socket.authorized ? null : String(socket.authorizationError);
+    return checkCertificate(certificate, code, checker);
+  } catch {
+    return refused("its certificate cannot be read: give it one of this site");
+  }
 }
 
 /** `code` is the result of OpenSSL's verification; null: valid. */

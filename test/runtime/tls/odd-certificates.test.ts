@@ -1,0 +1,71 @@
+/** Certificates that `ananta certs` did not make: each is accepted, or refused with a reason. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:http2";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, onTestFinished, test } from "vitest";
+import { inspect } from "../../../cli/certs/inspect.js";
+import { unary } from "../../../runtime/env.js";
+import { createNodeEnv } from "../../../runtime/node/env.js";
+import { textCodec } from "../../kit/network-contract.js";
+import { type OddCertificate, oddCertificate } from "./odd-certificates.js";
+
+const ECHO = { path: "/test.v1.Odd/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
+const ANNA = ["spiffe://site-a/operator/anna"];
+
+const folder = mkdtempSync(join(tmpdir(), "ananta-odd-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const root = await oddCertificate({ subject: "CN=root", isAuthority: true });
+
+let folderCount = 0;
+function folderOf(own: OddCertificate, trusted: OddCertificate): string {
+  const path = join(folder, String(++folderCount));
+  mkdirSync(path);
+  const files = { "node.crt": own.cert, "node.key": own.key, "ca.crt": trusted.cert };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(path, name), text, { mode: 0o600 });
+  return path;
+}
+
+/** Starts a Manager's server with a certificate of `authority`, which is also the only one that it trusts. */
+async function serve(authority = root): Promise<string> {
+  const own = await oddCertificate({ uris: ["spiffe://site-a/manager/1"], issuer: authority });
+  const env = createNodeEnv({ logLevel: "silent", tls: { tls: "required", certificates: folderOf(own, authority) } });
+  const server = await env.network.serve("127.0.0.1:0", [unary(ECHO, async (request) => request)]);
+  onTestFinished(async () => {
+    await server.stop(0);
+    env.tls?.store.stop();
+  });
+  return server.address;
+}
+
+/** Resolves with "accepted", or with the reason for the refusal. */
+function answerTo({ cert, key }: OddCertificate, address: string): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const session = connect(`https://${address}`, { cert, key, rejectUnauthorized: false }).on("error", reject);
+    const stream = session.request({ ":method": "POST", ":path": ECHO.path, "content-type": "application/grpc" });
+    stream.on("error", reject).end(Buffer.alloc(5));
+    stream.on("response", ({ "grpc-message": message }) => {
+      resolve(message === undefined ? "accepted" : decodeURI(String(message)));
+      session.destroy();
+    });
+  });
+}
+
+test.each([
+  ["without subject and issuer", {}, 'the certificate of (no name) is from the authority "(no name)"'],
+  ["of the site's authority without any name", { issuer: root }, "the certificate of (no name) has no SPIFFE ID"],
+  ["with a very long name", { subject: `CN=${"x".repeat(5_000)}` }, `of ${"x".repeat(64)} is from`],
+  ["with a name of other scripts", { subject: "O=Büro \u{1f600}" }, "is from the authority"],
+  ["with two identities", { issuer: root, uris: [...ANNA, "spiffe://site-a/mux/1"] }, "has no SPIFFE ID"],
+])("a certificate %s is refused, and the server goes on", async (_what, options, reason) => {
+  const address = await serve();
+  expect(await answerTo(await oddCertificate(options), address)).toContain(reason);
+  expect(await answerTo(await oddCertificate({ issuer: root, uris: ANNA }), address)).toBe("accepted");
+});
+
+test("`certs show` reads a certificate without a subject", async () => {
+  const path = join(folderOf(await oddCertificate({ issuer: root, uris: ANNA }), root), "node.crt");
+  expect(await inspect(path, 1_800_000_000_000)).toMatchObject([
+    { identity: "operator/anna", subject: "", problem: "" },
+  ]);
+});
