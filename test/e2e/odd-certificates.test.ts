@@ -4,10 +4,10 @@ import { connect } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { inspect } from "../../../cli/certs/inspect.js";
-import { unary } from "../../../runtime/env.js";
-import { createNodeEnv } from "../../../runtime/node/env.js";
-import { textCodec } from "../../kit/network-contract.js";
+import { inspect } from "../../cli/certs/inspect.js";
+import { unary } from "../../runtime/env.js";
+import { createNodeEnv } from "../../runtime/node/env.js";
+import { textCodec } from "../kit/network-contract.js";
 import { type OddCertificate, oddCertificate } from "./odd-certificates.js";
 
 const ECHO = { path: "/test.v1.Odd/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
