@@ -1,11 +1,10 @@
 /** Reads a whole hash map of the kernel, many entries per system call. */
 import koffi from "koffi";
 import type { EntryBytes } from "./bpf.js";
+import { libbpf } from "./libbpf.js";
 import { SystemError } from "../system.js";
 
-const lookUpBatch = koffi
-  .load("libbpf.so.1")
-  .func("int bpf_map_lookup_batch(int, void*, void*, void*, void*, void*, void*)") as (
+const lookUpBatch = libbpf("int bpf_map_lookup_batch(int, void*, void*, void*, void*, void*, void*)") as (
   map: number,
   from: Uint32Array | null,
   next: Uint32Array,

@@ -1,67 +1,66 @@
-/** BPF objects through libbpf, which is installed with iproute2. */
+/** Loads compiled BPF objects into the kernel, and attaches their programs. */
 import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
-import koffi from "koffi";
-import { checked, close, ifNameToIndex, mapMemory, type Pointer } from "../system.js";
+import { checked, close, ifNameToIndex, mapMemory, type Pointer, SystemError } from "../system.js";
+import { libbpf, lister, withWarnings } from "./libbpf.js";
+import { loadRefusal } from "./load-refusal.js";
 
-const lib = koffi.load("libbpf.so.1");
-
-const openFile = lib.func("void* bpf_object__open_file(const char*, void*)") as (
+const openFile = libbpf("void* bpf_object__open_file(const char*, void*)") as (
   path: string,
   options: null,
 ) => Pointer | null;
-const loadObject = lib.func("int bpf_object__load(void*)") as (object: Pointer) => number;
-const closeObject = lib.func("void bpf_object__close(void*)") as (object: Pointer) => void;
-const findMap = lib.func("void* bpf_object__find_map_by_name(void*, const char*)") as (
-  object: Pointer,
-  name: string,
-) => Pointer | null;
-const setInitialValue = lib.func("int bpf_map__set_initial_value(void*, void*, size_t)") as (
+const loadObject = libbpf("int bpf_object__load(void*)") as (object: Pointer) => number;
+const closeObject = libbpf("void bpf_object__close(void*)") as (object: Pointer) => void;
+const setInitialValue = libbpf("int bpf_map__set_initial_value(void*, void*, size_t)") as (
   map: Pointer,
   value: ArrayBufferView,
   length: number,
 ) => number;
-const reuseMap = lib.func("int bpf_map__reuse_fd(void*, int)") as (map: Pointer, fd: number) => number;
-const findProgram = lib.func("void* bpf_object__find_program_by_name(void*, const char*)") as (
-  object: Pointer,
-  name: string,
-) => Pointer | null;
-const programFd = lib.func("int bpf_program__fd(void*)") as (program: Pointer) => number;
-const mapFd = lib.func("int bpf_object__find_map_fd_by_name(void*, const char*)") as (
-  object: Pointer,
-  name: string,
+const reuseMap = libbpf("int bpf_map__reuse_fd(void*, int)") as (map: Pointer, fd: number) => number;
+const programFd = libbpf("int bpf_program__fd(void*)") as (program: Pointer) => number;
+const mapsIn = lister("map");
+const programsIn = lister("program");
+const mapName = libbpf("const char* bpf_map__name(void*)") as (map: Pointer) => string;
+const mapFd = libbpf("int bpf_map__fd(void*)") as (map: Pointer) => number;
+const programName = libbpf("const char* bpf_program__name(void*)") as (program: Pointer) => string;
+const sectionName = libbpf("const char* bpf_program__section_name(void*)") as (program: Pointer) => string;
+const setType = libbpf("void bpf_program__set_type(void*, int)") as (program: Pointer, type: number) => void;
+const setAutoload = libbpf("int bpf_program__set_autoload(void*, bool)") as (
+  program: Pointer,
+  loads: boolean,
 ) => number;
-const createLink = lib.func("int bpf_link_create(int, int, int, void*)") as (
+const createLink = libbpf("int bpf_link_create(int, int, int, void*)") as (
   program: number,
   target: number,
   type: number,
   options: Uint8Array,
 ) => number;
-const updateElement = lib.func("int bpf_map_update_elem(int, void*, void*, uint64_t)") as (
+const updateElement = libbpf("int bpf_map_update_elem(int, void*, void*, uint64_t)") as (
   map: number,
   key: ArrayBufferView,
   value: ArrayBufferView,
   flags: number,
 ) => number;
-const lookUpElement = lib.func("int bpf_map_lookup_elem(int, void*, void*)") as (
+const lookUpElement = libbpf("int bpf_map_lookup_elem(int, void*, void*)") as (
   map: number,
   key: ArrayBufferView,
   value: ArrayBufferView,
 ) => number;
-const setMaxEntries = lib.func("int bpf_map__set_max_entries(void*, uint32_t)") as (
+const setMaxEntries = libbpf("int bpf_map__set_max_entries(void*, uint32_t)") as (
   map: Pointer,
   entries: number,
 ) => number;
-const updateBatch = lib.func("int bpf_map_update_batch(int, void*, void*, void*, void*)") as (
+const updateBatch = libbpf("int bpf_map_update_batch(int, void*, void*, void*, void*)") as (
   map: number,
   keys: ArrayBufferView,
   values: ArrayBufferView,
   count: Uint32Array,
   options: null,
 ) => number;
-const testRun = lib.func("int bpf_prog_test_run_opts(int, void*)") as (program: number, options: Uint8Array) => number;
-const deleteElement = lib.func("int bpf_map_delete_elem(int, void*)") as (map: number, key: ArrayBufferView) => number;
+const testRun = libbpf("int bpf_prog_test_run_opts(int, void*)") as (program: number, options: Uint8Array) => number;
+const deleteElement = libbpf("int bpf_map_delete_elem(int, void*)") as (map: number, key: ArrayBufferView) => number;
 
+const BPF_PROG_TYPE_SCHED_CLS = 3;
 const BPF_XDP = 37;
 const BPF_TCX_INGRESS = 46;
 const BPF_F_BEFORE = 1 << 3;
@@ -78,12 +77,26 @@ export function programFile(name: string): string {
   return existsSync(beside) ? beside : fileURLToPath(new URL(`../../../linux/bpf/${name}`, import.meta.url));
 }
 
+/**
+ * The maps of a compiled object, and those of its programs that were asked for. The kernel never sees the others, so it
+ * cannot refuse them.
+ */
 export class BpfObject {
-  readonly #object: Pointer;
+  /** Names of all programs in the file. */
+  readonly programNames: readonly string[];
+  readonly #path: string;
+  readonly #constants: Uint32Array | undefined;
+  /** Descriptors of the maps by name. */
+  readonly #maps: ReadonlyMap<string, number>;
+  /** Descriptors of the loaded programs by name. */
+  readonly #programs = new Map<string, number>();
+  /** libbpf loads an object once. So there is one for the maps, and one for each program. */
+  readonly #objects: Pointer[] = [];
 
   /**
-   * `constants` are the values of the object's `const volatile` variables, in their order. `shared` has descriptors of
-   * maps that replace its own. `sizes` sets the number of entries of maps without a size in the source.
+   * Creates the maps. `constants` are the values of the object's `const volatile` variables, in their order. `shared`
+   * has descriptors of maps that replace its own. `sizes` sets the number of entries of maps without a size in the
+   * source. Throws FAILED_PRECONDITION if the kernel refuses.
    */
   constructor(
     path: string,
@@ -91,38 +104,81 @@ export class BpfObject {
     shared: ReadonlyMap<string, number> = new Map(),
     sizes: Readonly<Record<string, number>> = {},
   ) {
-    const object = openFile(path, null);
-    if (object === null) throw new Error(`${path}: no BPF object`);
-    this.#object = object;
-    if (constants !== undefined) {
-      const map = findMap(object, ".rodata");
-      if (map === null || setInitialValue(map, constants, constants.byteLength) !== 0)
-        throw new Error(`${path}: other constants`);
-    }
-    const map = (name: string): Pointer => {
-      const found = findMap(object, name);
-      if (found === null) throw new Error(`${path}: no map ${name}`);
-      return found;
-    };
-    for (const [name, fd] of shared) checked(`map ${name}`, reuseMap(map(name), fd));
-    for (const [name, entries] of Object.entries(sizes))
-      checked(`entries of map ${name}`, setMaxEntries(map(name), entries));
-    checked(`load ${path}`, loadObject(object));
+    this.#path = path;
+    this.#constants = constants;
+    const { maps, programs } = this.#load(null, shared, sizes);
+    this.#maps = new Map([...maps].filter(([name]) => name !== CONSTANTS).map(([name, map]) => [name, mapFd(map)]));
+    this.programNames = [...programs.keys()];
   }
 
+  /**
+   * Returns the descriptor of a program, which the first call loads. Throws FAILED_PRECONDITION, with the reason of the
+   * kernel's verifier, if the kernel refuses it.
+   */
   program(name: string): number {
-    const program = findProgram(this.#object, name);
-    if (program === null) throw new Error(`no BPF program ${name}`);
-    return programFd(program);
+    const fd = this.#programs.get(name) ?? programFd(this.#load(name, this.#maps, {}).programs.get(name)!);
+    this.#programs.set(name, fd);
+    return fd;
   }
 
   map(name: string): BpfMap {
-    return new BpfMap(checked(`map ${name}`, mapFd(this.#object, name)));
+    return new BpfMap(this.#named(this.#maps, name));
   }
 
   close(): void {
-    closeObject(this.#object);
+    for (const object of this.#objects.splice(0)) closeObject(object);
   }
+
+  /** Loads the file with one of its programs; null: with none. */
+  #load(wanted: string | null, shared: ReadonlyMap<string, number>, sizes: Readonly<Record<string, number>>): Parts {
+    const opening = withWarnings(() => openFile(this.#path, null));
+    const object = opening.result;
+    if (object === null) throw new Error(`${this.#path}: no BPF object; ${opening.warnings.trim()}`);
+    try {
+      const { maps, programs } = partsOf(object);
+      const constants = this.#constants;
+      if (constants && setInitialValue(this.#named(maps, CONSTANTS), constants, constants.byteLength) !== 0)
+        throw new Error(`${this.#path}: other constants`);
+      for (const [name, fd] of shared) checked(`map ${name}`, reuseMap(this.#named(maps, name), fd));
+      for (const [name, entries] of Object.entries(sizes))
+        checked(`entries of map ${name}`, setMaxEntries(this.#named(maps, name), entries));
+      for (const program of programs.values()) setAutoload(program, false);
+      if (wanted !== null) selectProgram(this.#named(programs, wanted));
+      const { result, warnings } = withWarnings(() => (loadObject(object) < 0 ? new SystemError("bpf") : null));
+      if (result !== null) throw loadRefusal({ path: this.#path, program: wanted, code: result.code, warnings });
+      this.#objects.push(object);
+      return { maps, programs };
+    } catch (caught) {
+      closeObject(object);
+      throw caught;
+    }
+  }
+
+  #named<T>(parts: ReadonlyMap<string, T>, name: string): T {
+    const found = parts.get(name);
+    if (found === undefined) throw new Error(`${this.#path} has no ${name}`);
+    return found;
+  }
+}
+
+/** Name of the map with the `const volatile` variables. */
+const CONSTANTS = ".rodata";
+
+/** Maps and programs of an object of libbpf, by name. */
+interface Parts {
+  readonly maps: ReadonlyMap<string, Pointer>;
+  readonly programs: ReadonlyMap<string, Pointer>;
+}
+
+/** libbpf names the maps of variables after file and section, "mux_bpf.bss". Here they have the section's name. */
+const partsOf = (object: Pointer): Parts => ({
+  maps: new Map(mapsIn(object).map((map) => [mapName(map).replace(/^[^.]*(?=\.)/, ""), map])),
+  programs: new Map(programsIn(object).map((program) => [programName(program), program])),
+});
+
+function selectProgram(program: Pointer): void {
+  setAutoload(program, true);
+  if (sectionName(program) === "tc") setType(program, BPF_PROG_TYPE_SCHED_CLS); // libbpf 0.5 does not know this name
 }
 
 /** Sizes of a map's keys and values. */
@@ -187,7 +243,7 @@ export interface TestRun {
 
 const TEST_PACKET_BYTES = 4_096;
 
-/** Runs a loaded XDP program over a frame, without a network (BPF_PROG_TEST_RUN). */
+/** Runs a loaded XDP program over a frame, without a network (BPF_PROG_TEST_RUN). It runs tc programs, too. */
 export function runXdp(program: number, frame: Uint8Array, repeat = 1): TestRun {
   const memory = mapMemory(2 * TEST_PACKET_BYTES);
   try {

@@ -4,23 +4,21 @@
  *     tcx       Linux 6.6 and later: a list of programs, ours first
  *     classic   a clsact qdisc with filters; ours has priority 1
  */
-import koffi from "koffi";
-import { checked, close, mapMemory, type Pointer, SystemError } from "../system.js";
+import { checked, close, mapMemory, SystemError } from "../system.js";
+import { libbpf, quietly } from "./libbpf.js";
 
-const lib = koffi.load("libbpf.so.1");
-
-const attachProgram = lib.func("int bpf_prog_attach_opts(int, int, int, void*)") as (
+const attachProgram = libbpf("int bpf_prog_attach(int, int, int, uint32_t)") as (
   program: number,
   interfaceIndex: number,
   type: number,
-  options: ArrayBufferView,
+  flags: number,
 ) => number;
-const detachProgram = lib.func("int bpf_prog_detach2(int, int, int)") as (
+const detachProgram = libbpf("int bpf_prog_detach2(int, int, int)") as (
   program: number,
   interfaceIndex: number,
   type: number,
 ) => number;
-const queryPrograms = lib.func("int bpf_prog_query(int, int, uint32_t, void*, void*, void*)") as (
+const queryPrograms = libbpf("int bpf_prog_query(int, int, uint32_t, void*, void*, void*)") as (
   interfaceIndex: number,
   type: number,
   flags: number,
@@ -28,18 +26,17 @@ const queryPrograms = lib.func("int bpf_prog_query(int, int, uint32_t, void*, vo
   ids: ArrayBufferView,
   count: ArrayBufferView,
 ) => number;
-const programOfId = lib.func("int bpf_prog_get_fd_by_id(uint32_t)") as (id: number) => number;
-const mapOfId = lib.func("int bpf_map_get_fd_by_id(uint32_t)") as (id: number) => number;
-const infoOf = lib.func("int bpf_obj_get_info_by_fd(int, void*, void*)") as (
+const programOfId = libbpf("int bpf_prog_get_fd_by_id(uint32_t)") as (id: number) => number;
+const mapOfId = libbpf("int bpf_map_get_fd_by_id(uint32_t)") as (id: number) => number;
+const infoOf = libbpf("int bpf_obj_get_info_by_fd(int, void*, void*)") as (
   fd: number,
   info: ArrayBufferView,
   length: ArrayBufferView,
 ) => number;
-const createClsact = lib.func("int bpf_tc_hook_create(void*)") as (hook: ArrayBufferView) => number;
-const attachFilter = lib.func("int bpf_tc_attach(void*, void*)") as FilterCall;
-const detachFilter = lib.func("int bpf_tc_detach(void*, void*)") as FilterCall;
-const queryFilter = lib.func("int bpf_tc_query(void*, void*)") as FilterCall;
-const setPrint = lib.func("void* libbpf_set_print(void*)") as (print: Pointer | null) => Pointer | null;
+const createClsact = libbpf("int bpf_tc_hook_create(void*)") as (hook: ArrayBufferView) => number;
+const attachFilter = libbpf("int bpf_tc_attach(void*, void*)") as FilterCall;
+const detachFilter = libbpf("int bpf_tc_detach(void*, void*)") as FilterCall;
+const queryFilter = libbpf("int bpf_tc_query(void*, void*)") as FilterCall;
 
 type FilterCall = (hook: ArrayBufferView, filter: ArrayBufferView) => number;
 
@@ -102,10 +99,7 @@ export class TcHook {
     const type = TCX_TYPES[this.#direction];
     const older = this.#programs().filter((found) => found.name === name);
     try {
-      const options = new DataView(new ArrayBuffer(16)); // struct bpf_prog_attach_opts: its size, flags
-      options.setBigUint64(0, 16n, true);
-      options.setUint32(8, BPF_F_BEFORE, true);
-      checked(`${name} at interface ${this.#index}`, attachProgram(program, this.#index, type, options));
+      checked(`${name} at interface ${this.#index}`, attachProgram(program, this.#index, type, BPF_F_BEFORE));
       for (const { fd } of older) detachProgram(fd, this.#index, type);
     } finally {
       for (const { fd } of older) close(fd);
@@ -187,14 +181,6 @@ function filterOf(program: number, handle: number): DataView {
   filter.setUint32(20, handle, true);
   filter.setUint32(24, 1, true);
   return filter;
-}
-
-/** Calls a function of libbpf without its output. libbpf writes errors of the kernel to stderr, even expected ones. */
-function quietly(call: () => number): number {
-  const print = setPrint(null);
-  const result = call();
-  setPrint(print);
-  return result;
 }
 
 // Offsets in struct bpf_prog_info and bpf_map_info.
