@@ -10,7 +10,7 @@ export interface BpfObjectFacts {
   readonly digest: string;
 }
 
-interface Section {
+export interface Section {
   readonly name: string;
   readonly view: DataView;
   readonly link: number;
@@ -32,7 +32,7 @@ export function readBpfObject(path: string): BpfObjectFacts {
 }
 
 /** ELF, 64 bits, little-endian. */
-function sections(file: Buffer): readonly Section[] {
+export function sections(file: Buffer): readonly Section[] {
   const view = new DataView(file.buffer, file.byteOffset, file.length);
   const start = Number(view.getBigUint64(40, true));
   const [count, namesIndex] = [view.getUint16(60, true), view.getUint16(62, true)];
@@ -50,7 +50,7 @@ function sections(file: Buffer): readonly Section[] {
   });
 }
 
-const text = (view: DataView, at: number): string => {
+export const text = (view: DataView, at: number): string => {
   let end = at;
   while (view.getUint8(end) !== 0) end++;
   return Buffer.from(view.buffer, view.byteOffset + at, end - at).toString("latin1");

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { describe, expect, it } from "vitest";
 import { BpfObject } from "../../linux/bpf/bpf.js";
 import { readBpfObject } from "./bpf-object.js";
+import { programStacks } from "./bpf-stack.js";
 
 interface BuildScript {
   programNames(): string[];
@@ -19,6 +20,16 @@ it.each(programNames())("%s.bpf.o is compiled from the current sources", (name) 
   expect(readBpfObject(objectOf(name)).digest, "run: npm run build:bpf").toBe(sourceDigest(name));
 });
 
+const STACK_BYTES_MAX = 512;
+/** Another version of clang arranges the stack differently. */
+const SPARE_BYTES = 0;
+
+it.each(programNames())("the programs of %s.bpf.o leave spare stack on the oldest kernel", (name) => {
+  const stacks = programStacks(objectOf(name));
+  expect(stacks.length).toBeGreaterThan(0);
+  expect(stacks.filter(({ bytes }) => bytes > STACK_BYTES_MAX - SPARE_BYTES)).toEqual([]);
+});
+
 // A constant removes code before the kernel verifies the rest, so that one value may pass and another fail.
 const isRoot = process.getuid?.() === 0;
 describe.skipIf(!isRoot)("the kernel accepts every program (needs root)", () => {
@@ -28,7 +39,9 @@ describe.skipIf(!isRoot)("the kernel accepts every program (needs root)", () => 
     const alone = constants.map((_, index) => 1 << index);
     for (const set of new Set([0, all, ...alone, ...alone.map((bit) => all ^ bit)])) {
       const values = constants.flatMap(({ words }, index) => Array<number>(words).fill((set >>> index) & 1));
-      new BpfObject(objectOf(name), Uint32Array.from(values)).close();
+      const object = new BpfObject(objectOf(name), values.length === 0 ? undefined : Uint32Array.from(values));
+      for (const program of object.programNames) expect(object.program(program)).toBeGreaterThan(0);
+      object.close();
     }
   });
 });
