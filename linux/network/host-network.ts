@@ -2,37 +2,55 @@
  * Network configuration of this server, kept up to date by the kernel's notifications (rtnetlink(7)). All parts of a
  * process share one object.
  *
- *     subscribe -> dump links, addresses, default routes, neighbours -> notifications, each followed by `changed`
+ *     subscribe -> dump links, addresses, neighbours -> notifications, each followed by `changed`
  *          ^---------------- after the kernel had to drop notifications ---------------'
+ *
+ * Notifications about routes, rules and nexthop objects only cause new look-ups. They have a socket of their own, so a
+ * routing daemon that writes a full table displaces no other message. The look-ups are also repeated every second,
+ * because the kernel removes some routes without a word.
  */
+import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../../core/brands.js";
 import { nodeClock } from "../../runtime/node/env.js";
 import type { Clock, Timer } from "../../runtime/env.js";
+import { NEIGHBOUR_TICK_MS, NeighbourKeeper } from "./neighbour-keeper.js";
 import {
   NLM_F_DUMP,
+  type NeighbourRequest,
   neighbourRequest,
+  type RouteMessage,
   RTM_GETADDR,
   RTM_GETLINK,
   RTM_GETNEIGH,
-  RTM_GETROUTE,
   routeMessage,
 } from "./netlink-messages.js";
-import { NETLINK_ROUTE, NetlinkError, NetlinkSocket } from "./netlink-socket.js";
+import { askRoute } from "./netlink-routes.js";
+import { NETLINK_ROUTE, NetlinkSocket } from "./netlink-socket.js";
 import { NetworkView } from "./network-view.js";
+import { candidatesOf, type Path, pathOf, type PathQuery } from "./path.js";
 
-const GROUPS = 0x1 | 0x4 | 0x10 | 0x40 | 0x100 | 0x400; // links, neighbours, addresses and routes of IPv4 and IPv6
-const RENEW_MS = 1_000;
-/**
- * Interval in ms of requests for a neighbour on older kernels. They stop trusting an entry 15 to 45 s after its last
- * confirmation.
- */
-const USE_MS = 10_000;
+const groups = (...numbers: readonly number[]): number => numbers.reduce((bits, group) => bits + 2 ** (group - 1), 0);
+/** RTNLGRP_LINK, _NEIGH, _IPV4_IFADDR, _IPV6_IFADDR. */
+const VIEW_GROUPS = groups(1, 3, 5, 9);
+/** RTNLGRP_IPV4_ROUTE, _IPV4_RULE, _IPV6_ROUTE, _IPV6_RULE, _NEXTHOP. */
+const ROUTE_GROUPS = groups(7, 8, 11, 19, 32);
+/** Delay in ms between a notification and the look-ups. It joins the steps of one change, such as delete and add. */
+const SETTLE_MS = 10;
+const REVIEW_MS = 1_000;
+/** Pause in ms between two rounds of look-ups for each followed path. A look-up takes about a tenth of it. */
+const PAUSE_MS_PER_PATH = 0.5;
 
-interface WantedNeighbour {
-  readonly link: number;
-  readonly address: IpAddress;
-  holders: number;
-  requestedMs: number;
+export interface FollowedPath {
+  readonly current: Path;
+  stop(): void;
+}
+
+interface Follower {
+  readonly query: PathQuery;
+  readonly changed: (path: Path) => void;
+  current: Path;
+  /** Functions that release the neighbours of the path. */
+  releases: readonly (() => void)[];
 }
 
 export class HostNetwork {
@@ -44,31 +62,36 @@ export class HostNetwork {
   }
 
   readonly #clock: Clock;
-  readonly #events = new NetlinkSocket(NETLINK_ROUTE, GROUPS);
+  readonly #events = new NetlinkSocket(NETLINK_ROUTE, VIEW_GROUPS);
+  readonly #routeEvents = new NetlinkSocket(NETLINK_ROUTE, ROUTE_GROUPS);
+  readonly #requests = new NetlinkSocket(NETLINK_ROUTE);
   readonly #listeners = new Set<() => void>();
-  readonly #wanted = new Map<string, WantedNeighbour>();
-  /** True if the kernel keeps neighbours resolved by itself (Linux 5.16 and later). */
-  #canManage = true;
-  #renewal: Timer | null = null;
-  #view = new NetworkView();
+  readonly #followers = new Set<Follower>();
+  readonly #neighbours: NeighbourKeeper;
+  #view: NetworkView;
+  #tickTimer: Timer | null = null;
+  #reviewTimer: Timer | null = null;
+  #reviewedMs = -Infinity;
+  #haveRoutesChanged = false;
+  #isClosed = false;
 
   constructor(clock: Clock) {
     this.#clock = clock;
-    this.#read();
-    this.#events.listen(
-      (message) => {
-        const change = routeMessage(message);
-        if (change === null) return;
-        this.#view.apply(change);
-        this.#changed();
-      },
-      () => {
-        this.#read();
-        this.#changed();
-      },
-    );
+    this.#view = this.#read();
+    this.#neighbours = new NeighbourKeeper({
+      view: () => this.#view,
+      nowMs: () => clock.nowMs(),
+      request: (request) => void this.#request(request),
+    });
+    this.#events.listen(() => this.#takeEvents());
+    this.#routeEvents.listen(() => {
+      this.#routeEvents.takeNotifications();
+      this.#haveRoutesChanged = true;
+      this.#reviewSoon();
+    });
   }
 
+  /** Do not keep the view: it is replaced after lost notifications. */
   get view(): NetworkView {
     return this.#view;
   }
@@ -79,92 +102,140 @@ export class HostNetwork {
     return () => void this.#listeners.delete(changed);
   }
 
+  /** Returns the usable next hops to a destination. It resolves no neighbour; `follow` does. */
+  path(query: PathQuery): Path {
+    return pathOf(candidatesOf(query, this.#view), this.#neighbours);
+  }
+
+  /** Keeps the next hops to a destination resolved, and calls `changed` whenever `current` has changed. */
+  follow(query: PathQuery, changed: (path: Path) => void = () => {}): FollowedPath {
+    const follower: Follower = { query, changed, current: { kind: "none", hops: [], problem: null }, releases: [] };
+    follower.current = this.#resolve(follower);
+    this.#followers.add(follower);
+    this.#tickSoon();
+    return {
+      get current() {
+        return follower.current;
+      },
+      stop: () => {
+        if (this.#followers.delete(follower)) for (const release of follower.releases) release();
+      },
+    };
+  }
+
   /**
-   * Resolves a neighbour and keeps it resolved, even if the kernel itself sends it no packets. Returns a function that
-   * ends this and removes the entry. Entries that an operator created are not changed.
+   * Resolves a neighbour and keeps confirming it, even if the kernel itself sends it no packets. Returns a function
+   * that ends this and removes the entry. Entries that an operator created are not changed.
    */
   keepResolved(link: number, address: IpAddress): () => void {
-    const key = `${link} ${address}`;
-    const wanted = this.#wanted.get(key) ?? { link, address, holders: 0, requestedMs: -Infinity };
-    this.#wanted.set(key, wanted);
-    wanted.holders++;
-    this.#renew();
-    return () => {
-      if (--wanted.holders > 0) return;
-      this.#wanted.delete(key);
-      if (this.#view.neighbour(link, address)?.isFixed === false) this.#request(wanted, "delete");
-    };
+    const release = this.#neighbours.keep(link, address, false);
+    this.#tickSoon();
+    return release;
   }
 
   /** Deletes the neighbour entries that earlier processes of this product left behind. Returns one line for each. */
   removeNeighbours(): readonly string[] {
     return this.#view.neighbours
-      .filter((entry) => entry.isOurs)
-      .filter(({ link, address }) => this.#request({ link, address }, "delete"))
+      .filter((entry) => entry.isOurs && !entry.isFixed)
+      .filter(({ link, address }) => this.#request({ link, address, how: "delete" }))
       .map(({ link, address }) => `neighbour ${address} on ${this.#view.linkAt(link)?.name ?? link}`);
   }
 
   close(): void {
-    this.#renewal?.cancel();
-    this.#wanted.clear();
-    this.#events.close();
+    this.#isClosed = true;
+    this.#tickTimer?.cancel();
+    this.#reviewTimer?.cancel();
     this.#listeners.clear();
+    this.#followers.clear();
+    for (const socket of [this.#events, this.#routeEvents, this.#requests]) socket.close();
     if (HostNetwork.#ofProcess === this) HostNetwork.#ofProcess = null;
   }
 
-  /**
-   * Requests entries that the kernel does not keep by itself: new ones, those of an interface that was down, and on
-   * older kernels all.
-   */
-  #renew(): void {
-    this.#renewal?.cancel();
-    this.#renewal = this.#wanted.size === 0 ? null : this.#clock.setTimer(RENEW_MS, () => this.#renew());
-    const nowMs = this.#clock.nowMs();
-    for (const wanted of this.#wanted.values()) {
-      const entry = this.#view.neighbour(wanted.link, wanted.address);
-      if (entry?.isFixed === true || this.#view.linkAt(wanted.link)?.isUp !== true) continue;
-      if (entry?.isManaged === true || (entry !== null && nowMs - wanted.requestedMs < USE_MS)) continue;
-      wanted.requestedMs = nowMs;
-      if (this.#canManage) this.#canManage = this.#request(wanted, "managed");
-      if (!this.#canManage) this.#request(wanted, "use");
+  #takeEvents(): void {
+    const messages = this.#events.takeNotifications();
+    if (messages === null) {
+      this.#view = this.#read();
+      this.#changed();
+      return;
+    }
+    for (const message of messages) {
+      const change = routeMessage(message);
+      if (change === null) continue;
+      const isNews = this.#isNews(change);
+      this.#view.apply(change);
+      if (isNews) this.#changed();
     }
   }
 
-  /** Sends a request about a neighbour. False: the kernel refuses it. */
-  #request({ link, address }: Pick<WantedNeighbour, "link" | "address">, how: "managed" | "use" | "delete"): boolean {
-    const socket = new NetlinkSocket(NETLINK_ROUTE);
-    try {
-      socket.ask(neighbourRequest({ link, address, how }));
-      return true;
-    } catch (caught) {
-      if (caught instanceof NetlinkError) return false;
-      throw caught;
-    } finally {
-      socket.close();
-    }
-  }
-
-  #read(): void {
-    const view = new NetworkView();
-    const socket = new NetlinkSocket(NETLINK_ROUTE);
-    try {
-      for (const [type, bytes] of [
-        [RTM_GETLINK, 16],
-        [RTM_GETADDR, 8],
-        [RTM_GETROUTE, 12],
-        [RTM_GETNEIGH, 12],
-      ] as const)
-        for (const answer of socket.ask({ type, flags: NLM_F_DUMP, body: new Uint8Array(bytes) })) {
-          const change = routeMessage(answer);
-          if (change !== null) view.apply(change);
-        }
-    } finally {
-      socket.close();
-    }
-    this.#view = view;
+  /** False for the steps of a confirmation, which leave a neighbour's address as it is. */
+  #isNews(change: RouteMessage): boolean {
+    if (change.kind !== "neighbour" || change.isGone) return true;
+    const { link, address, mac } = change.neighbour;
+    return this.#view.neighbour(link, address)?.mac !== mac;
   }
 
   #changed(): void {
+    this.#reviewSoon();
     for (const listener of [...this.#listeners]) listener();
+  }
+
+  #tickSoon(): void {
+    if (this.#isClosed || (this.#neighbours.isEmpty && this.#followers.size === 0)) return;
+    this.#tickTimer ??= this.#clock.setTimer(NEIGHBOUR_TICK_MS, () => {
+      this.#tickTimer = null;
+      this.#takeEvents(); // after a pause of this process, answers wait here
+      if (this.#neighbours.tick() || this.#clock.nowMs() - this.#reviewedMs >= REVIEW_MS) this.#reviewSoon();
+      this.#tickSoon();
+    });
+  }
+
+  #reviewSoon(): void {
+    if (this.#isClosed) return;
+    const pauseMs = this.#reviewedMs + this.#followers.size * PAUSE_MS_PER_PATH - this.#clock.nowMs();
+    this.#reviewTimer ??= this.#clock.setTimer(Math.max(SETTLE_MS, pauseMs), () => this.#review());
+  }
+
+  #review(): void {
+    this.#takeEvents();
+    this.#reviewTimer = null;
+    this.#reviewedMs = this.#clock.nowMs();
+    for (const follower of this.#followers) {
+      const path = this.#resolve(follower);
+      if (isDeepStrictEqual(path, follower.current)) continue;
+      follower.current = path;
+      follower.changed(path);
+    }
+    if (!this.#haveRoutesChanged) return;
+    this.#haveRoutesChanged = false;
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  #resolve(follower: Follower): Path {
+    const candidates = candidatesOf(follower.query, this.#view);
+    const before = follower.releases;
+    follower.releases = candidates.hops
+      .filter(({ link }) => link.resolvesNeighbours)
+      .map(({ link, address, isRouter }) => this.#neighbours.keep(link.index, address, isRouter));
+    for (const release of before) release();
+    return pathOf(candidates, this.#neighbours);
+  }
+
+  /** False: the kernel refuses the request. */
+  #request(request: NeighbourRequest): boolean {
+    return !this.#isClosed && this.#requests.tryAsk(neighbourRequest(request)) !== null;
+  }
+
+  #read(): NetworkView {
+    const view = new NetworkView((query) => (this.#isClosed ? null : askRoute(this.#requests, query)));
+    for (const [type, bytes] of [
+      [RTM_GETLINK, 16],
+      [RTM_GETADDR, 8],
+      [RTM_GETNEIGH, 12],
+    ] as const)
+      for (const answer of this.#requests.ask({ type, flags: NLM_F_DUMP, body: new Uint8Array(bytes) })) {
+        const change = routeMessage(answer);
+        if (change !== null) view.apply(change);
+      }
+    return view;
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Messages of rtnetlink (rtnetlink(7)) about interfaces, addresses, default routes and neighbours. Numbers are in the
+ * Messages of rtnetlink (rtnetlink(7)) about interfaces, addresses and neighbours. Numbers are in the
  * machine's byte order, which is little-endian on every machine that Node supports.
  *
  *     nlmsghdr   length 4, type 2, flags 2, sequence 4, port 4
@@ -26,9 +26,6 @@ export const RTM_GETLINK = 18;
 const RTM_NEWADDR = 20;
 const RTM_DELADDR = 21;
 export const RTM_GETADDR = 22;
-const RTM_NEWROUTE = 24;
-const RTM_DELROUTE = 25;
-export const RTM_GETROUTE = 26;
 const RTM_NEWNEIGH = 28;
 const RTM_DELNEIGH = 29;
 export const RTM_GETNEIGH = 30;
@@ -38,6 +35,8 @@ export interface Link {
   readonly name: string;
   /** Administratively up. */
   readonly isUp: boolean;
+  /** False for an interface whose next hops need no hardware address: loopback, tunnels, `arp off`. */
+  readonly resolvesNeighbours: boolean;
   /** The cable is connected, and the other end is up. */
   readonly hasCarrier: boolean;
   /** Hardware address as text, "02:00:00:00:00:01"; empty if the interface has none. */
@@ -69,23 +68,15 @@ export interface LinkAddress {
   readonly isUsable: boolean;
 }
 
-/** One next hop of a default route of the main table. */
-export interface DefaultRoute {
-  readonly family: "ipv4" | "ipv6";
-  readonly link: number;
-  readonly router: IpAddress;
-  readonly metric: number;
-}
-
 export interface NeighbourEntry {
   readonly link: number;
   readonly address: IpAddress;
   /** Hardware address. Null: not resolved. */
   readonly mac: string | null;
-  /** True if an operator has set the entry, or if it needs no resolution: the kernel never changes it. */
+  /** True if an operator or a routing daemon has set the entry, or if it needs no resolution. */
   readonly isFixed: boolean;
-  /** True if the kernel keeps the entry resolved. */
-  readonly isManaged: boolean;
+  /** True if the neighbour has answered the kernel's last question. */
+  readonly isConfirmed: boolean;
   /** True if this product has created the entry, possibly in an earlier process. */
   readonly isOurs: boolean;
 }
@@ -93,11 +84,11 @@ export interface NeighbourEntry {
 export type RouteMessage =
   | { readonly kind: "link"; readonly isGone: boolean; readonly link: Link }
   | { readonly kind: "address"; readonly isGone: boolean; readonly address: LinkAddress }
-  | { readonly kind: "default-route"; readonly isGone: boolean; readonly routes: readonly DefaultRoute[] }
   | { readonly kind: "neighbour"; readonly isGone: boolean; readonly neighbour: NeighbourEntry };
 
 export interface NetlinkMessage {
   readonly type: number;
+  readonly flags?: number;
   readonly body: DataView;
 }
 
@@ -109,6 +100,7 @@ export function* netlinkMessages(bytes: Uint8Array): Generator<NetlinkMessage> {
     if (length < NETLINK_HEADER_BYTES || at + length > view.byteLength) return;
     yield {
       type: view.getUint16(at + 4, true),
+      flags: view.getUint16(at + 6, true),
       body: new DataView(view.buffer, view.byteOffset + at + NETLINK_HEADER_BYTES, length - NETLINK_HEADER_BYTES),
     };
     at += (length + 3) & ~3;
@@ -124,9 +116,6 @@ export function routeMessage({ type, body }: NetlinkMessage): RouteMessage | nul
     case RTM_NEWADDR:
     case RTM_DELADDR:
       return addressMessage(body, type === RTM_DELADDR);
-    case RTM_NEWROUTE:
-    case RTM_DELROUTE:
-      return routesMessage(body, type === RTM_DELROUTE);
     case RTM_NEWNEIGH:
     case RTM_DELNEIGH:
       return neighbourMessage(body, type === RTM_DELNEIGH);
@@ -153,6 +142,8 @@ export function attributes(body: DataView, at: number): Attributes {
 }
 
 const IFF_UP = 0x1;
+const IFF_LOOPBACK = 0x8;
+const IFF_NOARP = 0x80;
 const IFF_LOWER_UP = 0x10000;
 const IFLA = {
   address: 1,
@@ -184,6 +175,7 @@ function linkMessage(body: DataView, isGone: boolean): RouteMessage | null {
       index: body.getInt32(4, true),
       name: text(name),
       isUp: (flags & IFF_UP) !== 0,
+      resolvesNeighbours: (flags & (IFF_LOOPBACK | IFF_NOARP)) === 0,
       hasCarrier: (flags & IFF_LOWER_UP) !== 0,
       mac: mac === undefined ? "" : macText(mac),
       mtuBytes: found.get(IFLA.mtu)?.getUint32(0, true) ?? 0,
@@ -229,35 +221,6 @@ function addressMessage(body: DataView, isGone: boolean): RouteMessage | null {
   };
 }
 
-const RT_TABLE_MAIN = 254;
-const RTN_UNICAST = 1;
-const RTA = { link: 4, gateway: 5, metric: 6, several: 9, table: 15 } as const;
-
-function routesMessage(body: DataView, isGone: boolean): RouteMessage | null {
-  // Only default routes are relevant. A server may have a full routing table, so the prefix length is checked first.
-  if (body.byteLength < 12 || body.getUint8(1) !== 0 || body.getUint8(7) !== RTN_UNICAST) return null;
-  const found = attributes(body, 12);
-  if ((found.get(RTA.table)?.getUint32(0, true) ?? body.getUint8(4)) !== RT_TABLE_MAIN) return null;
-  const family = body.getUint8(0) === AF_INET ? "ipv4" : "ipv6";
-  const metric = found.get(RTA.metric)?.getUint32(0, true) ?? 0;
-  const routes: DefaultRoute[] = [];
-  const add = (link: number, gateway: DataView | undefined): void => {
-    const router = gateway === undefined ? null : addressText(gateway);
-    if (router !== null) routes.push({ family, link, router, metric });
-  };
-  const several = found.get(RTA.several);
-  if (several === undefined) add(found.get(RTA.link)?.getUint32(0, true) ?? 0, found.get(RTA.gateway));
-  else
-    for (let at = 0; at + 8 <= several.byteLength;) {
-      const length = several.getUint16(at, true); // struct rtnexthop: length 2, flags 1, weight 1, interface 4
-      if (length < 8 || at + length > several.byteLength) break;
-      const hop = new DataView(several.buffer, several.byteOffset + at, length);
-      add(hop.getUint32(4, true), attributes(hop, 8).get(RTA.gateway));
-      at += (length + 3) & ~3;
-    }
-  return routes.length === 0 ? null : { kind: "default-route", isGone, routes };
-}
-
 /**
  * Marks neighbour entries and routes that this product creates, as `protocol` in iproute2. No routing daemon uses this
  * number.
@@ -266,9 +229,10 @@ export const OUR_PROTOCOL = 170;
 
 const NDA_DST = 1;
 const NDA_PROTOCOL = 12;
-const NDA_FLAGS_EXT = 15;
-const NTF_EXT_MANAGED = 0x01;
+const NTF_EXT_LEARNED = 0x10;
 const NUD_INCOMPLETE = 0x01;
+const NUD_REACHABLE = 0x02;
+const NUD_PROBE = 0x10;
 const NUD_FAILED = 0x20;
 const NUD_NOARP = 0x40;
 const NUD_PERMANENT = 0x80;
@@ -288,8 +252,8 @@ function neighbourMessage(body: DataView, isGone: boolean): RouteMessage | null 
       link: body.getInt32(4, true),
       address,
       mac: isUnresolved || mac === undefined ? null : macText(mac),
-      isFixed: (state & (NUD_PERMANENT | NUD_NOARP)) !== 0,
-      isManaged: ((found.get(NDA_FLAGS_EXT)?.getUint32(0, true) ?? 0) & NTF_EXT_MANAGED) !== 0,
+      isFixed: (state & (NUD_PERMANENT | NUD_NOARP)) !== 0 || (body.getUint8(10) & NTF_EXT_LEARNED) !== 0,
+      isConfirmed: (state & NUD_REACHABLE) !== 0,
       isOurs: found.get(NDA_PROTOCOL)?.getUint8(0) === OUR_PROTOCOL,
     },
   };
@@ -299,10 +263,10 @@ export interface NeighbourRequest {
   readonly link: number;
   readonly address: IpAddress;
   /**
-   * "managed": the kernel keeps the entry resolved from now on (5.16 and later). "use": the kernel resolves the entry
-   * once if it is old.
+   * "use": the kernel creates the entry, and asks by broadcast unless it has an address. "probe": the kernel asks at
+   * the address that it has. "fail": the kernel forgets that address.
    */
-  readonly how: "managed" | "use" | "delete";
+  readonly how: "use" | "probe" | "fail" | "delete";
 }
 
 const NTF_USE = 0x01;
@@ -318,15 +282,15 @@ export function neighbourRequest({ link, address, how }: NeighbourRequest): {
   header.setUint8(0, destination.length === 4 ? AF_INET : AF_INET6);
   header.setInt32(4, link, true);
   if (how === "use") header.setUint8(10, NTF_USE);
+  if (how === "probe" || how === "fail") header.setUint16(8, how === "probe" ? NUD_PROBE : NUD_FAILED, true);
   const parts = [
     new Uint8Array(header.buffer),
     attribute(NDA_DST, destination),
     attribute(NDA_PROTOCOL, Uint8Array.of(OUR_PROTOCOL)),
   ];
-  if (how === "managed") parts.push(attribute(NDA_FLAGS_EXT, Uint8Array.of(NTF_EXT_MANAGED, 0, 0, 0)));
   return {
     type: how === "delete" ? RTM_DELNEIGH : RTM_NEWNEIGH,
-    flags: how === "delete" ? 0 : NLM_F_CREATE | NLM_F_REPLACE,
+    flags: how === "delete" ? 0 : NLM_F_REPLACE | (how === "use" ? NLM_F_CREATE : 0),
     body: joined(parts),
   };
 }
@@ -356,13 +320,13 @@ const text = (value: DataView): string =>
 const macText = (value: DataView): string =>
   Array.from({ length: value.byteLength }, (_, at) => value.getUint8(at).toString(16).padStart(2, "0")).join(":");
 
-function addressText(value: DataView): IpAddress | null {
+export function addressText(value: DataView): IpAddress | null {
   if (value.byteLength === 4) return formatIpv4(value.getUint32(0) as Ipv4);
   if (value.byteLength !== 16) return null;
   return formatIpv6(Array.from({ length: 8 }, (_, group) => value.getUint16(group * 2)));
 }
 
-function addressBytes(address: IpAddress): Uint8Array {
+export function addressBytes(address: IpAddress): Uint8Array {
   const ipv4 = parseIpv4(address);
   const view = new DataView(new ArrayBuffer(ipv4 === null ? 16 : 4));
   if (ipv4 !== null) view.setUint32(0, ipv4);

@@ -9,12 +9,32 @@ import {
   NLMSG_DONE,
   NLMSG_ERROR,
 } from "./netlink-messages.js";
-import { bind, checked, close, MSG_DONTWAIT, onReadable, recvfrom, sendto, socket, SystemError } from "../system.js";
+import {
+  bind,
+  checked,
+  close,
+  getsockopt,
+  MSG_DONTWAIT,
+  onReadable,
+  recvfrom,
+  sendto,
+  socket,
+  SystemError,
+} from "../system.js";
 
 const AF_NETLINK = 16;
 const SOCK_RAW = 3;
 /** Maximum length in bytes of a datagram from the kernel. */
 const BUFFER_BYTES = 65_536;
+
+/** Maximum number of datagrams that one turn of the event loop reads. A full socket holds about 300. */
+const READS_MAX = 1_024;
+/** Flag on the messages of a dump during which the table changed: entries may be missing. */
+const NLM_F_DUMP_INTR = 0x10;
+const DUMP_ATTEMPTS = 5;
+const SOL_SOCKET = 1;
+const SO_MEMINFO = 55;
+const SK_MEMINFO_DROPS = 8;
 
 export const NETLINK_ROUTE = 0;
 export const NETLINK_GENERIC = 16;
@@ -39,6 +59,8 @@ export class NetlinkSocket {
   readonly #fd: number;
   readonly #buffer = new Uint8Array(BUFFER_BYTES);
   #stopWaiting: (() => void) | null = null;
+  #drops = 0;
+  #isClosed = false;
 
   /** `groups` has the bits of the multicast groups whose messages the socket receives. */
   constructor(protocol: number, groups = 0) {
@@ -53,7 +75,25 @@ export class NetlinkSocket {
    * Sends a request and returns the answers, which the kernel sends at once. Throws `NetlinkError` if the kernel
    * refuses.
    */
-  ask({ type, flags = 0, body }: NetlinkRequest): readonly NetlinkMessage[] {
+  ask(request: NetlinkRequest): readonly NetlinkMessage[] {
+    for (let attempt = 1; ; attempt++) {
+      const answers = this.#askOnce(request);
+      if (attempt === DUMP_ATTEMPTS || answers.every(({ flags = 0 }) => (flags & NLM_F_DUMP_INTR) === 0))
+        return answers;
+    }
+  }
+
+  /** As `ask`, but returns null if the kernel refuses. */
+  tryAsk(request: NetlinkRequest): readonly NetlinkMessage[] | null {
+    try {
+      return this.ask(request);
+    } catch (caught) {
+      if (caught instanceof NetlinkError) return null;
+      throw caught;
+    }
+  }
+
+  #askOnce({ type, flags = 0, body }: NetlinkRequest): readonly NetlinkMessage[] {
     const isDump = (flags & NLM_F_DUMP) === NLM_F_DUMP;
     const message = new Uint8Array(NETLINK_HEADER_BYTES + body.length);
     const view = new DataView(message.buffer);
@@ -77,24 +117,31 @@ export class NetlinkSocket {
     }
   }
 
-  /** Calls `heard` for each further message, and `lost` if the kernel had to drop some. */
-  listen(heard: (message: NetlinkMessage) => void, lost: () => void): void {
-    this.#stopWaiting = onReadable(this.#fd, () => {
-      for (;;) {
-        const length = recvfrom(this.#fd, this.#buffer, BUFFER_BYTES, MSG_DONTWAIT, null, null);
-        if (length <= 0) {
-          const { code } = new SystemError("recv(AF_NETLINK)");
-          if (code === "ENOBUFS") lost();
-          return;
-        }
-        for (const message of netlinkMessages(this.#buffer.subarray(0, length))) heard(message);
-      }
-    });
+  /** Calls `readable` while notifications wait. */
+  listen(readable: () => void): void {
+    this.#stopWaiting = onReadable(this.#fd, readable);
+  }
+
+  /** Returns the notifications that wait, or null if the kernel has dropped some: the others are then outdated. */
+  takeNotifications(): readonly NetlinkMessage[] | null {
+    const messages: NetlinkMessage[] = [];
+    for (let reads = 0; reads < READS_MAX; reads++) {
+      const length = recvfrom(this.#fd, this.#buffer, BUFFER_BYTES, MSG_DONTWAIT, null, null);
+      if (length > 0) messages.push(...netlinkMessages(this.#buffer.slice(0, length)));
+      else if (new SystemError("recv(AF_NETLINK)").code !== "ENOBUFS") break;
+    }
+    // ENOBUFS is reported only once, and the event loop may have consumed it. The counter stays.
+    const memory = new Uint32Array(SK_MEMINFO_DROPS + 1);
+    getsockopt(this.#fd, SOL_SOCKET, SO_MEMINFO, memory, Uint32Array.of(memory.byteLength));
+    const before = this.#drops;
+    this.#drops = memory[SK_MEMINFO_DROPS] ?? 0;
+    return this.#drops === before ? messages : null;
   }
 
   close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     this.#stopWaiting?.();
-    this.#stopWaiting = null;
     close(this.#fd);
   }
 }

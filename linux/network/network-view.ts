@@ -1,6 +1,13 @@
-/** The server's interfaces, addresses, default routes and neighbours, from the kernel's messages. */
+/**
+ * The server's interfaces, addresses and neighbours, from the kernel's messages. Routes are not copied: the kernel is
+ * asked for each destination, so policy rules and metrics apply, and a table of a million routes costs nothing.
+ */
 import type { IpAddress } from "../../core/brands.js";
-import type { DefaultRoute, Link, LinkAddress, NeighbourEntry, RouteMessage } from "./netlink-messages.js";
+import type { Link, LinkAddress, NeighbourEntry, RouteMessage } from "./netlink-messages.js";
+import type { Route, RouteQuery } from "./netlink-routes.js";
+
+/** Arbitrary public addresses that stand for "any client" in a look-up of routes. No packet is sent to them. */
+export const ELSEWHERE = { ipv4: "128.0.0.0" as IpAddress, ipv6: "3000::" as IpAddress } as const;
 
 /** Facts about an interface that a process may use towards the router. */
 export interface InterfaceFacts {
@@ -8,7 +15,7 @@ export interface InterfaceFacts {
   /** Unicast addresses that others can reach, in the kernel's order. The kernel uses the first one as source. */
   readonly ipv4: readonly IpAddress[];
   readonly ipv6: readonly IpAddress[];
-  /** Next hops of the default routes through this interface with the lowest metric; null: none. */
+  /** First live next hop of the best default route through this interface; null: none. `router` may be IPv6. */
   readonly router: IpAddress | null;
   readonly routerIpv6: IpAddress | null;
 }
@@ -16,8 +23,13 @@ export interface InterfaceFacts {
 export class NetworkView {
   readonly #links = new Map<number, Link>();
   readonly #addresses = new Map<string, LinkAddress>();
-  readonly #routes = new Map<string, DefaultRoute>();
   readonly #neighbours = new Map<string, NeighbourEntry>();
+  /** Returns the route that the kernel chooses at this moment; null: none. */
+  readonly route: (query: RouteQuery) => Route | null;
+
+  constructor(route: (query: RouteQuery) => Route | null = () => null) {
+    this.route = route;
+  }
 
   apply(message: RouteMessage): void {
     switch (message.kind) {
@@ -30,10 +42,6 @@ export class NetworkView {
         put(this.#addresses, `${address.link} ${address.address}/${address.prefixLength}`, address, message.isGone);
         return;
       }
-      case "default-route":
-        for (const route of message.routes)
-          put(this.#routes, `${route.link} ${route.router} ${route.metric}`, route, message.isGone);
-        return;
       case "neighbour": {
         const { neighbour } = message;
         put(this.#neighbours, `${neighbour.link} ${neighbour.address}`, neighbour, message.isGone);
@@ -52,6 +60,11 @@ export class NetworkView {
 
   linkAt(index: number): Link | null {
     return this.#links.get(index) ?? null;
+  }
+
+  /** Addresses of all interfaces, including link-local and tentative ones. */
+  get addresses(): readonly LinkAddress[] {
+    return [...this.#addresses.values()];
   }
 
   get neighbours(): readonly NeighbourEntry[] {
@@ -74,19 +87,19 @@ export class NetworkView {
       link,
       ipv4: own.filter((address) => !isIpv6(address)).map(({ address }) => address),
       ipv6: own.filter(isIpv6).map(({ address }) => address),
-      router: this.#routerOf(index, "ipv4"),
-      routerIpv6: this.#routerOf(index, "ipv6"),
+      router: this.#routerOf(index, ELSEWHERE.ipv4),
+      routerIpv6: this.#routerOf(index, ELSEWHERE.ipv6),
     };
   }
 
-  #routerOf(link: number, family: DefaultRoute["family"]): IpAddress | null {
-    const routes = [...this.#routes.values()].filter((route) => route.link === link && route.family === family);
-    return routes.sort((a, b) => a.metric - b.metric)[0]?.router ?? null;
+  #routerOf(link: number, destination: IpAddress): IpAddress | null {
+    const hops = this.route({ destination, link })?.hops ?? [];
+    return hops.find((hop) => hop.link === link && !hop.isDead)?.gateway ?? null;
   }
 
   /** Removes everything that belongs to an interface, because the kernel does not report each part of it. */
   #forget(link: number): void {
-    for (const table of [this.#addresses, this.#routes, this.#neighbours])
+    for (const table of [this.#addresses, this.#neighbours])
       for (const [key, entry] of table) if (entry.link === link) table.delete(key);
   }
 }

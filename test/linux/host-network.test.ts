@@ -73,10 +73,10 @@ describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
     expect(ip("neigh show dev eth0")).toBe("");
   });
 
-  it("a neighbour that the kernel knows already is kept resolved", async () => {
+  it("a neighbour that the kernel knows already is asked again", async () => {
     answer(FIRST_MAC);
     const neighbour = new Neighbour("eth0", ROUTER, network);
-    await until(() => /managed/.test(ip("neigh show dev eth0")));
+    await until(() => /PROBE|INCOMPLETE|FAILED/.test(ip("neigh show dev eth0")));
     neighbour.stop();
   });
 

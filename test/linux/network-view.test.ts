@@ -13,7 +13,7 @@ import {
 import { NetworkView } from "../../linux/network/network-view.js";
 import { uplinkOf } from "../../linux/network/uplink.js";
 
-const NEW = { link: 16, address: 20, route: 24, neighbour: 28 } as const;
+const NEW = { link: 16, address: 20, neighbour: 28 } as const;
 const UP = 0x10043;
 
 const u32 = (value: number): Uint8Array => {
@@ -23,8 +23,8 @@ const u32 = (value: number): Uint8Array => {
 };
 const text = (value: string): Uint8Array => new TextEncoder().encode(`${value}\0`);
 const ipv4 = (address: string): Uint8Array => Uint8Array.from(address.split("."), Number);
-const ipv6 = (lastByte: number, first = 0xfd): Uint8Array =>
-  Uint8Array.from({ length: 16 }, (_, at) => (at === 0 ? first : at === 15 ? lastByte : 0));
+const ipv6 = (lastByte: number): Uint8Array =>
+  Uint8Array.from({ length: 16 }, (_, at) => (at === 0 ? 0xfd : at === 15 ? lastByte : 0));
 
 /** One message as it comes from the socket. `isGone`: the type for the removal, which is one higher. */
 function message(type: number, parts: readonly Uint8Array[], isGone = false): Uint8Array {
@@ -50,13 +50,6 @@ const address = (index: number, value: Uint8Array, { flags = 0x80, scope = 0 } =
   attribute(8, u32(flags)),
 ];
 
-const route = (router: Uint8Array, more: readonly Uint8Array[], { length = 0, table = 254 } = {}): Uint8Array[] => [
-  Uint8Array.of(router.length === 4 ? AF_INET : AF_INET6, length, 0, 0, table, 3, 0, 1, 0, 0, 0, 0),
-  ...more,
-];
-const oneHop = (router: Uint8Array, index: number, metric = 0): Uint8Array[] =>
-  route(router, [attribute(5, router), attribute(4, u32(index)), attribute(6, u32(metric))]);
-
 const neighbour = (index: number, to: Uint8Array, state: number, mac?: readonly number[]): Uint8Array[] => [
   Uint8Array.of(to.length === 4 ? AF_INET : AF_INET6, 0, 0, 0),
   u32(index),
@@ -77,7 +70,7 @@ function tell(...messages: readonly Uint8Array[]): void {
 }
 
 describe("facts about an interface", () => {
-  it("are its addresses that others can reach, and the default routers with the lowest metric", () => {
+  it("are its addresses that others can reach", () => {
     tell(
       message(NEW.link, link(2, "eth0", { mtu: 9000 })),
       message(NEW.address, address(2, ipv4("169.254.0.9"), { scope: 253 })),
@@ -86,21 +79,11 @@ describe("facts about an interface", () => {
       message(NEW.address, address(2, ipv6(7), { flags: 0x40 })), // tentative
       message(NEW.address, address(2, ipv6(8), { flags: 0x01 })), // temporary
       message(NEW.address, address(2, ipv6(9))),
-      message(NEW.route, oneHop(ipv4("10.0.0.2"), 2, 200)),
-      message(NEW.route, oneHop(ipv4("10.0.0.1"), 2, 100)),
-      message(NEW.route, oneHop(ipv4("10.9.0.1"), 3, 1)),
-      message(
-        NEW.route,
-        route(ipv4("10.0.0.3"), [attribute(5, ipv4("10.0.0.3")), attribute(4, u32(2))], { table: 100 }),
-      ),
-      message(NEW.route, oneHop(ipv6(1, 0xfe), 2)),
     );
     expect(view.facts(2)).toMatchObject({
       link: { name: "eth0", mtuBytes: 9000, isUp: true, hasCarrier: true },
       ipv4: ["10.0.0.5", "10.0.0.6"],
       ipv6: ["fd00::9"],
-      router: "10.0.0.1",
-      routerIpv6: "fe00::1",
     });
   });
 
@@ -117,14 +100,6 @@ describe("facts about an interface", () => {
       message(NEW.link, withKind(4, "vlan", [namespace])),
     );
     expect([2, 3, 4].map((index) => view.linkAt(index)!.hasFarEnd)).toEqual([true, false, false]);
-  });
-
-  it("include the next hops of a multipath default route", () => {
-    const hop = (index: number, router: Uint8Array): Uint8Array =>
-      joined([Uint8Array.of(16, 0, 0, 0), u32(index), attribute(5, router)]);
-    const hops = joined([hop(2, ipv4("10.0.0.1")), hop(3, ipv4("10.1.0.1"))]);
-    tell(message(NEW.link, link(3, "eth1")), message(NEW.route, route(ipv4("0.0.0.0"), [attribute(9, hops)])));
-    expect(view.facts(3)?.router).toBe("10.1.0.1");
   });
 
   it("are removed one by one, and all with the interface", () => {
@@ -161,13 +136,12 @@ describe("neighbours", () => {
   });
 
   it("are requested in the kernel's format", () => {
-    const { type, body } = neighbourRequest({ link: 5, address: "10.0.0.1" as IpAddress, how: "managed" });
+    const { type, body } = neighbourRequest({ link: 5, address: "10.0.0.1" as IpAddress, how: "probe" });
     expect(type).toBe(NEW.neighbour);
     expect([...body]).toEqual([
-      ...[2, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0], // struct ndmsg
+      ...[2, 0, 0, 0, 5, 0, 0, 0, 0x10, 0, 0, 0], // struct ndmsg, NUD_PROBE
       ...[8, 0, 1, 0, 10, 0, 0, 1], // NDA_DST
       ...[5, 0, 12, 0, 170, 0, 0, 0], // NDA_PROTOCOL: this product
-      ...[8, 0, 15, 0, 1, 0, 0, 0], // NDA_FLAGS_EXT: NTF_EXT_MANAGED
     ]);
   });
 });
@@ -190,11 +164,11 @@ describe("the way to the router", () => {
     uplinkOf({ interface: "eth0", ...settings }, view);
 
   it("is read from the system, and settings override that", () => {
-    tell(
-      message(NEW.link, link(2, "eth0")),
-      message(NEW.address, address(2, ipv4("10.0.0.5"))),
-      message(NEW.route, oneHop(ipv4("10.0.0.1"), 2)),
+    const hops = [{ link: 2, gateway: "10.0.0.1" as IpAddress, weight: 1, isDead: false }];
+    view = new NetworkView(({ destination }) =>
+      destination.includes(":") ? null : { isLocal: false, hops, mtuBytes: null },
     );
+    tell(message(NEW.link, link(2, "eth0")), message(NEW.address, address(2, ipv4("10.0.0.5"))));
     const read = { interface: "eth0", ownAddress: "10.0.0.5", ownAddressIpv6: null, routerIpv6: null };
     expect(ask()).toEqual({ ...read, router: "10.0.0.1", mtuBytes: 1500 });
     expect(ask({ router: "10.0.0.9" as IpAddress, mtu: 1400 })).toEqual({
