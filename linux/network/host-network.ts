@@ -214,7 +214,7 @@ export class HostNetwork {
     const candidates = candidatesOf(follower.query, this.#view);
     const before = follower.releases;
     follower.releases = candidates.hops
-      .filter(({ link }) => link.resolvesNeighbours)
+      .filter(({ link }) => link.isWithoutArp !== true)
       .map(({ link, address, isRouter }) => this.#neighbours.keep(link.index, address, isRouter));
     for (const release of before) release();
     return pathOf(candidates, this.#neighbours);

@@ -35,8 +35,8 @@ export interface Link {
   readonly name: string;
   /** Administratively up. */
   readonly isUp: boolean;
-  /** False for an interface whose next hops need no hardware address: loopback, tunnels, `arp off`. */
-  readonly resolvesNeighbours: boolean;
+  /** True for an interface whose next hops need no hardware address: loopback, tunnels, `arp off`. */
+  readonly isWithoutArp?: boolean;
   /** The cable is connected, and the other end is up. */
   readonly hasCarrier: boolean;
   /** Hardware address as text, "02:00:00:00:00:01"; empty if the interface has none. */
@@ -175,7 +175,7 @@ function linkMessage(body: DataView, isGone: boolean): RouteMessage | null {
       index: body.getInt32(4, true),
       name: text(name),
       isUp: (flags & IFF_UP) !== 0,
-      resolvesNeighbours: (flags & (IFF_LOOPBACK | IFF_NOARP)) === 0,
+      isWithoutArp: (flags & (IFF_LOOPBACK | IFF_NOARP)) !== 0,
       hasCarrier: (flags & IFF_LOWER_UP) !== 0,
       mac: mac === undefined ? "" : macText(mac),
       mtuBytes: found.get(IFLA.mtu)?.getUint32(0, true) ?? 0,

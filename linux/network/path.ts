@@ -89,7 +89,7 @@ export function pathOf(candidates: Candidates, neighbours: Pick<NeighbourKeeper,
     const silence = `${isRouter ? "router " : ""}${address} does not answer on ${link.name}`;
     const problem = linkProblem(link) ?? (isSilent ? silence : null);
     if (problem !== null) problems.push(problem);
-    else if (mac !== null || !link.resolvesNeighbours) hops.push({ ...hop, mac: mac ?? "" });
+    else if (mac !== null || link.isWithoutArp === true) hops.push({ ...hop, mac: mac ?? "" });
   }
   const isBroken = problems.length > 0 && problems.length === candidates.hops.length;
   return { kind: candidates.kind, hops, problem: isBroken ? [...new Set(problems)].join("; ") : candidates.problem };

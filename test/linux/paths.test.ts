@@ -87,7 +87,7 @@ describe.skipIf(!isRoot)("the path to a destination (needs root)", () => {
   });
 
   it("may have an IPv6 router for IPv4, and several routers for IPv6", async () => {
-    ip("route add default via inet6 fe80::1 dev eth2");
+    ip("route add 0.0.0.0/0 via inet6 fe80::1 dev eth2");
     execFileSync("ip", "-6 route add default nexthop via fd01::1 nexthop via fd02::1".split(" "));
     await follow()("routed, eth2 fe80::1 02");
     await follow({ destination: ELSEWHERE.ipv6 })("routed, eth1 fd01::1 01, eth2 fd02::1 02");
