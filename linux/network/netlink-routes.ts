@@ -101,7 +101,8 @@ function multipathHops(list: DataView): RouteHop[] {
     });
     at += (length + 3) & ~3;
   }
-  return hops;
+  // For IPv6 the kernel puts the hop first that it would choose for this destination.
+  return hops.sort((a, b) => a.link - b.link || (a.gateway ?? "").localeCompare(b.gateway ?? ""));
 }
 
 /** Returns the hops of a nexthop object, which is one hop or a group of single hops. */

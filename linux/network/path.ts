@@ -31,7 +31,7 @@ export interface NextHop {
 export interface Path {
   /** "local": an address of this server, without hops. "direct": on the link. "none": there is no route. */
   readonly kind: "local" | "direct" | "routed" | "none";
-  /** Hops whose interface has a carrier and whose neighbour answers, in the route's order. */
+  /** Hops whose interface has a carrier and whose neighbour answers, in a stable order. */
   readonly hops: readonly NextHop[];
   /** Why packets cannot be sent. Null: they can, or a first answer of a neighbour is awaited for some 100 ms. */
   readonly problem: string | null;
