@@ -9,7 +9,7 @@ import { type BpfMap, BpfObject, programFile } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { interfaceIndex, interfaceNames } from "../network/interfaces.js";
 import { HOOK_KINDS, type HookKind, hookKind, type PlaceAtHook, TcHook } from "./tc-hook.js";
-import { kernelIsAtLeast } from "../kernel-version.js";
+import { kernelFeatures } from "./features.js";
 
 /**
  * Kind of an interface by what it leads to: the router ("wire"), one machine ("cable"), or a bridge with machines and
@@ -114,7 +114,7 @@ const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap<string
   new Map(names.map((name) => [name, object.map(name).fd]));
 
 /** Value of the programs' constant `ipv6_flag`. */
-export const ipv6Flag = (): number => (kernelIsAtLeast(6, 16) ? BPF_F_IPV6 : 0);
+export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BPF_F_IPV6 : 0);
 
 export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()): BpfObject {
   return new BpfObject(OBJECT, Uint32Array.of(ipv6Flag(), 0), shared);

@@ -15,7 +15,7 @@ import { isIpv4Words } from "../../packet/address-words.js";
 import { BpfMap } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, writeAddress } from "./host-programs.js";
-import { kernelIsAtLeast } from "../kernel-version.js";
+import { kernelFeatures } from "./features.js";
 import type { FrameAddresses } from "../ports/packet-port.js";
 import { ENDPOINT_BYTES, ENDPOINT_KEY_BYTES, type EndpointRecord, type NewConnections } from "./new-connections.js";
 import { idleMs, seenNow } from "./seen-clock.js";
@@ -76,7 +76,7 @@ export class KnownFlows implements KernelFlows {
   readonly #keys = new Uint8Array(WAITING * KEY_BYTES);
   readonly #values = new Uint8Array(WAITING * FLOW_BYTES);
   #waiting = 0;
-  readonly #mayMixFamilies = kernelIsAtLeast(6, 3);
+  readonly #mayMixFamilies = kernelFeatures().canDecapsulateOtherFamily;
   #muxKeys = new Map<string, DataView>();
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
