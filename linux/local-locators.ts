@@ -1,0 +1,92 @@
+/**
+ * The Host Agent tells a MUX on the same server which locators are its own, and at which interface it takes tunnel
+ * packets. The routing table cannot say that: it sends a container's locator to the container, past the agent.
+ *
+ * The agent listens on an abstract Unix socket, and sends a line of JSON to each new client and after each change.
+ */
+import { connect, createServer, type Socket } from "node:net";
+import { createInterface } from "node:readline";
+import { z } from "zod";
+import type { IpAddress } from "../core/brands.js";
+import { ipAddress } from "../runtime/setting-parts.js";
+
+const SOCKET = "\0ananta-locators";
+/** Delay in ms between attempts to connect or to listen. */
+const RETRY_MS = 250;
+
+export interface LocalLocators {
+  readonly interface: string;
+  readonly locators: readonly IpAddress[];
+}
+
+const message = z.object({ interface: z.string(), locators: z.array(ipAddress) });
+
+/** The agent's end. It keeps no process alive. */
+export class LocatorPublisher {
+  readonly #clients = new Set<Socket>();
+  readonly #server = createServer((client) => this.#accept(client)).unref();
+  #line = "";
+  #retry: NodeJS.Timeout | undefined;
+
+  constructor() {
+    const listen = (): void => void this.#server.listen(SOCKET);
+    this.#server.on("error", () => (this.#retry = setTimeout(listen, RETRY_MS).unref())); // a predecessor is ending
+    listen();
+  }
+
+  publish(locators: LocalLocators): void {
+    const line = `${JSON.stringify(locators)}\n`;
+    if (line === this.#line) return;
+    this.#line = line;
+    for (const client of this.#clients) {
+      // A client that has not read the earlier lines connects again when it wakes up.
+      if (client.writableLength > 0) client.destroy();
+      else client.write(line);
+    }
+  }
+
+  close(): void {
+    clearTimeout(this.#retry);
+    this.#server.close();
+    for (const client of this.#clients) client.destroy();
+  }
+
+  #accept(client: Socket): void {
+    this.#clients.add(client);
+    client.on("error", () => undefined); // "close" follows
+    client.on("close", () => this.#clients.delete(client));
+    client.unref().resume().write(this.#line);
+  }
+}
+
+/**
+ * The MUX's end. The end of an agent is not reported, because its programs go on serving known flows. Returns a
+ * function that stops following.
+ */
+export function followLocators(changed: (locators: LocalLocators) => void): () => void {
+  let socket: Socket;
+  let retry: NodeJS.Timeout | undefined;
+  const reconnect = (): void => void (retry = setTimeout(open, RETRY_MS).unref());
+  function open(): void {
+    socket = connect(SOCKET).unref().on("close", reconnect);
+    socket.on("error", () => undefined); // no agent runs here; "close" follows
+    const lines = createInterface({ input: socket }).on("error", () => undefined);
+    lines.on("line", (line) => {
+      const locators = parse(line);
+      if (locators !== null) changed(locators);
+    });
+  }
+  open();
+  return () => {
+    clearTimeout(retry);
+    socket.off("close", reconnect).destroy();
+  };
+}
+
+function parse(line: string): LocalLocators | null {
+  try {
+    return message.parse(JSON.parse(line));
+  } catch {
+    return null; // the agent has ended within the line
+  }
+}
