@@ -16,8 +16,11 @@
  * (S3) No event of a stream is passed on after the stream was given up.
  * (S4) A pause of this process does not count as silence of the replica: late timers extend the time limit.
  * (S5) A stream is active at most once, until it ends. Requests made on it while it was active end with it.
+ * (S6) Both time limits grow with slow answers, and when they expire while no other replica does better. A slow name
+ * server or a busy replica would otherwise never be reached.
  */
 import { AnantaError } from "../core/errors.js";
+import { Patience } from "../core/patience.js";
 import type { Random } from "../core/random.js";
 import { backoffMs, isTransient } from "../core/retry.js";
 import type { Channel, Clock, Log, MessageStream, Method, Network, Timer } from "./env.js";
@@ -137,10 +140,16 @@ const PREFER_SLOWEST = 32;
  * that has restarted.
  */
 const FIRST_RETRY_MS = 50;
+/** (S6) Time in ms up to which `openMs` grows. A resolver asks its second name server after 5 s. */
+const OPEN_MAX_MS = 12_000;
+/** (S6) Time in ms up to which `silenceMs` grows. */
+const SILENCE_MAX_MS = 3_000;
 
 export class DualStream<Out, In> {
   readonly #options: DualStreamOptions<Out, In>;
   readonly #random: Random;
+  readonly #opening: Patience;
+  readonly #silence: Patience;
   /** Replicas in the order of this client. */
   #rotation: readonly string[];
   readonly #slots: [Slot<Out, In>, Slot<Out, In>] = [{ kind: "idle" }, { kind: "idle" }];
@@ -159,6 +168,8 @@ export class DualStream<Out, In> {
   constructor(options: DualStreamOptions<Out, In>) {
     this.#options = options;
     this.#random = options.random.fork();
+    this.#opening = new Patience(options.timings.openMs, OPEN_MAX_MS);
+    this.#silence = new Patience(options.timings.silenceMs, SILENCE_MAX_MS);
     this.#rotation = shuffled(options.addresses, this.#random);
   }
 
@@ -317,7 +328,11 @@ export class DualStream<Out, In> {
       return;
     }
     const line = new Line(network.connect(address), method, clock.nowMs());
-    const timer = clock.setTimer(timings.openMs, () => this.#fail(index, "no welcome"));
+    const openMs = this.#opening.limitMs(clock.nowMs());
+    const timer = clock.setTimer(openMs, () => {
+      if (this.#active === null) this.#opening.waited(openMs, clock.nowMs()); // (S6)
+      this.#fail(index, "no welcome");
+    });
     this.#slots[index] = { kind: "opening", line, timer };
     line.listen({
       message: (message) => this.#receive(index, line, message),
@@ -342,8 +357,10 @@ export class DualStream<Out, In> {
 
   #receive(index: 0 | 1, line: Line<Out, In>, message: In): void {
     const { clock, log, user } = this.#options;
-    line.heardAtMs = clock.nowMs();
     const slot = this.#slots[index];
+    const nowMs = clock.nowMs();
+    (slot.kind === "opening" ? this.#opening : this.#silence).waited(nowMs - line.heardAtMs, nowMs); // (S6)
+    line.heardAtMs = nowMs;
     if (slot.kind === "opening") {
       let welcome: boolean;
       try {
@@ -355,7 +372,7 @@ export class DualStream<Out, In> {
       }
       if (welcome) {
         slot.timer.cancel();
-        line.readyAtMs = clock.nowMs();
+        line.readyAtMs = nowMs;
         this.#slots[index] = { kind: "ready", line };
         log.debug("stream to a replica is ready", { replica: line.address });
       }
@@ -434,7 +451,10 @@ export class DualStream<Out, In> {
         const slot = this.#slots[index];
         if (slot.kind !== "ready") continue;
         if (lateMs > periodMs) slot.line.heardAtMs += lateMs; // (S4)
-        if (nowMs - slot.line.heardAtMs >= timings.silenceMs) this.#fail(index, "silent");
+        const silenceMs = this.#silence.limitMs(nowMs);
+        if (nowMs - slot.line.heardAtMs < silenceMs) continue;
+        if (slot.line === this.#active && this.standby === null) this.#silence.waited(silenceMs, nowMs); // (S6)
+        this.#fail(index, "silent");
       }
     });
   }
