@@ -3,10 +3,12 @@
  * (I1) `muxSafeIndex` is the smallest index in force over all live MUXes. It never exceeds the index applied here, and
  * never decreases. Without a joined MUX it is the applied index, and nothing is granted.
  * (I2) A MUX is declared lost only when this leader has not heard it for lease + withdrawal + margin, and has led for
- * at least as long without a stall of its event loop. By then the MUX has withdrawn its routes by its own clock, which
- * started when it *sent* the renewal. Apply refuses to remove the last MUX.
+ * at least as long without a stall of its event loop. By then the lease has ended by the MUX's own clock, which started
+ * when it *sent* the renewal, and a peer has relieved it, if there is one. Apply refuses to remove the last MUX.
+ * (I3) The leader waits longer while MUXes that were silent keep coming back: they are late, and not dead.
  */
 import type { LogIndex, MuxId } from "../../core/brands.js";
+import { Patience } from "../../core/patience.js";
 import type { Clock, Log } from "../../runtime/env.js";
 import type { StateMachine } from "../state/state-machine.js";
 
@@ -23,6 +25,8 @@ export const MUX_TIMINGS: MuxTimings = { leaseMs: 2_000, withdrawMs: 1_000, marg
  * are due every 100 ms.
  */
 const STALL_MS = 500;
+/** (I3) Longest wait in ms for a silent MUX, unless a longer one is configured. Grants wait as long for a dead one. */
+const PATIENCE_MAX_MS = 10_000;
 
 /** Index that a MUX has in force, as far as this replica knows. */
 export interface MuxReport {
@@ -43,7 +47,7 @@ export class MuxPoolManagement {
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #state: Pick<StateMachine, "muxes" | "appliedIndex">;
-  readonly #timings: MuxTimings;
+  readonly #patience: Patience;
   readonly #lose: (muxId: MuxId, incarnation: number) => void;
   readonly #heard = new Map<string, Heard>();
   /** Live processes that have not reported to this leader yet, with the time in ms at which they were first seen. */
@@ -62,7 +66,8 @@ export class MuxPoolManagement {
     this.#clock = options.clock;
     this.#log = options.log;
     this.#state = options.state;
-    this.#timings = options.timings;
+    const { leaseMs, withdrawMs, marginMs } = options.timings;
+    this.#patience = new Patience(leaseMs + withdrawMs + marginMs, PATIENCE_MAX_MS);
     this.#lose = options.lose;
   }
 
@@ -96,6 +101,10 @@ export class MuxPoolManagement {
   report(report: MuxReport): void {
     if (this.#leadingSinceMs === null) return;
     const known = this.#heard.get(processOf(report));
+    const nowMs = this.#clock.nowMs();
+    // (I3) Silence during a stall of this process says nothing about the MUX.
+    if (known !== undefined && nowMs - known.heardAtMs <= this.leadingMs())
+      this.#patience.waited(nowMs - known.heardAtMs, nowMs);
     // Messages of two streams can arrive out of order. Index and renewal of one process only grow.
     const index = known !== undefined && known.index > report.index ? known.index : report.index;
     const renewal = known !== undefined && known.renewal > report.renewal ? known.renewal : report.renewal;
@@ -104,7 +113,7 @@ export class MuxPoolManagement {
       bootId: report.bootId,
       index,
       renewal,
-      heardAtMs: this.#clock.nowMs(),
+      heardAtMs: nowMs,
     });
   }
 
@@ -144,9 +153,9 @@ export class MuxPoolManagement {
     const live = this.#state.muxes().filter((mux) => mux.state === "live");
     const unheard = live.map(processOf).filter((key) => !this.#heard.has(key));
     this.#unheard = new Map(unheard.map((key) => [key, this.#unheard.get(key) ?? nowMs]));
-    const patienceMs = this.#timings.leaseMs + this.#timings.withdrawMs + this.#timings.marginMs;
+    const patienceMs = this.#patience.limitMs(nowMs);
     if (nowMs - this.#leadingSinceMs < patienceMs) return;
-    const present = new Set(this.#state.muxes().map(processOf));
+    const present = new Set(live.map(processOf));
     for (const [key, { heardAtMs }] of this.#heard)
       if (!present.has(key) && nowMs - heardAtMs > patienceMs) this.#heard.delete(key);
     if (live.length === 1) return; // the last MUX is never lost, because then no VIP would be announced

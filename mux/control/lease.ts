@@ -9,9 +9,9 @@
  * (L1) The lease begins when the confirmed renewal was *sent*, by the monotonic clock. It therefore never ends later
  * than the leader assumes, whatever delays the network had.
  * (L2) An expired lease alone does not make the MUX withdraw its routes: without Managers nobody can have granted
- * anything new, and the tables in force stay right. The MUX withdraws as soon as a heartbeat proves that a quorum
+ * anything new, and the tables in force stay right. The lease is lost as soon as a heartbeat proves that a quorum
  * worked after the expiry, under a leader that has led for at least one lease. A younger leader cannot have declared
- * any MUX lost, and after an outage of the Managers the MUXes must not all withdraw at once.
+ * any MUX lost.
  * (L3) A MUX that lags the log for longer than a lease stops renewing, so that the others need not wait for it for
  * ever.
  */
@@ -26,7 +26,7 @@ export type LeaseState =
   | "held"
   /** Expired, and nothing proves that the Managers have worked since. The MUX keeps forwarding and announcing (L2). */
   | "over"
-  /** Expired, and a quorum has worked since. The MUX withdraws its routes. */
+  /** Expired, and a quorum has worked since. The MUX withdraws its routes if a peer relieves it. */
   | "lost";
 
 export class Lease {

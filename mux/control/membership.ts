@@ -1,20 +1,21 @@
 /**
  * [pure] The membership of a MUX in its pool, as a state machine from process start to the end.
  *
- *     catching-up --caught up--> joining --is a member--> joined --lease held--> announcing
- *          ^                                                 |                       |
- *          |                                                 +---- lease lost -------+--> withdrawn
- *          |                                                                                 | withdrawMs
- *          +----- no longer a member: lost, or has left -------------------------------  leaving
+ *     catching-up --caught up--> joining --is a member--> joined --lease held, or alone--> announcing
+ *          ^                                                 |                                 |
+ *          |                                                 +---- lease lost, and relieved ---+--> withdrawn
+ *          |                                                                                           | withdrawMs
+ *          +----- no longer a member: lost, or has left -----------------------------------------  leaving
  *
  *     announcing <--drained by an operator, undrained--> drained
  *     announcing <--lags behind its peers, caught up--> stale
  *     any state --a member has this name and another boot id--> replaced: never announces again
  *     any state --stop--> withdrawn, leaving --no longer a member--> stopped
  *
- * (M1) Routes are announced only in `announcing`: joinedIndex is in force here, and the lease is held.
- * (M2) Each membership has its own incarnation. After a lost lease the MUX leaves and joins again, so that a pending
- * proposal to declare it lost cannot affect it while it announces.
+ * (M1) Only a drain or a stop takes away the last routes of a VIP. For any other reason a MUX withdraws only when a
+ * peer has relieved it (peers/cover.ts), and it stands in, in whatever state, when it hears no member that announces.
+ * (M2) Each membership has its own incarnation. After a withdrawal for a lost lease the MUX leaves and joins again, so
+ * that a pending proposal to declare it lost cannot affect it while it announces.
  * (M3) A request is repeated with the same origin until it has an effect or is refused for good, and never after that.
  * (M4) A drained MUX announces nothing and stays a member: it renews its lease and forwards the packets that still
  * arrive.
@@ -23,6 +24,7 @@
  */
 import type { LogIndex } from "../../core/brands.js";
 import type { MuxPeerItem } from "../../dataplane/mux-items.js";
+import type { Standing } from "../peers/peer-channel.js";
 import type { LeaseState } from "./lease.js";
 
 export interface Origin {
@@ -46,7 +48,7 @@ export type MembershipAction =
   | { readonly kind: "leave"; readonly origin: Origin; readonly incarnation: number };
 
 /** State of the rest of the MUX, from which the next step follows. */
-export interface MembershipFacts {
+export interface MembershipFacts extends Standing {
   /** Log index in force here; 0: none. */
   readonly inForce: LogIndex;
   /** True once the index in force reaches what the active replica had applied when it sent its welcome. */
@@ -54,8 +56,6 @@ export interface MembershipFacts {
   /** Member with this MUX's name in the projection in force, or null. */
   readonly self: MuxPeerItem | null;
   readonly lease: LeaseState;
-  /** True if this MUX lags behind the other MUXes of the pool (peers/staleness.ts). */
-  readonly isStale: boolean;
 }
 
 export interface MembershipTimings {
@@ -71,6 +71,9 @@ export class Membership {
   private readonly timings: MembershipTimings;
   private readonly nextOrigin: () => Origin;
   private stopping = false;
+  private isAnnouncing = false;
+  /** True if this process has been a member, and was not drained when it last was. */
+  private mayStandIn = false;
 
   constructor(bootId: string, timings: MembershipTimings, nextOrigin: () => Origin) {
     this.bootId = bootId;
@@ -79,7 +82,7 @@ export class Membership {
   }
 
   get announces(): boolean {
-    return this.state.kind === "announcing"; // (M1)
+    return this.isAnnouncing;
   }
 
   /**
@@ -92,12 +95,15 @@ export class Membership {
       before = this.state;
       this.state = this.next(before, facts, nowMs);
     }
+    if (facts.self?.bootId === this.bootId) this.mayStandIn = facts.self.drained !== true;
+    this.isAnnouncing = this.state.kind === "announcing" || this.standsIn(facts);
     return this.due(nowMs);
   }
 
   /** Withdraws the routes now, leaves after `graceMs`, and does not join again. */
   stop(nowMs: number, graceMs: number): void {
     this.stopping = true;
+    this.isAnnouncing = false;
     const { kind } = this.state;
     if (kind === "joined" || kind === "announcing" || kind === "drained" || kind === "stale")
       this.state = { kind: "withdrawn", untilMs: nowMs + graceMs };
@@ -118,8 +124,16 @@ export class Membership {
       this.state = { ...state, askAtMs: Math.min(state.askAtMs, nowMs) };
   }
 
+  /** True if a MUX on its way out of the pool and back must announce (M1). */
+  private standsIn({ cover }: MembershipFacts): boolean {
+    const { kind } = this.state;
+    if (this.stopping || !this.mayStandIn || kind === "replaced" || kind === "stale") return false;
+    return this.isAnnouncing ? cover !== "relieved" : cover === "alone";
+  }
+
   private next(state: MembershipState, facts: MembershipFacts, nowMs: number): MembershipState {
-    const { self, lease } = facts;
+    const { self, lease, cover } = facts;
+    const mustWithdraw = lease === "lost" && cover === "relieved"; // (M1)
     const isOurs = self !== null && self.bootId === this.bootId;
     switch (state.kind) {
       case "catching-up":
@@ -128,19 +142,21 @@ export class Membership {
         return isOurs ? { kind: "joined", incarnation: self.incarnation, joinedIndex: self.joinedIndex } : state;
       case "joined":
         if (!isOurs) return this.gone(self);
-        if (lease === "lost") return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
-        if (lease !== "held" || facts.inForce < state.joinedIndex) return state;
+        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
+        if ((lease !== "held" && cover !== "alone") || facts.inForce < state.joinedIndex) return state;
         return { kind: memberState(self, facts), incarnation: state.incarnation };
       case "announcing":
       case "drained":
       case "stale": {
         if (!isOurs) return this.gone(self);
-        if (lease === "lost") return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
+        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
         const kind = memberState(self, facts);
         return kind === state.kind ? state : { kind, incarnation: state.incarnation };
       }
       case "withdrawn":
         if (!isOurs) return this.gone(self);
+        if (cover === "alone" && !this.stopping)
+          return { kind: memberState(self, facts), incarnation: self.incarnation };
         if (nowMs < state.untilMs) return state;
         return { kind: "leaving", incarnation: self.incarnation, origin: this.nextOrigin(), askAtMs: nowMs }; // (M2)
       case "leaving":
@@ -168,7 +184,7 @@ export class Membership {
   }
 }
 
-/** Returns the state of a member whose lease is not lost. */
+/** Returns the state of a member that need not withdraw for its lease. */
 function memberState(self: MuxPeerItem, { isStale }: MembershipFacts): "announcing" | "drained" | "stale" {
   if (self.drained === true) return "drained"; // (M4)
   return isStale ? "stale" : "announcing"; // (M5)

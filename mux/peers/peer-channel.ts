@@ -4,7 +4,7 @@
  *
  *     control: index in force, lease, announcing --> report() --> one signed message per peer, every 500 ms --> out
  *     message to this MUX --> receive(): known sender? signed? for this process? new? --> Staleness
- *     control <-- isStale;   relay <-- isLeased(peer)
+ *     control <-- isStale, cover;   relay <-- isLeased(peer)
  *
  * Nothing is sent or accepted without the master key of the site, or before control has reported a status. Packets that
  * peers relay are not signed: they can do no more than a client's own packet, and are not relayed again (P1 of the
@@ -20,6 +20,7 @@ import { udpPacketBytes, writeUdpPacket } from "../../packet/build.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import type { PacketHeader } from "../../packet/header.js";
 import { UDP_HEADER_BYTES } from "../../packet/udp.js";
+import { type Cover, coverOf, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
 import {
   isForProcess,
   PEER_MESSAGE_BYTES,
@@ -29,7 +30,7 @@ import {
   readPeerMessage,
   writePeerMessage,
 } from "./peer-message.js";
-import { Staleness, type Progress } from "./staleness.js";
+import { Staleness, STATUS_MS, type Progress } from "./staleness.js";
 
 const REPORT_MS = 500;
 /** Maximum number of former members that still get messages: as many as a pool may lose at once. */
@@ -46,6 +47,13 @@ export interface OwnStatus extends Progress {
   readonly bootId: string;
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+}
+
+/** Place of this MUX among the others. */
+export interface Standing {
+  /** True if it lags behind the pool, and must not announce (staleness.ts). */
+  readonly isStale: boolean;
+  readonly cover: Cover;
 }
 
 /** The pool, as the tables have it. */
@@ -89,6 +97,11 @@ export class PeerChannel {
    */
   #former: readonly Peer[] = [];
   #self: Peer | null = null;
+  /** Latest membership of this process. A former member sends nothing, but must learn whether the others announce. */
+  #addressee: Peer | null = null;
+  /** Time in ms from which silence of the peers means something: they first have to learn of this process. */
+  #listensFromMs = Number.POSITIVE_INFINITY;
+  #lapse = nextLapse(NO_LAPSE);
   #generation = -1;
   #bootId: string | null = null;
   #master: Uint8Array | null = null;
@@ -107,15 +120,24 @@ export class PeerChannel {
     this.#address = (address >>> 0) as Ipv4;
   }
 
-  /**
-   * Sets the current status of this MUX. Returns true if it is stale and must not announce (staleness.ts). Call at
-   * least every 100 ms.
-   */
-  report(own: OwnStatus, nowMs: number): boolean {
+  /** Sets the current status of this MUX. Call at least every 100 ms. */
+  report(own: OwnStatus, nowMs: number): Standing {
     const before = this.#own;
     if (before?.isLeased !== own.isLeased || before.isAnnouncing !== own.isAnnouncing) this.#reportAtMs = nowMs;
+    if (before?.isLeased === true && !own.isLeased) this.#lapse = nextLapse(this.#lapse);
     this.#own = own;
     this.#follow();
+    return { isStale: this.#isStale(own, nowMs), cover: this.#cover(nowMs) };
+  }
+
+  #cover(nowMs: number): Cover {
+    if (this.#addressee !== null) this.#listensFromMs = Math.min(this.#listensFromMs, nowMs + STATUS_MS);
+    const statuses = this.#peers.flatMap(({ item }) => this.#staleness.statusOf(item.muxId, nowMs) ?? []);
+    const cover = coverOf(statuses, this.#lapse);
+    return cover === "alone" && this.#peers.length > 0 && nowMs < this.#listensFromMs ? "covered" : cover;
+  }
+
+  #isStale(own: OwnStatus, nowMs: number): boolean {
     if (this.#key === null || this.#self === null) return false;
     const { incarnation } = this.#self.item;
     if (this.#incarnation !== incarnation) this.#quietUntilMs = nowMs + REPORT_MS;
@@ -136,8 +158,10 @@ export class PeerChannel {
     )
       return;
     const { muxId, incarnation } = this.#self.item;
-    for (const { item, address, mark } of [...this.#peers, ...this.#former]) {
-      const message = { ...own, from: muxId, to: item.muxId, incarnation, sequence: ++this.#sequence };
+    for (const [place, { item, address, mark }] of [...this.#peers, ...this.#former].entries()) {
+      const known = this.#staleness.statusOf(item.muxId, nowMs)?.lapse ?? NO_LAPSE;
+      const lapses = { lapse: this.#lapse, knownLapse: place < this.#peers.length ? known : NOT_A_MEMBER };
+      const message = { ...own, ...lapses, from: muxId, to: item.muxId, incarnation, sequence: ++this.#sequence };
       writePeerMessage(this.#payload, message, mark, this.#key);
       const fields = {
         source: this.#address,
@@ -162,7 +186,7 @@ export class PeerChannel {
     this.#follow();
     const payloadAt = header.transportOffset + UDP_HEADER_BYTES;
     const end = header.offset + header.totalBytes;
-    if (this.#key === null || this.#self === null) return DROP.peer_early;
+    if (this.#key === null || this.#addressee === null) return DROP.peer_early;
     if (end - payloadAt !== PEER_MESSAGE_BYTES) return DROP.peer_forged;
     if (!this.#checks.take(nowMs)) return DROP.peer_limit;
     const bytes = batch.arena.subarray(payloadAt, end);
@@ -173,17 +197,18 @@ export class PeerChannel {
     if (peer === undefined) return DROP.unknown_peer; // this MUX itself, or a member that the tables do not have yet
     if (peer.address !== header.source3) return DROP.peer_forged; // one MUX signed it, another one sent it
     // The sender may have a newer incarnation than this MUX knows, but never an older one.
-    if (to !== this.#self.item.muxId || !isForProcess(bytes, this.#self.mark)) return DROP.peer_stale;
+    if (to !== this.#addressee.item.muxId || !isForProcess(bytes, this.#addressee.mark)) return DROP.peer_stale;
     if (incarnation < peer.item.incarnation) return DROP.peer_stale;
     const verdict = this.#window.admit(from, incarnation, sequence);
     if (verdict !== "fresh") return verdict === "replayed" ? DROP.peer_replayed : DROP.peer_stale;
     this.#received++;
-    const { isLeased, isAnnouncing, clusterEpoch, index } = message;
+    const { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index } = message;
     const newest = this.#newest.get(from);
     const isOvertaken = newest?.incarnation === incarnation && newest.sequence > sequence;
     if (isOvertaken) return NO_FAULT;
     this.#newest.set(from, { incarnation, sequence });
-    const status = { isLeased, isAnnouncing, clusterEpoch, index, heardAtMs: nowMs };
+    if (lapse !== (this.#staleness.statusOf(from, nowMs)?.lapse ?? lapse)) this.#reportAtMs = nowMs; // the peer waits
+    const status = { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index, heardAtMs: nowMs };
     this.#staleness.received(from, status, this.#own ?? NOTHING);
     return NO_FAULT;
   }
@@ -231,6 +256,7 @@ export class PeerChannel {
     // This process sends nothing before its own join, or after another process has taken its place. Signed with the
     // other process's incarnation, its messages would make that process's messages look stale or replayed.
     this.#self = self === null || self.bootId !== bootId ? null : peerOf(self);
+    this.#addressee = this.#self ?? this.#addressee;
     this.#peers = this.#pool
       .members()
       .filter((item) => item.muxId !== self?.muxId)

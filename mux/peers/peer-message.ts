@@ -5,7 +5,8 @@
  *     0   4  "APS1"
  *     4   1  1: the lease is held, else 0
  *     5   1  1: it announces VIPs, else 0
- *     6   2  0
+ *     6   1  number of the sender's latest lapse of its lease (cover.ts)
+ *     7   1  number of the receiver's latest lapse, as far as the sender knows
  *     8   4  id of the sender
  *
  * Invariants
@@ -28,6 +29,8 @@ const MARK_AT = 48;
 interface PeerMessage {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+  readonly lapse: number;
+  readonly knownLapse: number;
   readonly from: number;
   readonly to: number;
   /** Integers up to 2^53 - 1, as are `sequence`, `clusterEpoch` and `index`. */
@@ -57,7 +60,8 @@ export function writePeerMessage(bytes: Uint8Array, message: PeerMessage, mark: 
   view.setUint32(0, MAGIC);
   view.setUint8(4, message.isLeased ? 1 : 0);
   view.setUint8(5, message.isAnnouncing ? 1 : 0);
-  view.setUint16(6, 0);
+  view.setUint8(6, message.lapse);
+  view.setUint8(7, message.knownLapse);
   view.setUint32(8, message.from);
   view.setUint32(12, message.to);
   setLong(view, 16, message.incarnation);
@@ -80,6 +84,8 @@ export function readPeerMessage(bytes: Uint8Array, key: Uint8Array): PeerMessage
   return {
     isLeased: view.getUint8(4) === 1,
     isAnnouncing: view.getUint8(5) === 1,
+    lapse: view.getUint8(6),
+    knownLapse: view.getUint8(7),
     from: view.getUint32(8),
     to: view.getUint32(12),
     incarnation: getLong(view, 16),

@@ -30,6 +30,9 @@ const isAhead = (a: Progress, b: Progress): boolean =>
 export interface PeerStatus extends Progress {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+  /** See `cover.ts`. */
+  readonly lapse: number;
+  readonly knownLapse: number;
   readonly heardAtMs: number;
 }
 

@@ -18,6 +18,7 @@ import type { Mux } from "../../mux/mux.js";
 import { mustBeDurableOnAQuorum } from "./durability.js";
 import { hashText, hashValue } from "./trace-hash.js";
 import { OwnershipLedger, rangeKey } from "./ownership-ledger.js";
+import { RouteWatch } from "./route-watch.js";
 import type { ClientJudge } from "./clients.js";
 import { WIPED, type ManagerProcess, type Process, type SimSite, type SiteObserver } from "./site.js";
 import { Violation, mustHold } from "./violation.js";
@@ -61,6 +62,7 @@ export class Watch implements SiteObserver, ClientJudge {
   >();
   private readonly touchedNames = new Set<string>();
   private readonly vipOf = new Map<string, string>();
+  private readonly routes = new RouteWatch();
   private nextFullMs = FULL_CHECK_MS;
   private newestState: StateMachine | null = null;
   site: SimSite | null = null;
@@ -157,6 +159,7 @@ export class Watch implements SiteObserver, ClientJudge {
     }
     if (this.site === null) return;
     if (this.site.violation !== null) throw this.site.violation;
+    this.routes.look(this.site);
     if (this.site.world.nowMs >= this.nextFullMs) {
       this.nextFullMs = this.site.world.nowMs + FULL_CHECK_MS;
       this.fullCheck();

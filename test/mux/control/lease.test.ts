@@ -87,50 +87,41 @@ describe("a MUX whose lease expires", () => {
     expect(routes.announced).toEqual([VIP]);
   });
 
-  // The MUX is disconnected only from the leader. Grants continue without it, so it must not forward with old tables.
-  it("withdraws when a heartbeat proves that a quorum worked since, leaves, and joins as a new incarnation", async () => {
+  // With a peer it withdraws: test/site/late-managers.test.ts.
+  it("keeps announcing, and stays a member, when a quorum worked since and no peer relieves it", async () => {
     const setup = await startMux("lease with proof");
     const { world, cluster, routes, mux } = setup;
     await announces(setup);
-    const confirmedMs = world.nowMs;
     cluster.confirms = false;
-    await world.runUntil(() => routes.announced.length === 0, 3_000, "the withdrawal");
-    expect(world.nowMs - confirmedMs).toBeGreaterThan(1_500);
-    expect(world.nowMs - confirmedMs).toBeLessThan(2_200);
-    expect(cluster.items.has("mux/1")).toBe(true);
+    const lostMs = await world.runUntil(() => mux.status().lease === "lost", 3_000, "the loss");
+    expect(lostMs).toBeGreaterThan(1_500);
+    expect(lostMs).toBeLessThan(2_200);
+    await world.advance(10_000);
     cluster.confirms = true;
-    const leftMs = await world.runUntil(() => !cluster.items.has("mux/1"), 2_000, "the leave");
-    expect(leftMs).toBeGreaterThanOrEqual(900); // the routers have removed its routes by then
-    expect(cluster.requests.at(-1)).toMatchObject({ kind: "leave", incarnation: 1 });
-    await announces(setup);
-    expect(mux.status().incarnation).toBe(2);
+    await world.advance(500);
+    expect(mux.status()).toMatchObject({ membership: "announcing", lease: "held", incarnation: 1 });
+    expect(routes.changes).toHaveLength(1);
   });
 
-  // Its tables are old even without a lost connection. A VIP's ports may have another owner by now.
-  it("withdraws when it has lagged for two leases, and returns once it has caught up", async () => {
+  // Grants must not wait for ever for a MUX whose tables are old even without a lost connection.
+  it("loses its lease when it has lagged for two leases, and holds it once it has caught up", async () => {
     const setup = await startMux("lagging");
-    const { world, cluster, routes, mux, replicas } = setup;
+    const { world, cluster, mux, replicas } = setup;
     await announces(setup);
     for (const replica of replicas) replica.holdsBack = true;
     cluster.commit({ op: "upsert", item: SITE[2]! });
-    const stalledMs = world.nowMs;
-    await world.advance(1_900);
-    expect(routes.announced, "a lag shorter than a lease does not count").toEqual([VIP]);
-    await world.runUntil(() => routes.announced.length === 0, 2_500, "the withdrawal");
-    expect(world.nowMs - stalledMs).toBeLessThan(4_300);
+    await world.advance(3_500);
+    expect(mux.status().lease, "a lag shorter than a lease does not count").toBe("held");
+    await world.runUntil(() => mux.status().lease === "lost", 800, "the loss");
     for (const replica of replicas) replica.holdsBack = false;
     for (const replica of replicas) replica.pump();
-    await announces(setup);
-    expect(mux.status().incarnation).toBe(2);
+    await world.runUntil(() => mux.status().lease === "held", 1_000, "the lease");
   });
 
-  it("does not announce before a renewal was confirmed", async () => {
+  it("announces without a confirmed renewal when it is the only member", async () => {
     const setup = await startMux("no lease yet");
     setup.cluster.confirms = false;
-    await setup.world.advance(5_000);
-    expect(setup.mux.status().membership).toBe("joined");
-    expect(setup.routes.changes).toEqual([]);
-    setup.cluster.confirms = true;
-    await announces(setup);
+    await setup.world.runUntil(() => setup.routes.announced.length > 0, 5_000);
+    expect(setup.mux.status().lease).toBe("none");
   });
 });

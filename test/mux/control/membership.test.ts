@@ -44,15 +44,14 @@ describe("a MUX becomes a live member", () => {
     expect(world.log.find("refused by the Managers", "mux-1")).toHaveLength(1);
   });
 
-  it("withdraws when the projection shows it lost, and joins again as a new incarnation", async () => {
+  it("joins again as a new incarnation when the projection shows it lost, and announces meanwhile if alone", async () => {
     const setup = await startMux("lost and back");
     const { world, cluster, routes, mux } = setup;
     await announces(setup);
     expect(mux.status().incarnation).toBe(1);
     cluster.commit({ op: "remove", key: "mux/1" });
-    await world.runUntil(() => routes.announced.length === 0, 50, "the withdrawal");
-    await announces(setup);
-    expect(mux.status().incarnation).toBe(2);
+    await world.runUntil(() => mux.status().incarnation === 2, 5_000, "the join");
+    expect(routes.changes).toHaveLength(1);
   });
 
   it("withdraws its routes when drained, and stays a member; announces them again when undrained", async () => {
@@ -98,7 +97,7 @@ describe("a MUX becomes a live member", () => {
     const second = makeMux(world, "mux-b", { name: "mux-1" });
     await world.run(second.mux.start());
     await world.runUntil(() => second.routes.announced.length > 0, 5_000);
-    expect(first.routes.announced).toEqual([]);
+    await world.runUntil(() => first.routes.announced.length === 0, 50, "the withdrawal");
     const requests = cluster.requests.length;
     await world.advance(10_000);
     expect(cluster.requests).toHaveLength(requests);

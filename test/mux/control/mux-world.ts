@@ -112,6 +112,10 @@ export async function startMux(
   };
 }
 
-/** Waits until the MUX announces its VIP. */
+/** Waits until the MUX announces its VIP under a lease. */
 export const announces = (setup: MuxWorld): Promise<number> =>
-  setup.world.runUntil(() => setup.routes.announced.length > 0, 5_000, "the announcement of the VIP");
+  setup.world.runUntil(
+    () => setup.routes.announced.length > 0 && setup.mux.status().lease === "held",
+    5_000,
+    "the announcement of the VIP",
+  );

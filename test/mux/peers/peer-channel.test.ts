@@ -195,7 +195,7 @@ describe("an invalid message is refused, and counted by reason", () => {
   it("forged: signed by one MUX in the name of another", () => {
     const { pool } = good();
     const bytes = new Uint8Array(PEER_MESSAGE_BYTES);
-    const claim = { ...STATUS, from: 3, to: 2, incarnation: 1, sequence: 1 };
+    const claim = { ...STATUS, lapse: 1, knownLapse: 0, from: 3, to: 2, incarnation: 1, sequence: 1 };
     writePeerMessage(bytes, claim, processMark("boot-2"), peerChannelKey(MASTER));
     expect(pool.takes(2, udp(`192.0.2.1:${PEER_PORT}`, `192.0.2.2:${PEER_PORT}`, bytes))).toBe("peer_forged");
     expect(pool.takes(2, udp(`192.0.2.3:${PEER_PORT}`, `192.0.2.2:${PEER_PORT}`, bytes))).toBe("accepted");

@@ -36,6 +36,8 @@ class Pool {
           index: 10,
           isLeased: true,
           isAnnouncing: true,
+          lapse: 1,
+          knownLapse: 1,
           ...status,
           heardAtMs: this.nowMs,
         };
@@ -130,6 +132,8 @@ it("however MUXes lag, at least half of the pool announces", () => {
           ...at(teller.index),
           isLeased: true,
           isAnnouncing: !teller.staleness.isStale,
+          lapse: 1,
+          knownLapse: 1,
           heardAtMs: nowMs,
         };
         for (const [to, mux] of muxes.entries()) if (to !== from) mux.staleness.received(from, status, at(mux.index));
