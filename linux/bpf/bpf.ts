@@ -63,6 +63,7 @@ const deleteElement = libbpf("int bpf_map_delete_elem(int, void*)") as (map: num
 const BPF_PROG_TYPE_SCHED_CLS = 3;
 const BPF_XDP = 37;
 const BPF_TCX_INGRESS = 46;
+const BPF_TCX_EGRESS = 47;
 const BPF_F_BEFORE = 1 << 3;
 const XDP_FLAGS = { generic: 1 << 1, native: 1 << 2 };
 
@@ -274,6 +275,10 @@ export const attachXdp = (program: number, interfaceName: string, mode?: XdpMode
 /** As `attachXdp`, for a program that handles received packets before other tc programs. Needs Linux 6.6. */
 export const attachTcx = (program: number, interfaceName: string): (() => void) =>
   attach(program, interfaceName, BPF_TCX_INGRESS, BPF_F_BEFORE);
+
+/** As `attachTcx`, for a program that handles outgoing packets after other tc programs. */
+export const attachTcxEgress = (program: number, interfaceName: string): (() => void) =>
+  attach(program, interfaceName, BPF_TCX_EGRESS, 0);
 
 function attach(program: number, interfaceName: string, type: number, flags: number): () => void {
   const options = new DataView(new ArrayBuffer(64)); // struct bpf_link_create_opts: size, flags

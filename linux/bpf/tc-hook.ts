@@ -78,10 +78,12 @@ export class TcHook {
   readonly kind: HookKind;
   readonly #direction: Direction;
   readonly #handle: number;
+  readonly #priority: number;
 
-  /** `handle`: distinguishes several programs of ours at one classic hook. */
-  constructor(interfaceIndex: number, direction: Direction, kind: HookKind = hookKind(), handle = HANDLE) {
+  /** `handle` distinguishes several programs of ours at one classic hook. Those with a higher `priority` run later. */
+  constructor(interfaceIndex: number, direction: Direction, kind = hookKind(), handle = HANDLE, priority = 1) {
     this.#handle = handle;
+    this.#priority = priority;
     this.#index = interfaceIndex;
     this.#direction = direction;
     this.kind = kind;
@@ -111,10 +113,20 @@ export class TcHook {
     const found = this.#programs().filter((program) => program.name === name);
     for (const { fd } of found) {
       if (this.kind === "tcx") detachProgram(fd, this.#index, TCX_TYPES[this.#direction]);
-      else detachFilter(this.#hook(), filterOf(-1, this.#handle));
+      else detachFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority));
       close(fd);
     }
     return found.length > 0;
+  }
+
+  /** True if the classic hook has our filter. Unlike `placeOf`, it works without CAP_SYS_ADMIN. */
+  get hasFilter(): boolean {
+    return quietly(() => queryFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority))) === 0;
+  }
+
+  /** Removes our filter from the classic hook, without CAP_SYS_ADMIN. Returns true if it was there. */
+  removeFilter(): boolean {
+    return quietly(() => detachFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority))) === 0;
   }
 
   placeOf(name: string): PlaceAtHook {
@@ -144,7 +156,7 @@ export class TcHook {
     const ids = new Uint32Array(PROGRAMS_MAX);
     const count = Uint32Array.of(PROGRAMS_MAX);
     if (this.kind === "classic") {
-      const filter = filterOf(-1, this.#handle);
+      const filter = filterOf(-1, this.#handle, this.#priority);
       const isThere = quietly(() => queryFilter(this.#hook(), filter)) === 0;
       ids[0] = isThere ? filter.getUint32(16, true) : 0;
       count[0] = isThere ? 1 : 0;
@@ -157,7 +169,7 @@ export class TcHook {
   #attachFilter(program: number, name: string): void {
     const hook = this.#hook();
     quietly(() => createClsact(hook)); // it may exist already
-    const filter = filterOf(program, this.#handle);
+    const filter = filterOf(program, this.#handle, this.#priority);
     filter.setUint32(12, BPF_TC_F_REPLACE, true);
     const result = attachFilter(hook, filter);
     if (result < 0) throw new SystemError(`${name} at interface ${this.#index}`);
@@ -174,12 +186,12 @@ export class TcHook {
 }
 
 /** `struct bpf_tc_opts`: size, program descriptor, flags, program id, handle, priority. `program` -1: none. */
-function filterOf(program: number, handle: number): DataView {
+function filterOf(program: number, handle: number, priority: number): DataView {
   const filter = new DataView(new ArrayBuffer(32));
   filter.setBigUint64(0, 32n, true);
   filter.setInt32(8, program < 0 ? 0 : program, true);
   filter.setUint32(20, handle, true);
-  filter.setUint32(24, 1, true);
+  filter.setUint32(24, priority, true);
   return filter;
 }
 
