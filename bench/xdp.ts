@@ -12,12 +12,14 @@ await runBenchmark({
   options: { runs: { meaning: "of each program, in turns; 200,000 packets each", default: 50, min: 1, max: 10_000 } },
   run: ({ runs }) => {
     const times = measurePrograms(runs);
-    const [mux, minimal] = [spreadOf(times.mux), spreadOf(times.minimal)];
+    const [mux, inUdp, minimal] = [spreadOf(times.mux), spreadOf(times.inUdp), spreadOf(times.minimal)];
     print(`ns per packet, 64 bytes of IPv4 and TCP, ${runs} runs, median [smallest..largest]`);
     print(`the MUX's program      ${spreadText(mux)}`);
+    print(`the same, UDP tunnel   ${spreadText(inUdp)}`);
     print(`minimal encapsulation  ${spreadText(minimal)}`);
     return Promise.resolve({
       xdpNsPerPacket: resultNumber(mux.median),
+      xdpUdpTunnelNsPerPacket: resultNumber(inUdp.median),
       minimalXdpNsPerPacket: resultNumber(minimal.median),
     });
   },

@@ -1,6 +1,6 @@
 /**
  * Host probes, by which MUXes find out whether a host receives and sends packets. A probe takes the path of a client's
- * packet: IP-in-IP from the MUX to a locator of the host. The Host Agent sends its answer back through the tunnel.
+ * packet: the tunnel from the MUX to a locator of the host. The Host Agent answers through the tunnel, in the same format.
  *
  *     MUX --probe--> host --answer--> MUX
  *                    host --farewell--> MUX       its agent ends in order and will soon be back
@@ -12,7 +12,8 @@
  *     8  4  id of the host, as the MUX knows it
  *    12  4  sequence of the probe, modulo 2^32
  *    16  8  random number of the MUX's process: only a receiver of the probe can answer it
- *    24  8  mark of the agent's process: first 8 bytes of its boot id; 0 in a probe
+ *    24  8  mark of the agent's process: first 8 bytes of its boot id
+ *           in a probe, byte 24 says how hosts are to send to each other: 0 IP-in-IP, 1 UDP, 2 not known yet
  *
  * An answer repeats bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of build 0.1.0 drops
  * probes. The boot ids of all others end with `BOOT_ID_END`, so that the Managers can tell a dead host from such an
@@ -22,9 +23,19 @@ import type { Ipv4 } from "../core/brands.js";
 import { hex } from "../core/hex.js";
 import { isIpv4Words } from "../packet/address-words.js";
 import { buildUdpPacket } from "../packet/build.js";
-import { OUTER_BYTES, OUTER_IPV6_BYTES, writeOuterHeader, writeOuterIpv6Header } from "../packet/ip-in-ip.js";
-import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_PROTOCOL, PROTOCOL_IP_IN_IP } from "../packet/ipv4.js";
-import { IPV6_NEXT_HEADER } from "../packet/ipv6.js";
+import { IPV4_DESTINATION, IPV4_HEADER_BYTES } from "../packet/ipv4.js";
+import { NO_FAULT } from "../packet/fault.js";
+import { createPacketHeader } from "../packet/header.js";
+import { parseIpHeader } from "../packet/parse.js";
+import {
+  GRE_IN_UDP,
+  innerLength,
+  IP_IN_IP,
+  overheadBytes,
+  type TunnelFormat,
+  tunnelledFamily,
+  TunnelWriter,
+} from "../packet/tunnel.js";
 import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES } from "../packet/udp.js";
 import { type PacketBatch, WIRE_LINK } from "./packet-batch.js";
 
@@ -61,6 +72,22 @@ export const answersProbes = (bootId: string): boolean => bootId.endsWith(BOOT_I
 export const processMark = (bootId: string): Uint8Array =>
   Uint8Array.from({ length: PROCESS_MARK_BYTES }, (_, at) => parseInt(bootId.slice(at * 2, at * 2 + 2), 16));
 
+/** Formats by the first byte of a probe's `agentMark`. MUXes that know only IP-in-IP send 0. */
+const FORMAT_CODES = [IP_IN_IP, GRE_IN_UDP, null] as const;
+
+/** Returns the `agentMark` of a probe that names the format in which hosts are to send to each other. */
+export function markOfProbe(amongHosts: TunnelFormat | null): Uint8Array {
+  const mark = new Uint8Array(PROCESS_MARK_BYTES);
+  mark[0] = FORMAT_CODES.indexOf(amongHosts);
+  return mark;
+}
+
+export const formatAmongHosts = (probe: HostProbeMessage): TunnelFormat | null =>
+  FORMAT_CODES[probe.agentMark[0] ?? 0] ?? null;
+
+const tunnel = new TunnelWriter();
+const outer = createPacketHeader();
+
 /**
  * Appends the message with an outer header to `out`. Addresses are four words each, of one family. Returns false if
  * `out` is full.
@@ -70,6 +97,7 @@ export function appendHostProbe(
   message: HostProbeMessage,
   from: Int32Array,
   to: Int32Array,
+  format: TunnelFormat = IP_IN_IP,
 ): boolean {
   const payload = new Uint8Array(HOST_PROBE_BYTES);
   const view = new DataView(payload.buffer);
@@ -83,11 +111,10 @@ export function appendHostProbe(
   const ports = { sourcePort: HOST_PROBE_PORT, destinationPort: HOST_PROBE_PORT };
   const packet = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   const isIpv4 = isIpv4Words(to[0]!, to[1]!, to[2]!); // four words, as below
-  const outerBytes = isIpv4 ? OUTER_BYTES : OUTER_IPV6_BYTES;
+  const outerBytes = overheadBytes(format, !isIpv4);
   const at = out.reserve(outerBytes + packet.length, WIRE_LINK);
   if (at < 0) return false;
-  if (isIpv4) writeOuterHeader(out.view, at, from[3]!, to[3]!, 0, packet.length);
-  else writeOuterIpv6Header(out.view, at, from, 0, to, 0, 0, packet.length, PROTOCOL_IP_IN_IP, message.sequence);
+  tunnel.set(format, 4, 0, message.sequence).write(out.view, at, from, to, packet.length);
   out.arena.set(packet, at + outerBytes);
   return true;
 }
@@ -113,14 +140,22 @@ export function readHostProbe(arena: Uint8Array, at: number, bytes: number): Hos
  * packets.
  */
 export function hostProbeAt(view: DataView, offset: number, length: number): number {
-  const isIpv4 = length === OUTER_BYTES + PACKET_BYTES;
-  if (!isIpv4 && length !== OUTER_IPV6_BYTES + PACKET_BYTES) return -1;
-  if (view.getUint8(offset) !== (isIpv4 ? 0x45 : 0x60)) return -1;
-  if (view.getUint8(offset + (isIpv4 ? IPV4_PROTOCOL : IPV6_NEXT_HEADER)) !== PROTOCOL_IP_IN_IP) return -1;
+  const outerBytes = length - PACKET_BYTES;
+  if (outerBytes < overheadBytes(IP_IN_IP, false) || outerBytes > overheadBytes(GRE_IN_UDP, true)) return -1;
   const inner = offset + length - PACKET_BYTES;
   const isProbe =
     view.getUint8(inner) === 0x45 &&
     view.getInt32(inner + IPV4_DESTINATION) === HOST_PROBE_ADDRESS &&
-    view.getUint16(inner + IPV4_HEADER_BYTES + UDP_DESTINATION_PORT) === HOST_PROBE_PORT;
+    view.getUint16(inner + IPV4_HEADER_BYTES + UDP_DESTINATION_PORT) === HOST_PROBE_PORT &&
+    parseIpHeader(view, offset, length, outer) === NO_FAULT &&
+    tunnelledFamily(view, outer) === 4 &&
+    innerLength(outer) === PACKET_BYTES;
   return isProbe ? inner + PACKET_BYTES - HOST_PROBE_BYTES : -1;
+}
+
+/** Format of the tunnel of a message, from the length of its packet. */
+export function hostProbeFormat(length: number): TunnelFormat {
+  const outerBytes = length - PACKET_BYTES;
+  const isUdp = outerBytes === overheadBytes(GRE_IN_UDP, false) || outerBytes === overheadBytes(GRE_IN_UDP, true);
+  return isUdp ? GRE_IN_UDP : IP_IN_IP;
 }

@@ -1,4 +1,5 @@
 /** Metrics of a MUX. */
+import { GRE_IN_UDP } from "../packet/tunnel.js";
 import type { Metric } from "../runtime/metrics.js";
 import { oncePerTurn } from "../runtime/once-per-turn.js";
 import type { Mux, MuxStatus } from "./mux.js";
@@ -134,6 +135,20 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
         return [
           { labels: { result: "sent" }, value: sent },
           { labels: { result: "answered" }, value: answers },
+        ];
+      },
+    },
+    {
+      name: "ananta_mux_tunnel_hosts",
+      help: "Hosts by the format of the tunnel in which this MUX sends to them: udp or ip-in-ip.",
+      type: "gauge",
+      labels: ["tunnel"],
+      read: () => {
+        const { tunnels } = status();
+        const inUdp = tunnels.filter((format) => format === GRE_IN_UDP).length;
+        return [
+          { labels: { tunnel: "udp" }, value: inUdp },
+          { labels: { tunnel: "ip-in-ip" }, value: tunnels.length - inUdp },
         ];
       },
     },

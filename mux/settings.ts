@@ -19,6 +19,7 @@ import {
 } from "../runtime/setting-parts.js";
 import { ipPort } from "../runtime/settings.js";
 import { MUX_TIMINGS, muxConfig, type MuxConfig, type RoutesConfig } from "./config.js";
+import { TUNNEL_SETTINGS } from "./hosts/tunnel-plan.js";
 
 const entries = z.number().int().min(1).max(16_777_216);
 const asn = z.number().int().min(1).max(4_294_967_294);
@@ -71,6 +72,7 @@ export const muxSettings = z.object({
   address: ipv4Address.optional(),
   addressIpv6: ipv6Address.nullable().optional(),
   ipv6: z.boolean().default(true),
+  tunnel: z.enum(TUNNEL_SETTINGS).default("auto"),
   packetsPerSecondMax: z.number().int().min(0).max(1_000_000_000).default(0),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort }),
@@ -104,6 +106,7 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
     clusterId: settings.clusterId,
     managers: settings.managers,
     ipv6: settings.ipv6,
+    tunnel: settings.tunnel,
     packetsPerSecondMax: settings.packetsPerSecondMax,
     captureMegabytes: settings.captureMegabytes,
     opsAddress: settings.opsAddress,

@@ -20,8 +20,8 @@ import {
   PROTOCOL_UDP,
   readIpv4Fields,
 } from "./ipv4.js";
-import { innerFamily } from "./ip-in-ip.js";
 import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_PAYLOAD_LENGTH, walkExtensions, readIpv6Fields } from "./ipv6.js";
+import { innerOffset, isToTunnel, tunnelledFamily } from "./tunnel.js";
 
 const PORTS_BYTES = 4;
 
@@ -42,13 +42,13 @@ export function parseQuotedTunnel(view: DataView, header: PacketHeader, quoted: 
   const offset = header.transportOffset + ICMP_HEADER_BYTES;
   const fault = parseCutHeader(view, offset, header.offset + header.totalBytes, header.family, quoted);
   if (fault !== NO_FAULT) return fault;
-  return innerFamily(quoted.protocol) === 0 ? FAULT.unsupported_protocol : NO_FAULT;
+  return isToTunnel(view, quoted) ? NO_FAULT : FAULT.unsupported_protocol;
 }
 
 /** Parses the packet behind the outer header that `parseQuotedTunnel` has parsed. */
 export function parseInTunnel(view: DataView, quoted: PacketHeader, inner: PacketHeader): number {
-  const family = innerFamily(quoted.protocol);
-  return parseCutPacket(view, quoted.transportOffset, quoted.offset + quoted.totalBytes, family, inner);
+  const family = tunnelledFamily(view, quoted);
+  return parseCutPacket(view, innerOffset(quoted), quoted.offset + quoted.totalBytes, family, inner);
 }
 
 /** Length of the quoted packet when it was sent. */

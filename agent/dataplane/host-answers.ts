@@ -5,6 +5,7 @@
 import { DROP } from "../../dataplane/drop-reasons.js";
 import {
   appendHostProbe,
+  formatAmongHosts,
   HOST_ANSWER,
   HOST_FAREWELL,
   HOST_PROBE,
@@ -15,12 +16,15 @@ import {
 } from "../../dataplane/host-probe.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { PROTOCOL_UDP } from "../../packet/ipv4.js";
+import { formatOf, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
 import { FROM_MUX, type HostPacket } from "./host-packet.js";
 import { DONE, type Verdict } from "./verdict.js";
 
 /** Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, usually every 5 s. */
 const PROBER_MS = 15_000;
 const PROBERS_MAX = 256;
+/** Time in ms for which one MUX that asks for IP-in-IP overrules the others: longer than its pauses between probes. */
+const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
 
@@ -28,6 +32,7 @@ interface Prober {
   readonly probe: HostProbeMessage;
   readonly own: Int32Array;
   readonly mux: Int32Array;
+  readonly format: TunnelFormat;
   readonly atMs: number;
 }
 
@@ -38,6 +43,9 @@ export class HostAnswers {
   readonly #probers = new Map<string, Prober>();
   #answered = 0;
   #probedAtMs = -Infinity;
+  #format: TunnelFormat = IP_IN_IP;
+  /** Time in ms at which a MUX last asked for IP-in-IP between hosts. */
+  #ipInIpAtMs = -Infinity;
 
   constructor(agentMark: Uint8Array = new Uint8Array(PROCESS_MARK_BYTES)) {
     this.agentMark = agentMark;
@@ -53,6 +61,11 @@ export class HostAnswers {
     return this.#probedAtMs;
   }
 
+  /** Format of the tunnel for this host's own packets, as the MUXes ask for it. They know what the site carries. */
+  get format(): TunnelFormat {
+    return this.#format;
+  }
+
   /** Handles a decapsulated packet to `HOST_PROBE_ADDRESS`. */
   answer({ batch, outer, inner, origin }: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     if (origin !== FROM_MUX) return DROP.unknown_encapsulator;
@@ -64,21 +77,28 @@ export class HostAnswers {
     const own = Int32Array.of(outer.destination0, outer.destination1, outer.destination2, outer.destination3);
     const key = probe.muxMark.join();
     this.#probers.delete(key);
-    this.#probers.set(key, { probe, own, mux, atMs: nowMs });
+    const format = formatOf(outer);
+    this.#probers.set(key, { probe, own, mux, format, atMs: nowMs });
+    this.#followFormat(formatAmongHosts(probe), nowMs);
     const [oldest] = this.#probers.keys();
     if (this.#probers.size > PROBERS_MAX && oldest !== undefined) this.#probers.delete(oldest);
     this.#probedAtMs = nowMs;
-    const isSent = appendHostProbe(out, { ...probe, kind: HOST_ANSWER, agentMark: this.agentMark }, own, mux);
+    const isSent = appendHostProbe(out, { ...probe, kind: HOST_ANSWER, agentMark: this.agentMark }, own, mux, format);
     if (!isSent) return DROP.output_full;
     this.#answered++;
     return DONE;
   }
 
+  #followFormat(asked: TunnelFormat | null, nowMs: number): void {
+    if (asked === IP_IN_IP) this.#ipInIpAtMs = nowMs;
+    if (asked !== null) this.#format = nowMs - this.#ipInIpAtMs < IP_IN_IP_MS ? IP_IN_IP : asked;
+  }
+
   /** Tells the MUXes that probe this host that the agent ends and will soon be back. */
   farewell(nowMs: number, out: PacketBatch): void {
     for (let time = 0; time < FAREWELLS; time++)
-      for (const { probe, own, mux, atMs } of this.#probers.values())
+      for (const { probe, own, mux, format, atMs } of this.#probers.values())
         if (nowMs - atMs < PROBER_MS)
-          appendHostProbe(out, { ...probe, kind: HOST_FAREWELL, agentMark: this.agentMark }, own, mux);
+          appendHostProbe(out, { ...probe, kind: HOST_FAREWELL, agentMark: this.agentMark }, own, mux, format);
   }
 }

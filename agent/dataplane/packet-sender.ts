@@ -3,19 +3,12 @@ import { DROP } from "../../dataplane/drop-reasons.js";
 import { mixWords } from "../../dataplane/flow-hash.js";
 import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import type { PacketHeader } from "../../packet/header.js";
-import {
-  innerProtocol,
-  OUTER_BYTES,
-  OUTER_IPV6_BYTES,
-  writeEcn,
-  writeOuterHeader,
-  writeOuterIpv6Header,
-} from "../../packet/ip-in-ip.js";
+import { writeEcn } from "../../packet/ip-in-ip.js";
 import { isEcho, isEchoReply } from "../../packet/icmp.js";
-import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE, PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_SOURCE } from "../../packet/ipv6.js";
+import { IPV4_DESTINATION, IPV4_SOURCE, PROTOCOL_TCP } from "../../packet/ipv4.js";
+import { IPV6_DESTINATION, IPV6_SOURCE } from "../../packet/ipv6.js";
 import { hasPorts, isIcmp } from "../../packet/parse.js";
-import { clampMss, TCP_HEADER_BYTES, TCP_SYN } from "../../packet/tcp.js";
+import { clampMss, TCP_SYN } from "../../packet/tcp.js";
 import {
   rewriteDestination,
   rewriteDestinationIpv6,
@@ -29,6 +22,8 @@ import {
   translateSource,
   translateSourceIpv6,
 } from "../../packet/translate.js";
+import { overheadBytes, TunnelWriter } from "../../packet/tunnel.js";
+import { tunnelMss } from "./tunnel-mss.js";
 import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
@@ -37,6 +32,7 @@ import { DONE, type Verdict } from "./verdict.js";
 
 export class PacketSender {
   readonly #parts: HostParts;
+  readonly #tunnel = new TunnelWriter();
 
   constructor(parts: HostParts) {
     this.#parts = parts;
@@ -104,25 +100,36 @@ export class PacketSender {
     return DONE;
   }
 
-  /** Length of an outer header in the family of the machine's locator. */
+  /** Length of this host's outer headers, in the family of the machine's locator. */
   outerBytes(slot: number): number {
-    return this.#parts.tables.hasIpv6Locator(slot) ? OUTER_IPV6_BYTES : OUTER_BYTES;
+    const { answers, tables } = this.#parts;
+    return overheadBytes(answers.format, tables.hasIpv6Locator(slot));
   }
 
   /** Writes the outer header at `at`, from the locator of the entry's machine to the flow's peer. */
   writeOuter(view: DataView, at: number, entry: number, family: number, tos: number, innerBytes: number): void {
-    const { tables, addresses, nat, direct } = this.#parts;
+    const { tables, addresses, nat, direct, answers } = this.#parts;
     const { peers } = direct;
     const peerAt = entry * 4;
     const locator = tables.locator(nat.dipSlot(entry));
-    const protocol = innerProtocol(family);
-    if (!isIpv6Number(locator)) {
-      writeOuterHeader(view, at, locator, peers[peerAt + 3]!, tos, innerBytes, protocol); // four words per entry
-      return;
-    }
-    const label = mixWords(nat.dipPort(entry), nat.remotePort(entry), 0, 0);
-    const from = addresses.wordsAt(locator);
-    writeOuterIpv6Header(view, at, addresses.words, from, peers, peerAt, tos, innerBytes, protocol, label);
+    const tunnel = this.#tunnel.set(
+      answers.format,
+      family,
+      tos,
+      mixWords(nat.dipPort(entry), nat.remotePort(entry), 0, 0),
+    );
+    if (isIpv6Number(locator))
+      tunnel.writeIpv6(view, at, addresses.words, addresses.wordsAt(locator), peers, peerAt, innerBytes);
+    else tunnel.writeIpv4(view, at, locator, peers[peerAt + 3]!, innerBytes); // four words per entry
+  }
+
+  /** Writes outer headers at `at`, between two addresses of one family that have numbers (`addresses.ts`). */
+  writeBetween(view: DataView, at: number, tunnel: TunnelWriter, from: number, to: number, innerBytes: number): void {
+    const { addresses } = this.#parts;
+    const { words } = addresses;
+    if (isIpv6Number(from))
+      tunnel.writeIpv6(view, at, words, addresses.wordsAt(from), words, addresses.wordsAt(to), innerBytes);
+    else tunnel.writeIpv4(view, at, from, to, innerBytes);
   }
 
   /** Sends a later fragment, which has addresses but no ports. `NO_ADDRESS`: the address stays as it is. */
@@ -222,14 +229,11 @@ export class PacketSender {
     translateAddressIpv6(view, at, addressAt, transport, protocol, addresses.words, wordsAt);
   }
 
-  /**
-   * Lowers the MSS of SYN and SYN-ACK in both directions, so that segments fit the tunnel to the DIP (Ananta §6). Of
-   * 1,500 bytes 1,440 remain with IPv4 in IPv4, 1,420 with mixed families, and 1,400 with IPv6 in IPv6.
-   */
+  /** Lowers the MSS of SYN and SYN-ACK in both directions, so that segments fit the tunnel to the DIP (Ananta §6). */
   #clampMss({ inner, slot }: HostPacket, at: number, out: PacketBatch): void {
     if (inner.protocol !== PROTOCOL_TCP || (inner.tcpFlags & TCP_SYN) === 0) return;
-    const innerBytes = inner.family === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES;
-    const mssMax = this.#parts.fabricMtuBytes - this.outerBytes(slot) - innerBytes - TCP_HEADER_BYTES;
+    const { fabricMtuBytes, tables } = this.#parts;
+    const mssMax = tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family);
     clampMss(out.view, at + inner.headerBytes, at + (inner.payloadOffset - inner.offset), mssMax);
   }
 }

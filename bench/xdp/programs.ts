@@ -16,6 +16,7 @@ import { buildTcpPacket } from "../../packet/build.js";
 import { createPacketHeader } from "../../packet/header.js";
 import { parsePacket } from "../../packet/parse.js";
 import { TCP_ACK } from "../../packet/tcp.js";
+import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
 
 const XDP_TX = 3;
 const REPEAT = 200_000;
@@ -26,13 +27,14 @@ const LOCATOR = addressWords("10.0.0.1")!; // an address
 const ETHERNET = [2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2, 8, 0];
 
 export interface XdpTimes {
-  /** Nanoseconds per packet for each run. */
+  /** Nanoseconds per packet for each run: the MUX's program with IP-in-IP and with UDP, and the minimal one. */
   readonly mux: readonly number[];
+  readonly inUdp: readonly number[];
   readonly minimal: readonly number[];
 }
 
 /**
- * Measures both programs alternately, so that a slow phase of the machine affects both. Needs root. Packets have 64
+ * Measures the programs alternately, so that a slow phase of the machine affects all. Needs root. Packets have 64
  * bytes of IP.
  */
 export function measurePrograms(runs: number): XdpTimes {
@@ -45,10 +47,14 @@ export function measurePrograms(runs: number): XdpTimes {
     payload: new Uint8Array(24),
   });
   const frame = Uint8Array.of(...ETHERNET, ...packet);
-  const programs = { mux: muxProgram(packet), minimal: minimalProgram() };
-  const times = { mux: [] as number[], minimal: [] as number[] };
+  const programs = {
+    mux: muxProgram(packet, IP_IN_IP),
+    inUdp: muxProgram(packet, GRE_IN_UDP),
+    minimal: minimalProgram(),
+  };
+  const times = { mux: [] as number[], inUdp: [] as number[], minimal: [] as number[] };
   for (let run = 0; run < runs; run++)
-    for (const name of ["mux", "minimal"] as const) {
+    for (const name of ["mux", "inUdp", "minimal"] as const) {
       const { verdict, packet: after, nsPerPacket } = runXdp(programs[name].program("take"), frame, REPEAT);
       // The program has added and removed the outer header (`measure.h`).
       assert(verdict === XDP_TX && after.every((byte, at) => byte === frame[at]), `the program ${name} forwards`);
@@ -59,13 +65,13 @@ export function measurePrograms(runs: number): XdpTimes {
 }
 
 /** Loads the program and makes it know the packet's flow. */
-function muxProgram(packet: Uint8Array): BpfObject {
+function muxProgram(packet: Uint8Array, format: TunnelFormat): BpfObject {
   const tables = { vipCount: 32_768, dipCount: 131_072, entryCount: 1_048_577 };
   const sizes = { queueCount: 1, ...tables, ruleCount: 65_536, poolCount: 32_768, memberCount: 131_072 };
   const program = new MuxProgram({ address: MUX, addressIpv6: null, ...sizes, isMeasured: true });
   const kernel = new KernelTables(program);
   kernel.followPaths(new PathMtus(8, 1_500));
-  kernel.putDip(1, LOCATOR, false);
+  kernel.putDip(1, LOCATOR, false, format);
   const known = new KnownFlows(kernel);
   const batch = new PacketBatch();
   batch.append(packet);

@@ -5,8 +5,6 @@ import {
   IPV4_HEADER_BYTES,
   PROTOCOL_ICMP,
   PROTOCOL_ICMPV6,
-  PROTOCOL_IP_IN_IP,
-  PROTOCOL_IPV6_IN_IP,
   PROTOCOL_TCP,
   PROTOCOL_UDP,
   readIpv4Fields,
@@ -14,6 +12,7 @@ import {
 import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, readIpv6Fields, walkExtensions } from "../../packet/ipv6.js";
 import { isLaterFragment } from "../../packet/parse.js";
 import { TCP_DATA_OFFSET, TCP_HEADER_BYTES } from "../../packet/tcp.js";
+import { innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 
 /** Length of the headers of UDP and ICMP. */
 const SHORT_HEADER_BYTES = 8;
@@ -36,10 +35,8 @@ function headersEnd(view: DataView, offset: number): number {
   } else readIpv4Fields(view, offset, Math.max(fixedBytes, (view.getUint8(offset) & 15) * 4), end - offset, header);
   const { transportOffset: at, protocol, fragment } = header;
   if (isLaterFragment(fragment)) return at;
+  if (tunnelledFamily(view, header) !== 0) return headersEnd(view, innerOffset(header));
   switch (protocol) {
-    case PROTOCOL_IP_IN_IP:
-    case PROTOCOL_IPV6_IN_IP:
-      return headersEnd(view, at);
     case PROTOCOL_TCP:
       if (at + TCP_HEADER_BYTES > end) return end;
       return at + Math.max(TCP_HEADER_BYTES, (view.getUint8(at + TCP_DATA_OFFSET) >>> 4) * 4);

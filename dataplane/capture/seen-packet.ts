@@ -1,11 +1,11 @@
 /** [pure] A packet as a capture sees it: its place, its bytes, and its parsed headers without the outer one. */
 import { createPacketHeader, type PacketHeader, clearTransport } from "../../packet/header.js";
 import { NO_FAULT } from "../../packet/fault.js";
-import { innerFamily } from "../../packet/ip-in-ip.js";
 import { PROTOCOL_TCP } from "../../packet/ipv4.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import { parseIpHeader, parsePorts } from "../../packet/parse.js";
 import { TCP_RST } from "../../packet/tcp.js";
+import { innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 import { mixWords } from "../flow-hash.js";
 import type { PacketBatch } from "../packet-batch.js";
 import type { CaptureScope } from "./capture-scope.js";
@@ -36,10 +36,10 @@ export class SeenPacket {
     this.point = point;
     this.drop = -1;
     this.isValid = parseIpHeader(batch.view, this.offset, this.length, header) === NO_FAULT;
-    this.#isEncapsulated = this.isValid && innerFamily(header.protocol) !== 0;
+    this.#isEncapsulated = this.isValid && tunnelledFamily(batch.view, header) !== 0;
     if (this.#isEncapsulated) {
       this.#outer.set([header.destination0, header.destination1, header.destination2, header.destination3]);
-      const at = header.transportOffset;
+      const at = innerOffset(header);
       this.isValid = parseIpHeader(batch.view, at, this.offset + this.length - at, header) === NO_FAULT;
     }
     if (this.isValid && parsePorts(batch.view, header) !== NO_FAULT) clearTransport(header);

@@ -13,7 +13,7 @@
 
 #define LOG_SIZE 16384
 #define LOG_SPARE 1024   // for packets that other processors are writing
-#define HEAD_BYTES 140   // outer and inner IPv6 header, and the longest TCP header
+#define HEAD_BYTES 144   // all headers of nearly every packet. It is fixed, because an agent takes over its forerunner's log
 #define YOUNG_SEEN 1000  // life of a connection here, in units of 2^20 ns
 #define ALIVE_SEEN 1000  // the same for the silence of the agent
 
@@ -28,7 +28,7 @@ struct connection { struct endpoint_key endpoint; __u32 epoch, begun; };
 // agent has read. `alive`: when it last looked. Without it the kernel begins no connections.
 struct log_state { __u32 epoch, written, read, alive; };
 // `number` is set last: the packet's number, starting with 1. `seen`: as in `struct record`.
-struct logged { __u32 number, interface, length, seen; __u8 head[HEAD_BYTES + 4]; };
+struct logged { __u32 number, interface, length, seen; __u8 head[HEAD_BYTES]; };
 
 struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct endpoint_key); __type(value, struct endpoint); } endpoints SEC(".maps");
 // The key is that of packets from the machine.
@@ -68,6 +68,8 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
   __u32 zero = 0, now = bpf_ktime_get_ns() >> 20;
   struct log_state *state = bpf_map_lookup_elem(&log_state, &zero);
   if (!state || !state->epoch || state->written - state->read >= LOG_SIZE - LOG_SPARE) return FOR_AGENT;
+  __u32 ip_bytes = hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
+  if (hit->outer_bytes + ip_bytes + hit->tcp_bytes > HEAD_BYTES) return FOR_AGENT;
   if ((hit->tcp_flags & TCP_SYN) && !has_usual_options(skb, hit)) return FOR_AGENT;
 
   struct endpoint *endpoint;

@@ -2,7 +2,7 @@
 // Known flows of a host. The agent has decided on them, and the programs look them up and translate their packets
 // without the agent. The interfaces are:
 //
-//   the uplink             IP-in-IP from a MUX, or plain packets between machines
+//   the uplink             tunnel packets from a MUX, or plain packets between machines
 //   a machine's interface  veth or tap: every packet comes from the machine
 //   a bridge               several machines behind one interface, with others that the agent does not serve
 //
@@ -20,6 +20,7 @@
 #include <stddef.h>
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
+#include "tunnel.h"
 
 #define FLOWS_MAX 131072 // maximum number of NAT entries of an agent; each flow has two keys
 
@@ -66,7 +67,12 @@ enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
 enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
 
-struct ip { struct address source, destination; __u16 checksum; __u8 protocol, bytes, ecn, is_ipv6, is_whole; };
+// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
+struct ip {
+  struct address source, destination;
+  __u16 checksum, total_bytes;
+  __u8 protocol, bytes, ecn, is_ipv6, is_whole, inner_family;
+};
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for connections of connections.h.
 struct hit {
@@ -96,6 +102,7 @@ static __always_inline int read_ip(struct __sk_buff *skb, enum access access, __
     __builtin_memcpy(&to->source, &ip->saddr, 16);
     __builtin_memcpy(&to->destination, &ip->daddr, 16);
     to->protocol = ip->nexthdr, to->bytes = sizeof copy, to->ecn = ip->flow_lbl[0] >> 4 & 3, to->is_ipv6 = 1, to->checksum = 0;
+    to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
     to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
     return 1;
   }
@@ -105,19 +112,29 @@ static __always_inline int read_ip(struct __sk_buff *skb, enum access access, __
   to->source = (struct address){ { 0, 0, bpf_htonl(0xffff), ip->saddr } };
   to->destination = (struct address){ { 0, 0, bpf_htonl(0xffff), ip->daddr } };
   to->protocol = ip->protocol, to->bytes = sizeof copy, to->ecn = ip->tos & 3, to->is_ipv6 = 0, to->checksum = ip->check;
+  to->total_bytes = bpf_ntohs(ip->tot_len);
   to->is_whole = ip->ttl && ip->ihl == 5 && !(ip->frag_off & bpf_htons(0x3fff)) && bpf_ntohs(ip->tot_len) + at <= skb->len;
   return 1;
 }
 
-static __always_inline int is_tunnel(__u8 protocol) { return protocol == IPPROTO_IPIP || protocol == IPPROTO_IPV6; }
+// Returns the family of the packet behind the outer header `ip`; 0: this is no tunnel packet.
+static __always_inline int read_tunnel(struct __sk_buff *skb, enum access access, const struct ip *ip) {
+  if (ip->protocol != IPPROTO_UDP) return family_in_ip(ip->protocol);
+  struct gre_in_udp copy;
+  const struct gre_in_udp *udp = ip->is_whole ? header_at(skb, access, ETH_HLEN + ip->bytes, &copy, sizeof copy) : 0;
+  return udp ? family_in_udp(udp) : 0;
+}
 
 // True for an ICMP error about an encapsulated packet.
 static __always_inline int is_tunnel_error(struct __sk_buff *skb, const struct ip *ip) {
-  __u8 type, quoted;
-  __u32 at = ETH_HLEN + ip->bytes;
+  __u8 type, protocol;
+  __u16 port;
+  __u32 at = ETH_HLEN + ip->bytes, quoted = at + 8; // the quoted header is as long as the error's
   if (ip->protocol != (ip->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP)) return 0;
-  if (bpf_skb_load_bytes(skb, at, &type, 1) || bpf_skb_load_bytes(skb, at + 8 + (ip->is_ipv6 ? 6 : 9), &quoted, 1)) return 0;
-  return (ip->is_ipv6 ? type < 128 : type == 3 || type == 11) && is_tunnel(quoted);
+  if (bpf_skb_load_bytes(skb, at, &type, 1) || bpf_skb_load_bytes(skb, quoted + (ip->is_ipv6 ? 6 : 9), &protocol, 1) ||
+      bpf_skb_load_bytes(skb, quoted + ip->bytes + 2, &port, sizeof port))
+    return 0;
+  return (ip->is_ipv6 ? type < 128 : type == 3 || type == 11) && is_to_tunnel(protocol, port);
 }
 
 #define TCP_FIN 1
@@ -128,7 +145,7 @@ static __always_inline int is_tunnel_error(struct __sk_buff *skb, const struct i
 // Returns 0 if the packet is for the kernel, by its addresses.
 static __always_inline int is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
   __u32 *what = bpf_map_lookup_elem(&addresses, &ip->destination);
-  if (side == WIRE) return what && (*what & LOCATOR || (*what & SERVER && (is_tunnel(ip->protocol) || is_tunnel_error(skb, ip))));
+  if (side == WIRE) return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
   if (what && *what & GATEWAY) return 0;
   if (side == CABLE) return 1;
   what = bpf_map_lookup_elem(&addresses, &ip->source);
@@ -141,11 +158,13 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
   __u32 at = ETH_HLEN;
   if (!outer->is_whole) return 0;
   __builtin_memset(hit, 0, sizeof *hit);
-  if (side == WIRE && is_tunnel(outer->protocol)) {
-    at += outer->bytes;
-    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->protocol == IPPROTO_IPV6, &inner) || !inner.is_whole) return 0;
+  if (side == WIRE && outer->inner_family) {
+    hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
+    at += hit->outer_bytes;
+    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) || !inner.is_whole) return 0;
+    if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return 0; // such as datagrams that GRO has joined
     if (outer->ecn == 3 && !inner.ecn) return 0; // RFC 6040: the agent drops it
-    hit->outer_bytes = outer->bytes, hit->outer_is_ipv6 = outer->is_ipv6, hit->is_congested = outer->ecn == 3;
+    hit->outer_is_ipv6 = outer->is_ipv6, hit->is_congested = outer->ecn == 3;
     hit->key.at = outer->destination;
   // volatile, because clang would otherwise create a pointer into the context, which the verifier rejects
   } else if (side != WIRE) hit->key.at.word[3] = ((volatile struct __sk_buff *)skb)->ifindex;
@@ -189,7 +208,8 @@ static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side,
     if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || (type >= 133 && type <= 137)) return NOT_OURS; // neighbour discovery
   }
   // Where most packets are of known flows, the addresses of the others are looked up afterwards.
-  int is_mostly_known = side == CABLE || (side == WIRE && is_tunnel(ip.protocol));
+  ip.inner_family = side == WIRE ? read_tunnel(skb, access, &ip) : 0;
+  int is_mostly_known = side == CABLE || ip.inner_family;
   if (!is_mostly_known && !is_for_agent(skb, side, &ip)) return NOT_OURS;
   if (find_flow(skb, side, access, &ip, hit)) return KNOWN;
   return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;

@@ -53,8 +53,8 @@ static __always_inline int read_transport(void *at, void *end, __u32 protocol, _
 // super-packet; 0: it is none.
 struct received { __u32 available, segment_bytes, segments, queue; };
 
-// Where the program sends a packet. `hash` is the flow hash.
-struct target { struct dip *dip; __u32 hash; };
+// Where the program sends a packet. `hash` is the flow hash. `is_udp`: format of the tunnel.
+struct target { struct dip *dip; __u32 hash, is_udp; };
 
 enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
@@ -116,8 +116,8 @@ static __noinline int is_valid(struct flow *flow, const struct vip *vip, const s
 }
 
 // Returns 0 if the packet is to be dropped, because its VIP exceeds its fair share.
-static __always_inline int count(const struct flow *flow, struct vip *vip, const struct dip *dip, const void *key, int family,
-                                 const struct received *from, const struct inner *inner) {
+static __always_inline int count(const struct flow *flow, struct vip *vip, __u32 outer_bytes, const void *key,
+                                 int family, const struct received *from, const struct inner *inner) {
   struct queue *queue = &shared.queues[from->queue & (QUEUES - 1)];
   __u32 packets = from->segments, bytes = inner->bytes + (packets - 1) * inner->header_bytes;
   vip->packets += packets, vip->bytes += bytes;
@@ -130,7 +130,7 @@ static __always_inline int count(const struct flow *flow, struct vip *vip, const
   if (traffic) traffic->packets += packets, traffic->bytes += bytes;
   __u64 before = queue->packets;
   queue->packets += packets, queue->bytes += bytes;
-  if (dip->is_ipv6) queue->ipv6_packets += packets;
+  queue->outer_bytes += packets * outer_bytes;
   if ((before ^ queue->packets) & -SAMPLE_ONE_IN) {
     struct inner copy = *inner; // so that the original stays in registers
     queue->samples += sample(from->queue, key, family, &copy, flow);
@@ -147,7 +147,9 @@ static __always_inline enum verdict judge_flow(struct flow *flow, const void *ke
   struct dip *dip = bpf_map_lookup_elem(&dips, &flow->dip);
   if (!vip || !dip || (flow->checked != shared.changes && !is_valid(flow, vip, dip, acts)) || longest > dip->longest) return UNKNOWN;
   target->dip = dip, target->hash = flow->hash;
-  return !acts || count(flow, vip, dip, key, family, from, inner) ? FORWARDED : DROPPED;
+  target->is_udp = longest <= dip->longest_udp;
+  if (!acts) return FORWARDED;
+  return count(flow, vip, overhead_bytes(dip->is_ipv6, target->is_udp), key, family, from, inner) ? FORWARDED : DROPPED;
 }
 
 // Decides about a SYN, and begins its connection.
@@ -239,33 +241,12 @@ static __always_inline enum verdict judge6(const struct ipv6hdr *ip, void *end, 
   return judge_ports(&flows6, &key, 6, from, &inner, acts, target);
 }
 
-static __always_inline __u32 tos_of(const void *ip, int family) {
-  return family == 4 ? ((const __u8 *)ip)[1] : bpf_ntohl(*(const __u32 *)ip) >> 20 & 0xff;
-}
-
-static __always_inline __u32 length_of(const void *ip, int family) {
-  return family == 4 ? bpf_ntohs(((const __u16 *)ip)[1]) : bpf_ntohs(((const __u16 *)ip)[2]) + sizeof(struct ipv6hdr);
-}
-
-// Writes an IPv4 header (RFC 2003) for the packet `inner` of `family`.
-static __always_inline void write_outer4(__u32 *outer, const struct dip *dip, const void *inner, int family) {
-  __u32 to = bpf_htonl(dip->locator[3]), protocol = family == 4 ? IPPROTO_IPIP : IPPROTO_IPV6;
-  __u32 length = length_of(inner, family) + sizeof(struct iphdr);
-  __u32 first = 0x45 | tos_of(inner, family) << 8 | bpf_htons(length) << 16;
-  __u32 second = bpf_htons(0x4000) << 16; // don't fragment
-  __u32 third = 64 | protocol << 8;       // TTL
-  __u32 sum = (first & 0xffff) + (first >> 16) + (second >> 16) + third + (own_address & 0xffff) + (own_address >> 16) +
-              (to & 0xffff) + (to >> 16);
-  sum = (sum & 0xffff) + (sum >> 16);
-  sum += sum >> 16;
-  outer[0] = first, outer[1] = second, outer[2] = third | ~sum << 16, outer[3] = own_address, outer[4] = to;
-}
-
-// Writes an IPv6 header (RFC 2473).
-static __always_inline void write_outer6(__u32 *outer, const struct dip *dip, const void *inner, int family, __u32 hash) {
-  outer[0] = bpf_htonl(6u << 28 | tos_of(inner, family) << 20 | (hash & 0xfffff));
-  outer[1] = bpf_htons(length_of(inner, family)) | (family == 4 ? IPPROTO_IPIP : IPPROTO_IPV6) << 16 | 64 << 24;
-  for (int at = 0; at < 4; at++) outer[2 + at] = own_address6[at], outer[6 + at] = bpf_htonl(dip->locator[at]);
+// Writes the outer headers for the packet `inner` of `family`.
+static __always_inline void write_tunnel(__u32 *outer, const struct target *target, const void *inner, int family,
+                                         bool is_ipv6, bool is_udp) {
+  const __u32 *to = target->dip->locator;
+  if (is_ipv6) write_tunnel6(outer, own_address6, to, inner, family, is_udp, target->hash);
+  else write_tunnel4(outer, own_address, bpf_htonl(to[3]), inner, family, is_udp, target->hash);
 }
 
 // Addresses of a frame to the next hop, in answer to one with the addresses `received`.
@@ -301,17 +282,23 @@ static __always_inline void *make_room(struct xdp_md *ctx, int bytes, int outer_
   return eth + ETH_HLEN;
 }
 
+static __always_inline int encapsulate_as(struct xdp_md *ctx, const struct target *target, int family, bool is_ipv6,
+                                          bool is_udp) {
+  __u32 bytes = overhead_bytes(is_ipv6, is_udp);
+  void *outer = make_room(ctx, bytes, is_ipv6 ? 6 : 4);
+  if (!outer) return XDP_DROP;
+  write_tunnel(outer, target, outer + bytes, family, is_ipv6, is_udp);
+  return XDP_TX;
+}
+
+// Each format gets its own code, in which all offsets are constants.
 static __always_inline int encapsulate(struct xdp_md *ctx, const struct target *target, int family) {
   if (target->dip->is_ipv6) {
-    __u32 *outer = make_room(ctx, sizeof(struct ipv6hdr), 6);
-    if (!outer) return XDP_DROP;
-    write_outer6(outer, target->dip, outer + 10, family, target->hash);
-  } else {
-    __u32 *outer = make_room(ctx, sizeof(struct iphdr), 4);
-    if (!outer) return XDP_DROP;
-    write_outer4(outer, target->dip, outer + 5, family);
+    if (target->is_udp) return encapsulate_as(ctx, target, family, true, true);
+    return encapsulate_as(ctx, target, family, true, false);
   }
-  return XDP_TX;
+  if (target->is_udp) return encapsulate_as(ctx, target, family, false, true);
+  return encapsulate_as(ctx, target, family, false, false);
 }
 
 // Encapsulates the packet of a flow, unless it is to be dropped.
@@ -342,7 +329,7 @@ SEC("xdp") int take(struct xdp_md *ctx) {
 // ---- tc ----
 
 #define HEAD_BYTES 60      // IP packet up to the end of a TCP header without options
-#define LONG_HEAD_BYTES 88 // up to the end of a header that an ICMP error quotes
+#define LONG_HEAD_BYTES 92 // up to the end of the ports that an ICMP error quotes
 
 // Returns 0 for packets that no program of a MUX handles: those of VLAN interfaces, and for other network cards.
 static __always_inline int is_ours(const struct __sk_buff *skb) { return !skb->vlan_present && skb->pkt_type != 3; } // 3: PACKET_OTHERHOST
@@ -351,7 +338,7 @@ static __always_inline enum verdict judge_skb(struct __sk_buff *skb, void *ip, v
   struct received from = { .available = skb->len - ETH_HLEN, .segment_bytes = skb->gso_size,
                            .segments = skb->gso_segs ? skb->gso_segs : 1, .queue = bpf_get_smp_processor_id() & (QUEUES - 1) };
   // longer super-packets have no room for an outer header
-  if (from.available > PACKET_BYTES_MAX - sizeof(struct ipv6hdr)) return UNKNOWN;
+  if (from.available > PACKET_BYTES_MAX - overhead_bytes(true, true)) return UNKNOWN;
   if (type == bpf_htons(ETH_P_IP)) return judge4(ip, end, &from, acts, target);
   return type == bpf_htons(ETH_P_IPV6) ? judge6(ip, end, &from, acts, target) : UNKNOWN;
 }
@@ -368,16 +355,12 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   if (verdict == UNKNOWN) return is_for_pipeline(eth, end) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
   if (verdict == DROPPED || ip + sizeof(struct iphdr) > end) return TC_ACT_SHOT;
 
-  __u32 outer[10], outer_bytes = sizeof(struct iphdr);
-  __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4;
+  bool is_ipv6 = target.dip->is_ipv6, is_udp = target.is_udp;
+  __u32 outer[OUTER_WORDS_MAX] = {}, outer_bytes = overhead_bytes(is_ipv6, is_udp);
   struct { struct macs macs; __u16 type; } ethernet = { to_next_hop(read_macs(eth)), bpf_htons(ETH_P_IP) };
-  int family = type == bpf_htons(ETH_P_IP) ? 4 : 6;
-  if (target.dip->is_ipv6) {
-    ethernet.type = bpf_htons(ETH_P_IPV6), outer_bytes = sizeof(struct ipv6hdr);
-    flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV6;
-    write_outer6(outer, target.dip, ip, family, target.hash);
-  } else write_outer4(outer, target.dip, ip, family);
-  if (bpf_skb_adjust_room(skb, outer_bytes, BPF_ADJ_ROOM_MAC, flags) ||
+  if (is_ipv6) ethernet.type = bpf_htons(ETH_P_IPV6);
+  write_tunnel(outer, &target, ip, type == bpf_htons(ETH_P_IP) ? 4 : 6, is_ipv6, is_udp);
+  if (bpf_skb_adjust_room(skb, outer_bytes, BPF_ADJ_ROOM_MAC, room_flags(is_ipv6, is_udp)) ||
       bpf_skb_store_bytes(skb, ETH_HLEN, outer, outer_bytes, BPF_F_RECOMPUTE_CSUM) ||
       bpf_skb_store_bytes(skb, 0, &ethernet, ETH_HLEN, 0))
     return TC_ACT_SHOT;

@@ -29,7 +29,7 @@ struct flow {
   __u32 vip, dip, entry; // indexes into the tables
   __u32 vip_epoch, dip_epoch, entry_epoch;
   __u32 map_epoch; // 0: the flow has an entry. Otherwise a Maglev table selected its DIP; pool changes invalidate it
-  __u32 hash;      // its low 20 bits are the flow label of an outer IPv6 header
+  __u32 hash;      // selects the outer source port and flow label
   __u32 checked;   // `shared.changes` when the epochs were last compared
 };
 // A connection that `balance` has begun. `packets`: number of packets after the SYN. `reported`: the pipeline's clock when
@@ -39,8 +39,8 @@ struct young { struct flow flow; __u32 member, packets, reported; };
 // The pipeline writes `epoch` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
 struct vip { __u32 epoch, drop, unused[2]; __u64 packets, bytes; };                   // [queue * vip_count + vip]
 // The pipeline writes this, in host order. `longest` is the maximum length in bytes of an inner packet that fits the
-// path.
-struct dip { __u32 locator[4], epoch, longest, is_ipv6, unused; };
+// path. Packets of up to `longest_udp` bytes take the tunnel in UDP, and longer ones IP-in-IP.
+struct dip { __u32 locator[4], epoch, longest, is_ipv6, longest_udp; };
 struct dip_traffic { __u64 packets, bytes; };                                         // [queue * dip_count + dip]
 struct entry { __u32 epoch, seen; }; // `seen`: the pipeline's clock at the flow's last packet
 
@@ -60,7 +60,7 @@ struct new_flow { __u32 source[4], destination[4], ports, hash, vip, member, now
 
 struct queue {
   __u64 packets, bytes;                 // forwarded, without outer headers
-  __u64 ipv6_packets;                   // forwarded with an outer IPv6 header
+  __u64 outer_bytes;                    // of their outer headers
   __u64 dropped_packets, dropped_bytes; // dropped because their VIP exceeded its fair share
   __u64 samples;                        // number of samples written so far
   __u64 new_flows[2];                   // number of new flows written so far, by kind

@@ -24,7 +24,7 @@ const LENGTH = 2;
 const SEEN = 3;
 const HEAD_AT = 16;
 /** Maximum length of a logged head. */
-const HEAD_BYTES = 140;
+const HEAD_BYTES = 144;
 
 // Sizes of `struct endpoint_key` and `struct endpoint`.
 export const ENDPOINT_KEY_BYTES = 36;

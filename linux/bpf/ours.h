@@ -14,6 +14,7 @@
 #include <linux/udp.h>
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
+#include "tunnel.h"
 
 #define TUNNELS 2
 #define PEER_PORT 46802
@@ -24,8 +25,6 @@ struct { __uint(type, BPF_MAP_TYPE_XSKMAP); __uint(max_entries, 64); __type(key,
 struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 65536); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } listed SEC(".maps");
 
 struct packet { struct address to; __u8 protocol; void *transport; };
-
-static __always_inline int is_tunnel(__u8 protocol) { return protocol == IPPROTO_IPIP || protocol == IPPROTO_IPV6; }
 
 // Returns the address family, 4 or 6, or 0 if the frame has no IP packet.
 static __always_inline int parse(void *data, void *end, struct packet *packet) {
@@ -50,10 +49,17 @@ static __always_inline int parse(void *data, void *end, struct packet *packet) {
 
 // True for packets of tunnels, among the packets to this server's own address.
 static __always_inline int is_of_tunnels(const struct packet *packet, int family, void *end) {
-  if (is_tunnel(packet->protocol)) return 1;
+  if (is_ip_in_ip(packet->protocol)) return 1;
   __u8 *at = packet->transport;
-  if (packet->protocol == IPPROTO_UDP) return (void *)(at + 8) <= end && *(__u16 *)(at + 2) == bpf_htons(PEER_PORT);
-  if (family == 4 && packet->protocol == IPPROTO_ICMP) return (void *)(at + 28) <= end && (at[0] == 3 || at[0] == 11) && is_tunnel(at[17]);
-  if (family == 6 && packet->protocol == IPPROTO_ICMPV6) return (void *)(at + 48) <= end && at[0] < 128 && is_tunnel(at[14]);
+  if (packet->protocol == IPPROTO_UDP) {
+    if ((void *)(at + sizeof(struct udphdr)) > end) return 0;
+    __u16 port = *(__u16 *)(at + 2);
+    return port == bpf_htons(PEER_PORT) || is_tunnel_port(IPPROTO_UDP, port);
+  }
+  // An error quotes the outer header, and at least the ports behind it.
+  if (family == 4 && packet->protocol == IPPROTO_ICMP)
+    return (void *)(at + 32) <= end && (at[0] == 3 || at[0] == 11) && is_to_tunnel(at[17], *(__u16 *)(at + 30));
+  if (family == 6 && packet->protocol == IPPROTO_ICMPV6)
+    return (void *)(at + 52) <= end && at[0] < 128 && is_to_tunnel(at[14], *(__u16 *)(at + 50));
   return 0;
 }

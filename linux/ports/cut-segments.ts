@@ -1,17 +1,19 @@
 /** Cuts super-packets, as a network card does. Cards cannot do this for packets with an outer header. */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { checksum, foldSum, sumWords } from "../../packet/checksum.js";
-import { innerFamily } from "../../packet/ip-in-ip.js";
+import { NO_FAULT } from "../../packet/fault.js";
+import { createPacketHeader } from "../../packet/header.js";
 import {
   IPV4_CHECKSUM,
   IPV4_ID,
-  IPV4_PROTOCOL,
   IPV4_SOURCE,
   IPV4_TOTAL_LENGTH,
   PROTOCOL_TCP,
   PROTOCOL_UDP,
 } from "../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_PAYLOAD_LENGTH, IPV6_SOURCE } from "../../packet/ipv6.js";
+import { IPV6_HEADER_BYTES, IPV6_PAYLOAD_LENGTH, IPV6_SOURCE } from "../../packet/ipv6.js";
+import { parseIpHeader } from "../../packet/parse.js";
+import { innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 import { UDP_CHECKSUM, UDP_HEADER_BYTES, UDP_LENGTH } from "../../packet/udp.js";
 import { TCP_CHECKSUM, TCP_FIN, TCP_FLAGS, TCP_PSH, TCP_SEQUENCE } from "../../packet/tcp.js";
 import { isOfTcp, type Segmentation } from "./port.js";
@@ -30,7 +32,8 @@ export function cutSegments(from: PacketBatch, index: number, how: Segmentation,
   const protocol = isTcp ? PROTOCOL_TCP : PROTOCOL_UDP;
   const offset = from.offsets[index]!; // index < count
   const end = offset + from.lengths[index]!;
-  const outerBytes = outerBytesAt(from.view, offset);
+  const outerBytes = outerBytesAt(from.view, offset, end - offset);
+  const outerIpBytes = ipBytesAt(from.view, offset);
   const isIpv4 = isIpv4At(from.view, offset + outerBytes);
   const transportAt = outerBytes + ipBytesAt(from.view, offset + outerBytes);
   const headerBytes =
@@ -56,6 +59,7 @@ export function cutSegments(from: PacketBatch, index: number, how: Segmentation,
     if (isIpv4) view.setUint16(ip + IPV4_ID, (identification + number) & 0xffff);
     setLength(view, ip, transport + transportBytes);
     if (outerBytes > 0) setLength(view, at, transport + transportBytes);
+    if (outerBytes > outerIpBytes) view.setUint16(at + outerIpBytes + UDP_LENGTH, headerBytes + bytes - outerIpBytes);
     const addresses = isIpv4 ? sumWords(view, ip + IPV4_SOURCE, 8) : sumWords(view, ip + IPV6_SOURCE, 32);
     const place = transport + (isTcp ? TCP_CHECKSUM : UDP_CHECKSUM);
     view.setUint16(place, 0);
@@ -66,9 +70,10 @@ export function cutSegments(from: PacketBatch, index: number, how: Segmentation,
 }
 
 /** True for a tunnel packet that contains segments as `how` describes. It must be cut before it is sent. */
-export function isTunnelOfSegments({ view, offsets }: PacketBatch, index: number, how: Segmentation): boolean {
+export function isTunnelOfSegments({ view, offsets, lengths }: PacketBatch, index: number, how: Segmentation): boolean {
+  if (how.kind === 0) return false;
   const offset = offsets[index]!; // index < count
-  const outerBytes = outerBytesAt(view, offset);
+  const outerBytes = outerBytesAt(view, offset, lengths[index]!);
   return outerBytes > 0 && isSuperPacket(view, offset + outerBytes, how);
 }
 
@@ -78,10 +83,12 @@ const isIpv4At = (view: DataView, at: number): boolean => view.getUint8(at) >>> 
 const ipBytesAt = (view: DataView, at: number): number =>
   isIpv4At(view, at) ? (view.getUint8(at) & 15) * 4 : IPV6_HEADER_BYTES;
 
-/** Length of the outer header at `at`; 0: the packet has none. */
-function outerBytesAt(view: DataView, at: number): number {
-  const protocol = view.getUint8(at + (isIpv4At(view, at) ? IPV4_PROTOCOL : IPV6_NEXT_HEADER));
-  return innerFamily(protocol) === 0 ? 0 : ipBytesAt(view, at);
+const outer = createPacketHeader();
+
+/** Length of the outer headers of the packet at `at`; 0: it has none. */
+function outerBytesAt(view: DataView, at: number, length: number): number {
+  const isTunnel = parseIpHeader(view, at, length, outer) === NO_FAULT && tunnelledFamily(view, outer) !== 0;
+  return isTunnel ? innerOffset(outer) - at : 0;
 }
 
 /** Writes the length of a packet that ends at `end` into its IP header at `at`. */

@@ -5,6 +5,8 @@ import { RecordTable } from "../../dataplane/record-table.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { isIpv4Words } from "../../packet/address-words.js";
 import type { AddressWords } from "../../packet/ipv6.js";
+import { IP_IN_IP } from "../../packet/tunnel.js";
+import type { TunnelPlan } from "../hosts/tunnel-plan.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export class DipTable {
@@ -13,6 +15,8 @@ export class DipTable {
   readonly locators: Int32Array;
   /** 1 if the slot's locator is IPv6. */
   readonly isIpv6: Uint8Array;
+  /** Formats of the tunnel that reach each slot's host, as `TunnelFormats`. */
+  readonly formats: Uint8Array;
   /** Host of each slot; 0: unknown. */
   readonly hostIds: Int32Array;
   /** Number for the tenant of each slot; 0: unknown. */
@@ -25,12 +29,14 @@ export class DipTable {
   /** Incremented with every change. */
   generation = 0;
   readonly #kernel: KernelTables | null;
+  #tunnels: Pick<TunnelPlan, "ofHosts" | "ofOthers"> = { ofHosts: new Map(), ofOthers: IP_IN_IP };
 
   constructor(capacity: number, kernel: KernelTables | null = null) {
     this.#kernel = kernel;
     this.#slots = new RecordTable(capacity);
     this.locators = new Int32Array(capacity * 4);
     this.isIpv6 = new Uint8Array(capacity);
+    this.formats = new Uint8Array(capacity);
     this.hostIds = new Int32Array(capacity);
     this.tenantTags = new Uint32Array(capacity);
     this.packets = new Float64Array(capacity);
@@ -64,8 +70,29 @@ export class DipTable {
     this.tenantTags[slot] = tenantTag;
     this.generation++;
     this.isIpv6[slot] = isIpv4Words(locator[0]!, locator[1]!, locator[2]!) ? 0 : 1;
-    this.#kernel?.putDip(slot, locator, this.isIpv6[slot] === 1);
+    this.formats[slot] = this.#formatsOf(hostId);
+    this.#kernel?.putDip(slot, locator, this.isIpv6[slot] === 1, this.formats[slot]);
     return slot;
+  }
+
+  get tunnels(): Pick<TunnelPlan, "ofHosts" | "ofOthers"> {
+    return this.#tunnels;
+  }
+
+  /** Sets the formats of the tunnel. Open flows use them from their next packet on. Examines all slots. */
+  useTunnels(plan: Pick<TunnelPlan, "ofHosts" | "ofOthers">): void {
+    this.#tunnels = plan;
+    for (let slot = 0; slot < this.#slots.capacity; slot++) {
+      if (!this.#slots.isUsed(slot)) continue;
+      const formats = this.#formatsOf(this.hostIds[slot]!); // slot < capacity
+      if (formats === this.formats[slot]) continue;
+      this.formats[slot] = formats;
+      this.#kernel?.setFormats(slot, formats);
+    }
+  }
+
+  #formatsOf(hostId: number): number {
+    return this.#tunnels.ofHosts.get(hostId) ?? this.#tunnels.ofOthers;
   }
 
   remove(dipId: number): void {

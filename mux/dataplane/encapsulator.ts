@@ -19,16 +19,10 @@ import {
   writeIcmpv6Error,
   writeUnreachable,
 } from "../../packet/icmp.js";
-import {
-  innerProtocol,
-  OUTER_BYTES,
-  OUTER_IPV6_BYTES,
-  writeOuterHeader,
-  writeOuterIpv6Header,
-} from "../../packet/ip-in-ip.js";
 import { FLAG_DONT_FRAGMENT, IPV4_TOTAL_LENGTH } from "../../packet/ipv4.js";
 import { IPV6_MTU_MIN_BYTES } from "../../packet/ipv6.js";
 import { isIcmp } from "../../packet/parse.js";
+import { IP_IN_IP, overheadBytes, preferredFormat, TunnelWriter } from "../../packet/tunnel.js";
 import { buildReset } from "./reset.js";
 import type { SentResets } from "./sent-resets.js";
 
@@ -56,6 +50,7 @@ export class Encapsulator {
   readonly #addressIpv6: Int32Array;
   readonly #sentResets: SentResets;
   readonly #paths: PathMtus;
+  readonly #tunnel = new TunnelWriter();
   readonly #tooBig: AnswerLimit;
   readonly #resets: AnswerLimit;
 
@@ -86,6 +81,9 @@ export class Encapsulator {
   /**
    * Encapsulates the parsed packet, and sends it to the address in the four words at `at`. Returns `NO_FAULT`, or the
    * number of a drop reason if the packet was not sent. Its sender may then have got an answer.
+   *
+   * `formats` are those that reach the address. A packet that is too long for the tunnel in UDP takes IP-in-IP if it
+   * may: connections that were opened before a site moved to UDP have segments of this length.
    */
   send(
     batch: PacketBatch,
@@ -93,22 +91,33 @@ export class Encapsulator {
     words: Int32Array,
     at: number,
     isIpv6: boolean,
+    formats: number,
     hash: number,
     nowMs: number,
     out: PacketBatch,
   ): number {
-    const outerBytes = isIpv6 ? OUTER_IPV6_BYTES : OUTER_BYTES;
+    const preferred = preferredFormat(formats);
+    const tunnel = this.#tunnel.set(preferred, header.family, header.tos, hash);
     const innerBytes = header.totalBytes;
-    const totalBytes = innerBytes + outerBytes;
-    if (totalBytes > PATH_MTU_LEAST && !isShortest(header)) {
-      const mtu = this.#paths.admit(words, at, totalBytes, nowMs);
-      if (totalBytes > mtu)
-        return this.#doesNotFit(batch, header, words, at, isIpv6, hash, mtu - outerBytes, nowMs, out);
+    let totalBytes = innerBytes + overheadBytes(preferred, isIpv6);
+    if (totalBytes > PATH_MTU_LEAST) {
+      const mtu = this.#paths.of(words, at, nowMs);
+      if (totalBytes > mtu && (formats & IP_IN_IP) !== 0) {
+        tunnel.format = IP_IN_IP;
+        totalBytes = innerBytes + overheadBytes(IP_IN_IP, isIpv6);
+      }
+      if (!isShortest(header)) {
+        if (totalBytes > mtu) {
+          tunnel.format = preferred;
+          return this.#doesNotFit(batch, header, words, at, isIpv6, mtu, nowMs, out);
+        }
+        this.#paths.sent(words, at, totalBytes, nowMs);
+      }
     }
     const offset = out.reserve(totalBytes, WIRE_LINK);
     if (offset < 0) return DROP.output_full;
-    out.copyIn(batch, header.offset, offset + outerBytes, innerBytes);
-    this.#writeOuter(out.view, offset, header, words, at, isIpv6, hash, innerBytes);
+    out.copyIn(batch, header.offset, offset + totalBytes - innerBytes, innerBytes);
+    this.#writeOuter(out.view, offset, words, at, isIpv6, innerBytes);
     this.#sent[0]!++;
     this.#sent[1]! += totalBytes;
     return NO_FAULT;
@@ -117,19 +126,13 @@ export class Encapsulator {
   #writeOuter(
     view: DataView,
     offset: number,
-    header: PacketHeader,
     words: Int32Array,
     at: number,
     isIpv6: boolean,
-    hash: number,
     innerBytes: number,
   ): void {
-    const protocol = innerProtocol(header.family);
-    if (isIpv6) {
-      writeOuterIpv6Header(view, offset, this.#addressIpv6, 0, words, at, header.tos, innerBytes, protocol, hash);
-      return;
-    }
-    writeOuterHeader(view, offset, this.address, words[at + 3]!, header.tos, innerBytes, protocol);
+    if (isIpv6) this.#tunnel.writeIpv6(view, offset, this.#addressIpv6, 0, words, at, innerBytes);
+    else this.#tunnel.writeIpv4(view, offset, this.address, words[at + 3]!, innerBytes);
   }
 
   /**
@@ -142,23 +145,23 @@ export class Encapsulator {
     words: Int32Array,
     at: number,
     isIpv6: boolean,
-    hash: number,
-    innerMtu: number,
+    mtu: number,
     nowMs: number,
     out: PacketBatch,
   ): number {
-    const outerBytes = isIpv6 ? OUTER_IPV6_BYTES : OUTER_BYTES;
+    const outerBytes = overheadBytes(this.#tunnel.format, isIpv6);
+    const innerMtu = mtu - outerBytes;
     if (header.family === 6 || (header.fragment & FLAG_DONT_FRAGMENT) !== 0)
       return this.#answerTooBig(batch, header, innerMtu, nowMs, out);
     const count = fragmentCount(header, innerMtu);
     if (count === 0) return DROP.too_big;
-    this.#paths.sent(words, at, outerBytes + innerMtu, nowMs);
+    this.#paths.sent(words, at, mtu, nowMs);
     for (let piece = 0; piece < count; piece++) {
-      const offset = out.reserve(outerBytes + innerMtu, WIRE_LINK);
+      const offset = out.reserve(mtu, WIRE_LINK);
       if (offset < 0) return DROP.output_full;
       const innerBytes = writeFragment(batch.view, header, piece, innerMtu, out.view, offset + outerBytes);
       out.lengths[out.count - 1] = outerBytes + innerBytes;
-      this.#writeOuter(out.view, offset, header, words, at, isIpv6, hash, innerBytes);
+      this.#writeOuter(out.view, offset, words, at, isIpv6, innerBytes);
       this.#sent[0]!++;
       this.#sent[1]! += outerBytes + innerBytes;
     }

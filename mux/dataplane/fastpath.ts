@@ -270,7 +270,9 @@ export class Fastpath {
     const ports = (FASTPATH_PORT << 16) | FASTPATH_PORT;
     const hash = hasher === null ? 0 : hasher.header(header, ports, header.protocol, DISTRIBUTION_FIVE_TUPLE);
     const isIpv6 = dips.isIpv6[to.dipSlot] === 1;
-    return this.#encapsulator.send(batch, header, dips.locators, to.dipSlot * 4, isIpv6, hash, now, out) === NO_FAULT;
+    const formats = dips.formats[to.dipSlot]!;
+    const drop = this.#encapsulator.send(batch, header, dips.locators, to.dipSlot * 4, isIpv6, formats, hash, now, out);
+    return drop === NO_FAULT;
   }
 
   /** Returns the key that signs messages from and to a host. Null: the site has no master key. */

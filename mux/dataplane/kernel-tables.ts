@@ -18,7 +18,7 @@
  */
 import type { PathMtus } from "../../dataplane/path-mtu.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { OUTER_BYTES, OUTER_IPV6_BYTES } from "../../packet/ip-in-ip.js";
+import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../packet/tunnel.js";
 
 /** The shared arrays, and how many records they hold. */
 export interface KernelMemory {
@@ -44,13 +44,13 @@ export interface KernelMemory {
 /** Offsets of fields and sizes of records, in words. */
 export const KERNEL_LAYOUT = {
   vip: { epoch: 0, drop: 1, packets: 4, bytes: 6, words: 8 },
-  dip: { locator: 0, epoch: 4, longest: 5, is_ipv6: 6, words: 8 },
+  dip: { locator: 0, epoch: 4, longest: 5, is_ipv6: 6, longest_udp: 7, words: 8 },
   dip_traffic: { packets: 0, bytes: 2, words: 4 },
   entry: { epoch: 0, seen: 1, words: 2 },
   queue: {
     packets: 0,
     bytes: 2,
-    ipv6_packets: 4,
+    outer_bytes: 4,
     dropped_packets: 6,
     dropped_bytes: 8,
     samples: 10,
@@ -126,6 +126,9 @@ export class KernelTables {
   readonly #newFlowsRead: Int32Array;
   /** Number of packets to each DIP when it was last examined. */
   readonly #sentBefore: Float64Array;
+  /** Path MTU in bytes and `TunnelFormats` of each DIP, from which its longest packets follow. */
+  readonly #mtus: Int32Array;
+  readonly #formats: Uint8Array;
   #dipAt = 0;
   #paths: PathMtus | null = null;
 
@@ -142,6 +145,8 @@ export class KernelTables {
     this.#newFlows = new Int32Array(memory.newFlows);
     this.#newFlowsRead = new Int32Array(memory.queueCount * 2);
     this.#sentBefore = new Float64Array(memory.dipCount);
+    this.#mtus = new Int32Array(memory.dipCount);
+    this.#formats = new Uint8Array(memory.dipCount);
     this.#shared[SHARED.map_epoch] = 1;
     this.#changed();
   }
@@ -158,7 +163,8 @@ export class KernelTables {
     paths.onChange = (a, b, c, d, mtu) => {
       const dips = this.#dips;
       for (let at = 0; at < dips.length; at += DIP.words)
-        if (dips[at + 3] === d && dips[at + 2] === c && dips[at + 1] === b && dips[at] === a) this.#setLongest(at, mtu);
+        if (dips[at + 3] === d && dips[at + 2] === c && dips[at + 1] === b && dips[at] === a)
+          this.#setLongest(at / DIP.words, mtu);
     };
   }
 
@@ -222,13 +228,18 @@ export class KernelTables {
 
   // ---- settings of VIPs and DIPs ----
 
-  putDip(slot: number, locator: Int32Array, isIpv6: boolean): void {
+  putDip(slot: number, locator: Int32Array, isIpv6: boolean, formats: number): void {
     this.forgetDip(slot);
     const at = slot * DIP.words;
     this.#dips.set(locator, at + DIP.locator);
     this.#dips[at + DIP.is_ipv6] = isIpv6 ? 1 : 0;
-    const mtu = this.#paths?.of(locator, 0, this.#shared[SHARED.now]!) ?? 0;
-    this.#setLongest(at, mtu);
+    this.#formats[slot] = formats;
+    this.#setLongest(slot, this.#paths?.of(locator, 0, this.#shared[SHARED.now]!) ?? 0);
+  }
+
+  setFormats(slot: number, formats: number): void {
+    this.#formats[slot] = formats;
+    this.#setLongest(slot, this.#mtus[slot]!);
   }
 
   /** Sets the share of the VIP's packets to drop, out of 2^31. */
@@ -237,9 +248,15 @@ export class KernelTables {
       this.#vips[this.#vipAt(queue, slot) + VIP.drop] = threshold;
   }
 
-  #setLongest(at: number, mtu: number): void {
-    const outerBytes = this.#dips[at + DIP.is_ipv6] === 1 ? OUTER_IPV6_BYTES : OUTER_BYTES;
-    this.#dips[at + DIP.longest] = Math.max(0, mtu - outerBytes);
+  #setLongest(slot: number, mtu: number): void {
+    const at = slot * DIP.words;
+    const isIpv6 = this.#dips[at + DIP.is_ipv6] === 1;
+    const formats = this.#formats[slot]!;
+    const inUdp = (formats & GRE_IN_UDP) === 0 ? 0 : Math.max(0, mtu - overheadBytes(GRE_IN_UDP, isIpv6));
+    const inIp = (formats & IP_IN_IP) === 0 ? 0 : mtu - overheadBytes(IP_IN_IP, isIpv6);
+    this.#mtus[slot] = mtu;
+    this.#dips[at + DIP.longest_udp] = inUdp;
+    this.#dips[at + DIP.longest] = Math.max(inUdp, inIp);
   }
 
   // ---- counters of the kernel ----
@@ -280,11 +297,11 @@ export class KernelTables {
         total += counter(this.#queueCounts, SHARED.queues + queue * QUEUE.words + field);
       return total;
     };
-    const [packets, bytes, ipv6] = [sum(QUEUE.packets), sum(QUEUE.bytes), sum(QUEUE.ipv6_packets)];
+    const [packets, bytes] = [sum(QUEUE.packets), sum(QUEUE.bytes)];
     return {
       packets,
       bytes,
-      sentBytes: bytes + packets * OUTER_BYTES + ipv6 * (OUTER_IPV6_BYTES - OUTER_BYTES),
+      sentBytes: bytes + sum(QUEUE.outer_bytes),
       droppedPackets: sum(QUEUE.dropped_packets),
       droppedBytes: sum(QUEUE.dropped_bytes),
     };
@@ -339,8 +356,7 @@ export class KernelTables {
       const sent = this.dipPackets(slot);
       if (sent === this.#sentBefore[slot]) continue;
       this.#sentBefore[slot] = sent;
-      const outerBytes = dips[at + DIP.is_ipv6] === 1 ? OUTER_IPV6_BYTES : OUTER_BYTES;
-      this.#paths?.sent(dips, at, dips[at + DIP.longest]! + outerBytes, nowMs);
+      this.#paths?.sent(dips, at, this.#mtus[slot]!, nowMs);
     }
   }
 

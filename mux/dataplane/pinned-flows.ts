@@ -11,7 +11,7 @@ import { TokenBucket } from "../../dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../packet/header.js";
-import { innerFamily } from "../../packet/ip-in-ip.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 import { PROTOCOL_UDP } from "../../packet/ipv4.js";
 import { parsePacket, startsTcpFlow } from "../../packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
@@ -90,10 +90,10 @@ export class PinnedFlows {
    */
   receive(batch: PacketBatch, outer: PacketHeader, now: number): number {
     const inner = this.#message;
-    const { transportOffset, offset, totalBytes, headerBytes } = outer;
+    const { offset, totalBytes } = outer;
     const isMessage =
-      innerFamily(outer.protocol) === 4 &&
-      parsePacket(batch.view, transportOffset, totalBytes - headerBytes, inner) === NO_FAULT &&
+      tunnelledFamily(batch.view, outer) === 4 &&
+      parsePacket(batch.view, innerOffset(outer), innerLength(outer), inner) === NO_FAULT &&
       inner.protocol === PROTOCOL_UDP &&
       inner.destination3 === FASTPATH_ADDRESS &&
       inner.destinationPort === STRAY_FLOWS_PORT;

@@ -28,11 +28,12 @@ import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { FAULT, NO_FAULT } from "../../packet/fault.js";
 import { createPacketHeader } from "../../packet/header.js";
 import { parseIcmp } from "../../packet/icmp.js";
-import { decapsulatedEcn, innerFamily } from "../../packet/ip-in-ip.js";
+import { decapsulatedEcn } from "../../packet/ip-in-ip.js";
 import { ECN_MASK, FRAGMENT_OFFSET_MASK, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
 import { isIcmp, parseFirstFragment, parseIpHeader, parseTransport } from "../../packet/parse.js";
 import { parseUdp } from "../../packet/udp.js";
 import { TCP_RST, TCP_SYN } from "../../packet/tcp.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";
@@ -227,7 +228,8 @@ export class MuxPipeline {
     const dips = this.#tables.dips;
     const header = this.#header;
     const isIpv6 = dips.isIpv6[dipSlot] === 1;
-    const drop = this.#encapsulator.send(batch, header, dips.locators, dipSlot * 4, isIpv6, hash, now, out);
+    const formats = dips.formats[dipSlot]!;
+    const drop = this.#encapsulator.send(batch, header, dips.locators, dipSlot * 4, isIpv6, formats, hash, now, out);
     if (drop !== NO_FAULT) return drop;
     dips.packets[dipSlot]!++;
     dips.bytes[dipSlot]! += header.totalBytes;
@@ -303,7 +305,7 @@ export class MuxPipeline {
   /** Handles a packet that is not for a VIP: one that a peer relayed, a message to this MUX, or a packet to drop. */
   #notForVip(batch: PacketBatch, now: number, out: PacketBatch): number {
     const header = this.#header;
-    const family = innerFamily(header.protocol);
+    const family = tunnelledFamily(batch.view, header);
     if (!this.#encapsulator.isOwn(header) || isFragment(header.fragment)) return DROP.no_vip;
     if (isIcmp(header)) return this.#tunnelErrors.take(batch.view, header, now);
     if (family !== 0 && !this.#relay.isFromPeer(header)) return this.#pinned.receive(batch, header, now);
@@ -313,8 +315,7 @@ export class MuxPipeline {
     if (!this.#relay.isFromPeer(header)) return DROP.unknown_peer;
     if (family === 0) return this.#peerMessage(batch);
     this.#relay.countReceived();
-    const innerOffset = header.offset + header.headerBytes;
-    return this.#forward(batch, innerOffset, header.totalBytes - header.headerBytes, true, now, out);
+    return this.#forward(batch, innerOffset(header), innerLength(header), true, now, out);
   }
 
   /** Handles a message of a peer. The channel counts valid ones, so they are removed from the received traffic. */

@@ -90,6 +90,7 @@ export class Relay {
   /** Sends the packet to the peer at `place`. Returns `NO_FAULT` or the number of a drop reason. */
   send(batch: PacketBatch, header: PacketHeader, place: number, hash: number, now: number, out: PacketBatch): number {
     this.#numbers[RELAYED_OUT]!++;
-    return this.#encapsulator.send(batch, header, this.#tables.peers.words, place * 4, false, hash, now, out);
+    const { peers, dips } = this.#tables;
+    return this.#encapsulator.send(batch, header, peers.words, place * 4, false, dips.tunnels.ofOthers, hash, now, out);
   }
 }

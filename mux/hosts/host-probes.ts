@@ -20,14 +20,18 @@ import {
   HOST_PROBE,
   HOST_PROBE_BYTES,
   hostProbeAt,
-  PROCESS_MARK_BYTES,
+  hostProbeFormat,
+  markOfProbe,
   readHostProbe,
 } from "../../dataplane/host-probe.js";
 import type { MuxPeerItem } from "../../dataplane/mux-items.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { probingMuxes } from "../../dataplane/probing-muxes.js";
 import { isIpv4Words } from "../../packet/address-words.js";
+import { preferredFormat, type TunnelFormat } from "../../packet/tunnel.js";
+import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";
+import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.js";
 
 /**
  * Maximum number of locators of one host that are probed in turn. One locator without a route does not make the host
@@ -37,8 +41,8 @@ const LOCATORS_MAX = 4;
 /** This MUX reaches hosts if one has answered within this time in ms. */
 const REACH_MS = 500;
 const REFERENCES_PER_TICK = 2;
-/** Maximum number of probes that a host gets in one round. */
-const ROUND_MAX = 2;
+/** Maximum number of probes that a host gets in one round, with their twins. */
+const ROUND_MAX = 4;
 /**
  * Probes that are due within this time in ms are sent with the current tick, since ticks come every 100 ms or somewhat
  * later.
@@ -68,6 +72,8 @@ export interface HostProbesOptions {
   readonly from: { readonly ipv4: Int32Array; readonly ipv6: Int32Array | null };
   /** Random number of `PROCESS_MARK_BYTES`. */
   readonly mark: Uint8Array;
+  /** `use` gets the formats of the tunnel at the start, and when they change. Default: IP-in-IP. */
+  readonly tunnel?: { readonly setting: TunnelSetting; use(plan: TunnelPlan): void };
 }
 
 export interface HostReport {
@@ -84,8 +90,6 @@ export interface HostsReport {
   readonly hosts: readonly HostReport[];
 }
 
-const NO_MARK = new Uint8Array(PROCESS_MARK_BYTES);
-
 export class HostProbes {
   /** Called when the verdict on a host changes. */
   onChange: () => void = () => undefined;
@@ -99,9 +103,20 @@ export class HostProbes {
   #references: Iterator<ProbedHost> = [].values();
   #sent = 0;
   #answers = 0;
+  readonly #setting: TunnelSetting;
+  #plan: TunnelPlan;
+  #isPlanStale = false;
 
   constructor(options: HostProbesOptions) {
     this.#options = options;
+    this.#setting = options.tunnel?.setting ?? "ip-in-ip";
+    this.#plan = planTunnels(this.#setting, []);
+    options.tunnel?.use(this.#plan);
+  }
+
+  /** Format in which packets of clients go to each host. */
+  get formats(): readonly TunnelFormat[] {
+    return [...this.#hosts.values()].map((host) => this.#formatTo(host));
   }
 
   get counts(): { readonly sent: number; readonly answers: number; readonly silent: number; readonly hosts: number } {
@@ -116,6 +131,7 @@ export class HostProbes {
    */
   tick(nowMs: number, out: PacketBatch): boolean {
     this.#follow(nowMs);
+    this.#updatePlan();
     if (!this.#isMember) return true; // no host would answer
     let isChanged = false;
     let isSuspicious = false;
@@ -143,7 +159,7 @@ export class HostProbes {
       const length = lengths[index]!;
       const at = hostProbeAt(view, offset, length);
       if (at >= 0) {
-        this.#heard(batch.arena, at, nowMs);
+        this.#heard(batch.arena, at, hostProbeFormat(length), nowMs);
         continue;
       }
       if (kept !== index) {
@@ -154,6 +170,7 @@ export class HostProbes {
       kept++;
     }
     batch.count = kept;
+    this.#updatePlan();
   }
 
   report(nowMs: number): HostsReport {
@@ -177,10 +194,34 @@ export class HostProbes {
     const source = isIpv4Words(to[0]!, to[1]!, to[2]!) ? from.ipv4 : from.ipv6; // four words
     if (source === null) return; // never happens: such locators are not stored
     const { hostId, nextSequence: sequence } = host;
-    const probe = { kind: HOST_PROBE, hostId, sequence, muxMark: mark, agentMark: NO_MARK } as const;
-    if (!appendHostProbe(out, probe, source, to)) return;
+    const agentMark = markOfProbe(this.#plan.amongHosts);
+    const probe = { kind: HOST_PROBE, hostId, sequence, muxMark: mark, agentMark } as const;
+    const format = this.#formatTo(host);
+    if (!appendHostProbe(out, probe, source, to, format)) return;
+    const wantsTwin = this.#setting === "auto" && (!host.isOurs || host.isSuspect || host.tunnel.wantsTwin(sequence));
+    const hasTwin = wantsTwin && appendHostProbe(out, probe, source, to, otherFormat(format));
     host.probed();
-    this.#sent++;
+    host.tunnel.probed(hasTwin);
+    this.#sent += hasTwin ? 2 : 1;
+  }
+
+  #formatTo({ tunnel }: ProbedHost): TunnelFormat {
+    return preferredFormat(tunnel.formats ?? this.#plan.ofOthers);
+  }
+
+  #updatePlan(): void {
+    if (!this.#isPlanStale) return;
+    this.#isPlanStale = false;
+    this.#plan = planTunnels(this.#setting, this.#hosts.values());
+    this.#options.tunnel?.use(this.#plan);
+  }
+
+  #noteFormat(host: ProbedHost, format: TunnelFormat, sequence: number): void {
+    const { tunnel } = host;
+    const other = otherFormat(format);
+    const [formats, lacked] = [tunnel.formats, tunnel.lacks(other)];
+    tunnel.answered(format, (host.sequence - sequence) >>> 0);
+    this.#isPlanStale ||= tunnel.formats !== formats || tunnel.lacks(other) !== lacked;
   }
 
   #probeOthers(out: PacketBatch): void {
@@ -194,7 +235,7 @@ export class HostProbes {
     }
   }
 
-  #heard(arena: Uint8Array, at: number, nowMs: number): void {
+  #heard(arena: Uint8Array, at: number, format: TunnelFormat, nowMs: number): void {
     const message = readHostProbe(arena, at, HOST_PROBE_BYTES);
     if (message === null || !message.muxMark.every((byte, place) => byte === this.#options.mark[place])) return;
     const host = this.#hosts.get(message.hostId);
@@ -204,6 +245,12 @@ export class HostProbes {
     if (message.kind !== HOST_ANSWER) return;
     this.#answers++;
     this.#heardAtMs = nowMs;
+    this.#noteFormat(host, format, message.sequence);
+    if (format !== this.#formatTo(host)) {
+      // Only the twin has been answered so far. It says nothing about the way that packets of clients take.
+      if (host.isSuspect) host.nextAtMs = Math.min(host.nextAtMs, nowMs + SUSPECT_ROUND_MS);
+      return;
+    }
     const before = host.verdict;
     host.answered(message.sequence, mark, nowMs);
     if (host.isOurs && host.verdict !== before) this.onChange();
@@ -238,6 +285,8 @@ export class HostProbes {
       const locator = tables.dips.locators.slice(slot * 4, slot * 4 + 4);
       if (from.ipv6 !== null || isIpv4Words(locator[0]!, locator[1]!, locator[2]!)) locators.push(locator);
     });
+    this.#isPlanStale ||=
+      found.size !== this.#hosts.size || [...found.keys()].some((hostId) => !this.#hosts.has(hostId));
     for (const hostId of this.#hosts.keys()) if (!found.has(hostId)) this.#hosts.delete(hostId);
     for (const [hostId, locators] of found) {
       const host = this.#hosts.get(hostId) ?? new ProbedHost(hostId);

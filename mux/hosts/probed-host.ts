@@ -11,6 +11,7 @@
  *      agent may be of a build without probes.
  * (H3) A host whose agent has sent a farewell is good for `FAREWELL_MS`, or until its next agent has answered.
  */
+import { HostTunnel } from "./host-tunnel.js";
 
 /**
  * Interval of rounds in ms while all probes are answered, and while some are lost. The second is also the shortest time
@@ -48,6 +49,7 @@ export class ProbedHost {
   readonly hostId: number;
   /** Addresses that lead to the host, four words each. */
   locators: readonly Int32Array[] = [];
+  readonly tunnel = new HostTunnel();
   /** True if this MUX judges the host. */
   isOurs = false;
   /** Time of the next round in ms. */
@@ -87,7 +89,8 @@ export class ProbedHost {
     if (nowMs >= this.#farewellUntilMs) this.#judge(nowMs); // (H3)
     // All probes lost: the host is off, perhaps for days.
     const isSettled = this.#answers === ALL || this.#answers === 0;
-    if (!this.isOurs) this.nextAtMs = nowMs + SPARE_ROUND_MS;
+    const isNew = !this.isKnown && this.#verdict === "good"; // the first answer tells the format of the tunnel
+    if (!this.isOurs) this.nextAtMs = nowMs + (isNew ? ROUND_MS : SPARE_ROUND_MS);
     else if (!this.isKnown) this.nextAtMs = nowMs + (this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS);
     else this.nextAtMs = nowMs + (isSettled ? ROUND_MS : SUSPECT_ROUND_MS);
     return this.isOurs && this.isKnown && !isSettled ? 2 : 1;

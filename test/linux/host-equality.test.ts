@@ -27,7 +27,7 @@ import {
   upsert,
   VIP,
 } from "../agent/dataplane/agent-kit.js";
-import { encapsulate, read, SEED, tcp, udp } from "../packet/packet-kit.js";
+import { encapsulate, inUdp, read, SEED, tcp, udp } from "../packet/packet-kit.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { ProgramRun } from "./run-program.js";
 import { wide, widened } from "./wide.js";
@@ -64,8 +64,8 @@ const ITEMS: readonly HostItem[] = [
 ];
 /** Index of the interface on which test runs receive packets: loopback. */
 const INTERFACE = 1;
-/** Protocols of encapsulated IPv4 and IPv6 packets. */
-const TUNNELS = [4, 41];
+/** Protocols of tunnel packets. Only TCP connections are logged, so a datagram is one. */
+const TUNNELS = [4, 41, 17];
 const CLIENTS = 40;
 const SERVERS = 12;
 /** Number of packets between two changes of configuration, on average. */
@@ -139,6 +139,7 @@ class HostKernel {
 
 interface Host {
   wire(packet: Uint8Array): Sent;
+  wireTo(dipId: DipId, packet: Uint8Array): Sent;
   vmOf(dipId: DipId, packet: Uint8Array): Sent;
   elapse(ms: number): Sent;
   change(change: HostChange): unknown;
@@ -162,11 +163,11 @@ class KernelHost extends AgentBench implements Host {
     return super.elapse(ms);
   }
 
-  override wire(packet: Uint8Array): Sent {
+  override wireTo(dipId: DipId, packet: Uint8Array): Sent {
     const sent = this.#kernel.take(packet, "wire");
     if (sent !== null) return { toWire: [], toVm: [sent] };
     this.#catchUp();
-    return super.wire(packet);
+    return super.wireTo(dipId, packet);
   }
 
   override vmOf(dipId: DipId, packet: Uint8Array): Sent {
@@ -324,8 +325,10 @@ it.skipIf(!isRoot)(`kernel and pipeline of a host send the same bytes (${needsRo
       const { dipId, locator } = FAMILIES[flow.family];
       // sometimes a router in the tunnel reports congestion
       const ecn = random.below(50) === 0 ? 3 : narrow[1]! & 3;
+      const tunnelled = encapsulate(packet, MUX, locator, ecn);
+      const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
       const { toWire } = same(`packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`, (host) =>
-        from === "machine" ? host.vmOf(dipId, packet) : host.wire(encapsulate(packet, MUX, locator, ecn)),
+        from === "machine" ? host.vmOf(dipId, packet) : host.wireTo(dipId, fromMux),
       );
       flow.packets++;
       if (flow.vip === null && toWire[0] !== undefined)

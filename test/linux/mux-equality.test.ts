@@ -9,6 +9,7 @@ import type { Distribution } from "../../dataplane/flow-hash.js";
 import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
 import { MuxProgram } from "../../linux/bpf/mux-program.js";
 import { processorCount } from "../../linux/processors.js";
+import type { TunnelFormat, TunnelFormats } from "../../packet/tunnel.js";
 import {
   dip,
   dipItem,
@@ -114,11 +115,17 @@ function withoutPadding(packet: Uint8Array): Uint8Array {
   return packet.subarray(0, packet[0]! >> 4 === 4 ? view.getUint16(2) : 40 + view.getUint16(4));
 }
 
+/** Mostly short. Some packets fit only one format of the tunnel, or none. */
+function payloadBytes(random: Random): number {
+  if (random.below(8) !== 0) return random.below(60);
+  return random.below(2) === 0 ? random.below(1_380) : 1_380 + random.below(80);
+}
+
 function randomPacket(random: Random): Uint8Array {
   const isUdp = random.below(3) === 0;
   // Connections from a VIP may be redirected to FastPath.
   const client = `${random.below(30) === 0 ? VIP : "198.51.100.7"}:${40_000 + random.below(CLIENTS)}`;
-  const payload = new Uint8Array(random.below(8) === 0 ? random.below(1_400) : random.below(60));
+  const payload = new Uint8Array(payloadBytes(random));
   for (let at = 0; at < payload.length; at++) payload[at] = random.below(256);
   const toRange = !isUdp && random.below(8) === 0;
   const port = isUdp ? 53 : toRange ? 10_320 + random.below(16) : 80;
@@ -150,7 +157,7 @@ function randomChange(random: Random): MuxChange {
   const locator = random.below(3) === 0 ? `fd00:1::${dipId}` : `10.${random.below(3)}.0.${dipId}`;
   const port = [80, 443, 10_330][random.below(3)]!;
   const changes: readonly (() => MuxChange)[] = [
-    () => upsert(dipItem(dipId, locator)),
+    () => upsert({ ...dipItem(dipId, locator), hostId: dipId } as MuxItem),
     () => upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter(() => random.below(4) > 0)))),
     () => upsert(poolItem(...[1, 2, 3, 4].map((member) => ({ dipId: dip(member), weight: random.below(3) })))),
     () => upsert({ ...ruleItem(1, 80), distribution: random.below(3) as Distribution } as MuxItem),
@@ -179,6 +186,11 @@ it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hoo
         const change = randomChange(random);
         const [first, second] = muxes.map((mux) => mux.change(change));
         expect(first).toEqual(second);
+      }
+      if (random.below(CHANGE_EVERY) === 0) {
+        const ofHosts = new Map([1, 2, 3].map((hostId) => [hostId, (1 + random.below(3)) as TunnelFormats]));
+        const ofOthers = (1 + random.below(2)) as TunnelFormat;
+        for (const { mux } of muxes) mux.tables.dips.useTunnels({ ofHosts, ofOthers });
       }
       if (random.below(20) === 0) kernel.endTurn();
       if (random.below(100) === 0) {

@@ -160,10 +160,28 @@ export function encapsulate(inner: Uint8Array, outerSource: string, outerDestina
   view.setUint16(0, 0x4500 | tos);
   view.setUint16(2, bytes.length);
   view.setUint16(6, 0x4000);
-  view.setUint16(8, (64 << 8) | 4);
+  view.setUint16(8, (64 << 8) | (inner[0]! >> 4 === 6 ? 41 : 4));
   view.setUint32(12, address(outerSource));
   view.setUint32(16, address(outerDestination));
   view.setUint16(10, 0xffff - onesSum(bytes.subarray(0, 20)));
   bytes.set(inner, 20);
+  return bytes;
+}
+
+/** Returns the tunnel packet in UDP for one in IP-in-IP with an outer IPv4 header, laid out as in RFC 8086 §3. */
+export function inUdp(ipInIp: Uint8Array, sourcePort = 50_000): Uint8Array {
+  const inner = ipInIp.subarray(20);
+  const bytes = new Uint8Array(32 + inner.length);
+  bytes.set(ipInIp.subarray(0, 20));
+  bytes.set(inner, 32);
+  const view = new DataView(bytes.buffer);
+  view.setUint16(2, bytes.length);
+  view.setUint8(9, 17);
+  view.setUint16(10, 0);
+  view.setUint16(10, 0xffff - onesSum(bytes.subarray(0, 20)));
+  view.setUint16(20, sourcePort);
+  view.setUint16(22, 4_754);
+  view.setUint16(24, bytes.length - 20);
+  view.setUint16(30, inner[0]! >> 4 === 4 ? 0x0800 : 0x86dd);
   return bytes;
 }

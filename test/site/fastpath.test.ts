@@ -14,7 +14,7 @@ const CALLER_VIP = "203.0.113.20";
 const SERVER_VIP = "203.0.113.10";
 const BYTES = 10_000_000;
 /** MSS to which the agents clamp it. */
-const MSS = 1_440;
+const MSS = 1_428;
 
 const callers = (dips: readonly string[]): readonly ApiObject[] => [
   poolObject("callers", dips),

@@ -87,7 +87,7 @@ describe("a VIP of IPv6", () => {
     expect(answered).toBe(6);
     expect(new Set(direct.map(by)).size, "inbound NAT has a port for each machine").toBe(3);
     expect(toClients.sources).toEqual(new Set([VIP]));
-    expect([...toClients.mss].sort(), "with room for the tunnel to come").toEqual([1_400, 1_420]);
+    expect([...toClients.mss].sort(), "with room for the tunnel to come").toEqual([1_388, 1_408]);
     expect([...outers].sort()).toEqual([
       ["10.2", new Set([41])],
       ["2001", new Set([41])],

@@ -6,12 +6,10 @@
 import { type HostEndpointItem, hostItemKey } from "../../../dataplane/host-items.js";
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { OUTER_BYTES, OUTER_IPV6_BYTES } from "../../../packet/ip-in-ip.js";
-import { IPV4_HEADER_BYTES, PROTOCOL_TCP } from "../../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES } from "../../../packet/ipv6.js";
-import { TCP_HEADER_BYTES } from "../../../packet/tcp.js";
+import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
+import { tunnelMss } from "../tunnel-mss.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
@@ -77,8 +75,6 @@ function endpointOf(tables: HostTables, item: HostEndpointItem, fabricMtuBytes: 
   const dip = tables.address[slot]!; // a slot in use
   const only = endpoints.findOnlyByDipPort(dipId, PROTOCOL_TCP, dipPort);
   if (isIpv6Number(vip) !== isIpv6Number(dip) || only !== endpoints.find(vip, PROTOCOL_TCP, port, dipId)) return null;
-  const outerBytes = tables.hasIpv6Locator(slot) ? OUTER_IPV6_BYTES : OUTER_BYTES;
-  const innerBytes = isIpv6Number(vip) ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES;
   return {
     dipId,
     locator: addresses.wordsOf(tables.locator(slot)),
@@ -86,6 +82,6 @@ function endpointOf(tables: HostTables, item: HostEndpointItem, fabricMtuBytes: 
     vipPort: port,
     dip: addresses.wordsOf(dip),
     dipPort,
-    mssBytes: fabricMtuBytes - outerBytes - innerBytes - TCP_HEADER_BYTES,
+    mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6Number(vip) ? 6 : 4),
   };
 }

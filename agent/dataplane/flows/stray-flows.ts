@@ -17,7 +17,7 @@ import {
   writeStrayFlows,
 } from "../../../dataplane/stray-flows.js";
 import { buildUdpPacket } from "../../../packet/build.js";
-import { innerProtocol, writeOuterHeader, writeOuterIpv6Header } from "../../../packet/ip-in-ip.js";
+import { TunnelWriter } from "../../../packet/tunnel.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import type { HostParts } from "../host-parts.js";
@@ -120,7 +120,7 @@ export class StrayFlows {
 
   /** Sends the flows of one machine to every MUX. */
   #report(slot: number, flows: readonly StrayFlow[], out: PacketBatch): void {
-    const { tables, addresses, counters } = this.#parts;
+    const { tables, answers, counters } = this.#parts;
     const key = tables.fastpathKey(slot);
     if (key === null) return; // the site has no master key
     const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
@@ -134,16 +134,13 @@ export class StrayFlows {
     const locator = tables.locator(slot);
     const isIpv6 = isIpv6Number(locator);
     const outerBytes = this.#sender.outerBytes(slot);
+    const tunnel = new TunnelWriter().set(answers.format, 4, 0, 0);
     for (const mux of tables.muxAddresses()) {
       if (isIpv6Number(mux) !== isIpv6) continue;
       const at = out.reserve(outerBytes + message.length, WIRE_LINK);
       if (at < 0) return;
       out.arena.set(message, at + outerBytes);
-      if (isIpv6) {
-        const [from, to] = [addresses.wordsAt(locator), addresses.wordsAt(mux)];
-        const { words } = addresses;
-        writeOuterIpv6Header(out.view, at, words, from, words, to, 0, message.length, innerProtocol(4), 0);
-      } else writeOuterHeader(out.view, at, locator, mux, 0, message.length, innerProtocol(4));
+      this.#sender.writeBetween(out.view, at, tunnel, locator, mux, message.length);
       counters.sentPackets++;
       counters.sentBytes += outerBytes + message.length;
     }

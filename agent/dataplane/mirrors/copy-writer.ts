@@ -8,14 +8,7 @@
 import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
 import { isIpv4Words } from "../../../packet/address-words.js";
 import { checksum, foldSum, sumWords } from "../../../packet/checksum.js";
-import {
-  innerProtocol,
-  OUTER_BYTES,
-  OUTER_IPV6_BYTES,
-  OUTER_TTL,
-  writeOuterHeader,
-  writeOuterIpv6Header,
-} from "../../../packet/ip-in-ip.js";
+import { OUTER_TTL } from "../../../packet/ip-in-ip.js";
 import {
   FLAG_MORE_FRAGMENTS,
   IPV4_CHECKSUM,
@@ -38,6 +31,7 @@ import {
   IPV6_SOURCE,
   NEXT_FRAGMENT,
 } from "../../../packet/ipv6.js";
+import { overheadBytes, type TunnelFormat, TunnelWriter } from "../../../packet/tunnel.js";
 import { UDP_CHECKSUM } from "../../../packet/udp.js";
 import { VXLAN_PACKET_AT, type VxlanFrame, writeVxlan } from "../../../packet/vxlan.js";
 
@@ -58,6 +52,8 @@ export interface CopyRoute {
   readonly tunnel: { readonly source: Int32Array; readonly destination: Int32Array } | null;
   /** Maximum length of a packet in the network, outer header included. */
   readonly mtuBytes: number;
+  /** Returns the format in which this host sends tunnel packets at the moment. */
+  readonly format: () => TunnelFormat;
   /** Maximum number of bytes copied of a packet. */
   readonly packetBytes: number;
 }
@@ -67,11 +63,10 @@ const isIpv4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!,
 export class CopyWriter {
   readonly #route: CopyRoute;
   readonly #isIpv4: boolean;
-  readonly #outerBytes: number;
+  readonly #hasIpv6Tunnel: boolean;
+  readonly #tunnel = new TunnelWriter();
   readonly #toMachine: VxlanFrame;
   readonly #fromMachine: VxlanFrame;
-  /** Maximum length of a datagram behind its IP header. */
-  readonly #roomBytes: number;
   /** Number of fragmented datagrams. */
   #fragmented = 0;
   /** Identification of the newest one. */
@@ -80,11 +75,7 @@ export class CopyWriter {
   constructor(route: CopyRoute) {
     this.#route = route;
     this.#isIpv4 = isIpv4(route.target);
-    const { tunnel } = route;
-    const outerBytes = isIpv4(tunnel?.destination ?? route.target) ? OUTER_BYTES : OUTER_IPV6_BYTES;
-    this.#outerBytes = tunnel === null ? 0 : outerBytes;
-    // The interface of a machine on this host may take no more than the tunnel does.
-    this.#roomBytes = route.mtuBytes - outerBytes - (this.#isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES);
+    this.#hasIpv6Tunnel = !isIpv4(route.tunnel?.destination ?? route.target);
     this.#toMachine = { ...route, isToMachine: true };
     this.#fromMachine = { ...route, isToMachine: false };
   }
@@ -94,15 +85,19 @@ export class CopyWriter {
     const offset = from.offsets[index]!; // index < count, also below
     const length = Math.min(from.lengths[index]!, this.#route.packetBytes, LONGEST_BYTES);
     const totalBytes = VXLAN_PACKET_AT + length;
-    const isWhole = totalBytes <= this.#roomBytes;
+    const { format } = this.#tunnel.set(this.#route.format(), this.#isIpv4 ? 4 : 6, 0, this.#route.sourcePort);
+    const outerBytes = overheadBytes(format, this.#hasIpv6Tunnel);
+    // The interface of a machine on this host may take no more than the tunnel does.
+    const roomBytes = this.#route.mtuBytes - outerBytes - (this.#isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES);
+    const isWhole = totalBytes <= roomBytes;
     const extraBytes = isWhole || this.#isIpv4 ? 0 : FRAGMENT_HEADER_BYTES;
-    const eachBytes = isWhole ? totalBytes : (this.#roomBytes - extraBytes) & ~7;
+    const eachBytes = isWhole ? totalBytes : (roomBytes - extraBytes) & ~7;
     if (!isWhole) this.#id = this.#nextId();
     const first = out.count;
     const usedBytes = out.usedBytes;
     for (let start = 0; start < totalBytes; start += eachBytes) {
       const bytes = Math.min(eachBytes, totalBytes - start);
-      const at = this.#reserve(out, bytes + extraBytes);
+      const at = this.#reserve(out, outerBytes, bytes + extraBytes);
       if (at < 0) {
         out.count = first; // no target needs a part of a copy
         out.usedBytes = usedBytes;
@@ -135,17 +130,14 @@ export class CopyWriter {
   }
 
   /** Reserves room for an IP packet behind its outer header, which is written here. Returns its offset, or -1. */
-  #reserve(out: PacketBatch, dataBytes: number): number {
+  #reserve(out: PacketBatch, outerBytes: number, dataBytes: number): number {
     const { link, tunnel } = this.#route;
     const innerBytes = (this.#isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES) + dataBytes;
-    const at = out.reserve(this.#outerBytes + innerBytes, tunnel === null ? link : WIRE_LINK);
-    if (at < 0 || tunnel === null) return at;
-    const protocol = innerProtocol(this.#isIpv4 ? 4 : 6);
-    const { source, destination } = tunnel;
-    if (this.#outerBytes === OUTER_BYTES)
-      writeOuterHeader(out.view, at, source[3]!, destination[3]!, 0, innerBytes, protocol); // an address has four words
-    else writeOuterIpv6Header(out.view, at, source, 0, destination, 0, 0, innerBytes, protocol, this.#route.sourcePort);
-    return at + this.#outerBytes;
+    if (tunnel === null) return out.reserve(innerBytes, link);
+    const at = out.reserve(outerBytes + innerBytes, WIRE_LINK);
+    if (at < 0) return at;
+    this.#tunnel.write(out.view, at, tunnel.source, tunnel.destination, innerBytes);
+    return at + outerBytes;
   }
 
   #writeIp(

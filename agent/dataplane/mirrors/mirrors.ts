@@ -15,6 +15,7 @@ import { parseUtcTime } from "../../../core/utc-time.js";
 import type { HostDipItem, HostMirrorItem } from "../../../dataplane/host-items.js";
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { addressWords, isIpv4Words } from "../../../packet/address-words.js";
+import type { TunnelFormat } from "../../../packet/tunnel.js";
 import { CopyWriter } from "./copy-writer.js";
 import { COPY_SOURCES, isCopy } from "./is-copy.js";
 import type { MirrorTable } from "./mirror-table.js";
@@ -53,6 +54,8 @@ export interface MirrorsOptions {
   readonly dipOf: (dipId: DipId) => HostDipItem | null;
   /** Maximum length of a packet in the network, outer header included. */
   readonly mtuBytes: number;
+  /** Returns the format in which this host sends tunnel packets at the moment. */
+  readonly format: () => TunnelFormat;
   /** Opens taps for exactly these machines. Returns those that exist; packets of the others pass this process. */
   readonly tap: (dipIds: readonly DipId[]) => ReadonlyMap<DipId, PacketTap>;
   /** Called with the machines whose packets must pass this process. */
@@ -262,6 +265,7 @@ export class Mirrors {
       link: item.target,
       tunnel: isHere ? null : { source, destination },
       mtuBytes: this.#options.mtuBytes,
+      format: this.#options.format,
       packetBytes: item.packetBytes,
     });
   }

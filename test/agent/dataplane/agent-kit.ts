@@ -96,7 +96,11 @@ export class AgentBench {
 
   /** Passes packets from the wire, including their outer header. */
   wire(...packets: readonly Uint8Array[]): Sent {
-    return this.#run((out) => this.agent.processFromWire(batchOf(...packets), this.nowMs, out));
+    return this.wireTo(1, ...packets);
+  }
+
+  wireTo(dipId: number, ...packets: readonly Uint8Array[]): Sent {
+    return this.#run((out) => this.agent.processFromWire(batchOf(...packets), this.nowMs, out), dipId);
   }
 
   /** Passes a packet that the MUX encapsulated for a DIP. */

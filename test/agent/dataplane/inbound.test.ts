@@ -23,9 +23,9 @@ describe("inbound NAT with direct return", () => {
   it("gives the VM its own port, and the reply the VIP's, straight to the router", () => {
     const bench = new AgentBench();
     const { toVm } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { mss: 1_460 }));
-    expect(toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "S", mss: 1_440 }]);
+    expect(toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "S", mss: 1_428 }]);
     const { toWire } = bench.vm(tcp(`${DIP}:8080`, CLIENT, "SA", { mss: 9_000 }));
-    expect(toWire.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${CLIENT}`, flags: "SA", mss: 1_440, protocol: 6 }]);
+    expect(toWire.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${CLIENT}`, flags: "SA", mss: 1_428, protocol: 6 }]);
     expect(bench.vm(tcp(`${DIP}:8080`, CLIENT, "A")).toWire.map(read)).toMatchObject([
       { flow: `${VIP}:80 > ${CLIENT}` },
     ]);

@@ -6,6 +6,7 @@ import { type MirrorState, Mirrors, type PacketTap } from "../../../agent/datapl
 import type { DipId, IpAddress } from "../../../core/brands.js";
 import { createRandom } from "../../../core/random.js";
 import type { HostMirrorItem } from "../../../dataplane/host-items.js";
+import { IP_IN_IP } from "../../../packet/tunnel.js";
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { addressWords } from "../../../packet/address-words.js";
 import { batchOf, packetsOf, read, readEncapsulated, SEED, tcp, udp } from "../../packet/packet-kit.js";
@@ -54,6 +55,7 @@ describe("a copy", () => {
       link: 9,
       tunnel: tunnel === null ? null : { source: words(tunnel[0]), destination: words(tunnel[1]) },
       mtuBytes: MTU,
+      format: () => IP_IN_IP,
       packetBytes: 65_535,
     });
     for (let round = 0; round < 60; round++) {
@@ -107,6 +109,7 @@ describe("a session", () => {
       takeLost: () => 0,
     };
     const mirrors = new Mirrors({
+      format: () => IP_IN_IP,
       table: {
         get mirrored() {
           return state.items;

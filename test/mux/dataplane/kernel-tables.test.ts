@@ -12,6 +12,7 @@ import {
   type KernelMemory,
   NEW_FLOWS_PER_QUEUE,
 } from "../../../mux/dataplane/kernel-tables.js";
+import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP } from "../../../packet/tunnel.js";
 import { addressWords } from "../../../packet/address-words.js";
 import { tcp } from "../../packet/packet-kit.js";
 import { dipItem, MuxBench, remove, ruleItem, SITE, SMALL_LAYOUT, snatItem, upsert, VIP, vipItem } from "./mux-kit.js";
@@ -67,12 +68,12 @@ describe("packets that the kernel has forwarded", () => {
     count(kernel.dipTraffic, TRAFFIC.packets, 7n);
     count(kernel.shared, SHARED.queues + QUEUE.packets, 10n);
     count(kernel.shared, SHARED.queues + QUEUE.bytes, 1_000n);
-    count(kernel.shared, SHARED.queues + QUEUE.ipv6_packets, 3n);
+    count(kernel.shared, SHARED.queues + QUEUE.outer_bytes, 260n);
     count(kernel.shared, SHARED.queues + QUEUE.words + QUEUE.dropped_packets, 4n);
     const { received, sent, vips, dips, drops } = bench.mux.telemetry.counters();
     expect(vips.get(1 as VipId)!.packets).toBe(5 + 2 ** 33);
     expect([...dips.values()].map(({ packets }) => packets)).toEqual([7, 0, 0, 0]);
-    expect([received.packets, sent.packets, sent.bytes]).toEqual([14, 10, 1_000 + 7 * 20 + 3 * 40]);
+    expect([received.packets, sent.packets, sent.bytes]).toEqual([14, 10, 1_260]);
     expect(drops.fair_share).toBe(4);
   });
 
@@ -160,13 +161,18 @@ it("the kernel forwards packets up to the path MTU of each DIP", () => {
   const paths = new PathMtus(8, 1_500);
   tables.followPaths(paths);
   const [near, far] = [addressWords("10.0.0.1")!, addressWords("2001:db8::7")!];
-  tables.putDip(0, near, false);
-  tables.putDip(1, far, true);
+  tables.putDip(0, near, false, IP_IN_IP);
+  tables.putDip(1, far, true, IP_IN_IP);
   const longest = (): number[] =>
     [0, 1].map((slot) => new Int32Array(kernel.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest]!);
   expect(longest()).toEqual([1_480, 1_460]);
   paths.onChange!(far[0]!, far[1]!, far[2]!, far[3]!, 1_400);
   expect(longest()).toEqual([1_480, 1_360]);
+  tables.setFormats(0, BOTH_FORMATS);
+  tables.setFormats(1, GRE_IN_UDP);
+  expect(longest()).toEqual([1_480, 1_348]);
+  const inUdp = [0, 1].map((slot) => new Int32Array(kernel.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest_udp]);
+  expect(inUdp).toEqual([1_468, 1_348]);
 });
 
 it("a pool that found no room at first leaves with its rules", () => {

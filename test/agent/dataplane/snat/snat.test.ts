@@ -28,9 +28,9 @@ describe("source NAT", () => {
     const { toWire } = bench.vm(syn(5_000));
     const port = portOf(toWire);
     expect(PORTS).toContain(port);
-    expect(read(toWire[0]!)).toMatchObject({ flow: `${VIP}:${port} > ${REMOTE}`, mss: 1_440 });
+    expect(read(toWire[0]!)).toMatchObject({ flow: `${VIP}:${port} > ${REMOTE}`, mss: 1_428 });
     const back = bench.fromMux(tcp(REMOTE, `${VIP}:${port}`, "SA", { mss: 1_460 }));
-    expect(back.toVm.map(read)).toMatchObject([{ flow: `${REMOTE} > ${DIP}:5000`, flags: "SA", mss: 1_440 }]);
+    expect(back.toVm.map(read)).toMatchObject([{ flow: `${REMOTE} > ${DIP}:5000`, flags: "SA", mss: 1_428 }]);
     expect(portOf(bench.vm(tcp(`${DIP}:5000`, REMOTE, "A")).toWire)).toBe(port);
   });
 

@@ -1,0 +1,14 @@
+/** The longest TCP segment that fits the tunnel to a machine. */
+import { IPV4_HEADER_BYTES } from "../../packet/ipv4.js";
+import { IPV6_HEADER_BYTES } from "../../packet/ipv6.js";
+import { TCP_HEADER_BYTES } from "../../packet/tcp.js";
+import { GRE_IN_UDP, overheadBytes } from "../../packet/tunnel.js";
+
+/**
+ * There is room for the longer format of the tunnel, so that MUXes may change the format while a connection is open. Of
+ * 1,500 bytes 1,428 remain with IPv4 in IPv4, 1,408 with mixed families, and 1,388 with IPv6 in IPv6.
+ */
+export function tunnelMss(mtuBytes: number, hasIpv6Locator: boolean, innerFamily: number): number {
+  const innerBytes = innerFamily === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES;
+  return mtuBytes - overheadBytes(GRE_IN_UDP, hasIpv6Locator) - innerBytes - TCP_HEADER_BYTES;
+}
