@@ -135,16 +135,27 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
   });
 }
 
-function routesOf(given: NonNullable<MuxSettings["routes"]>, router: IpAddress, system: MuxSurroundings): RoutesConfig {
+function routesOf(
+  given: NonNullable<MuxSettings["routes"]>,
+  router: IpAddress | null,
+  system: MuxSurroundings,
+): RoutesConfig {
   if (given.kind !== "bgp") return given;
   return {
     ...given,
     routers: given.routers.map(({ address, asn: routerAsn, password: text, passwordFile }) => ({
-      address: address ?? router,
+      address: address ?? router ?? refuseWithoutRouter(),
       asn: routerAsn,
       password: text ?? (passwordFile === undefined ? null : passwordIn(passwordFile, system)),
     })),
   };
+}
+
+function refuseWithoutRouter(): never {
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    "routes.routers: no default route leads through io.interface; give each router its address",
+  );
 }
 
 function passwordIn(file: string, system: MuxSurroundings): string {

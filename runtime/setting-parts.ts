@@ -54,7 +54,7 @@ export const ipv6Address = z.string().transform((text, context) => {
 /** Fields of the setting `io` for an interface towards the router. Absent values are read from the system. */
 export const uplinkFields = {
   interface: interfaceName,
-  router: ipv4Address.optional(),
+  router: ipAddress.optional(),
   routerIpv6: ipAddress.optional(),
   mtu: z.number().int().min(1_280).max(65_535).optional(),
   /** True if the kernel forwards the packets of known flows. */

@@ -385,7 +385,8 @@ export class LinuxIo implements PacketIo {
     this.#report(name, "");
     this.#log.info("interface opened", { interface: name, as: side });
     if (side === "wire") {
-      const { router, routerIpv6 } = this.#config;
+      const { routerIpv6 } = this.#config;
+      const router = this.#config.router ?? this.#config.ownAddress;
       port.setNeighbour(WIRE_LINK, false, router);
       port.setNeighbour(WIRE_LINK, true, routerIpv6 ?? router);
       this.#known.setRouter(this.#router(index));
@@ -432,7 +433,8 @@ export class LinuxIo implements PacketIo {
   }
 
   #router(index: number): ConstructorParameters<typeof KnownFlows>[1] {
-    const { router, routerIpv6 } = this.#config;
+    const { routerIpv6 } = this.#config;
+    const router = this.#config.router ?? this.#config.ownAddress;
     return {
       interface: index,
       ipv4: addressWords(router),

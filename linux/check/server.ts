@@ -38,7 +38,7 @@ const ANSWER_MS = 2_000;
 
 /** Checks whether the router and the Managers answer. */
 export async function checkOthers(uplink: Uplink, managers: readonly string[]): Promise<readonly Finding[]> {
-  const routers = [uplink.router, ...(uplink.routerIpv6 === null ? [] : [uplink.routerIpv6])];
+  const routers = [uplink.router, uplink.routerIpv6].filter((router) => router !== null);
   const [macs, aheadMs] = await Promise.all([
     Promise.all(routers.map((router) => macOf(uplink.interface, router))),
     aheadOfManagers(managers),

@@ -37,8 +37,11 @@ const ROUTE_GROUPS = groups(7, 8, 11, 19, 32);
 /** Delay in ms between a notification and the look-ups. It joins the steps of one change, such as delete and add. */
 const SETTLE_MS = 10;
 const REVIEW_MS = 1_000;
-/** Pause in ms between two rounds of look-ups for each followed path. A look-up takes about a tenth of it. */
-const PAUSE_MS_PER_PATH = 0.5;
+/** Pause in ms between two rounds of look-ups, and its increase for each followed path. */
+const PAUSE_MS = 50;
+const PAUSE_MS_PER_PATH = 0.25;
+/** Look-ups in one turn of the event loop, which also forwards packets. They take 1 to 2 ms. */
+const PATHS_PER_TURN = 32;
 
 export interface FollowedPath {
   readonly current: Path;
@@ -72,6 +75,8 @@ export class HostNetwork {
   #tickTimer: Timer | null = null;
   #reviewTimer: Timer | null = null;
   #reviewedMs = -Infinity;
+  /** True if something has changed since the last round of look-ups began. */
+  #isOutdated = false;
   #haveRoutesChanged = false;
   #isClosed = false;
 
@@ -190,21 +195,31 @@ export class HostNetwork {
   }
 
   #reviewSoon(): void {
+    this.#isOutdated = true;
     if (this.#isClosed) return;
-    const pauseMs = this.#reviewedMs + this.#followers.size * PAUSE_MS_PER_PATH - this.#clock.nowMs();
-    this.#reviewTimer ??= this.#clock.setTimer(Math.max(SETTLE_MS, pauseMs), () => this.#review());
+    const pauseMs = this.#reviewedMs + PAUSE_MS + this.#followers.size * PAUSE_MS_PER_PATH - this.#clock.nowMs();
+    this.#reviewTimer ??= this.#clock.setTimer(Math.max(SETTLE_MS, pauseMs), () => {
+      this.#takeEvents();
+      this.#isOutdated = false;
+      this.#reviewedMs = this.#clock.nowMs();
+      this.#review([...this.#followers]);
+    });
   }
 
-  #review(): void {
-    this.#takeEvents();
-    this.#reviewTimer = null;
-    this.#reviewedMs = this.#clock.nowMs();
-    for (const follower of this.#followers) {
+  #review(waiting: Follower[]): void {
+    for (const follower of waiting.splice(0, PATHS_PER_TURN)) {
+      if (!this.#followers.has(follower)) continue;
       const path = this.#resolve(follower);
       if (isDeepStrictEqual(path, follower.current)) continue;
       follower.current = path;
       follower.changed(path);
     }
+    if (waiting.length > 0 && !this.#isClosed) {
+      this.#reviewTimer = this.#clock.nextTurn(() => this.#review(waiting));
+      return;
+    }
+    this.#reviewTimer = null;
+    if (this.#isOutdated) this.#reviewSoon();
     if (!this.#haveRoutesChanged) return;
     this.#haveRoutesChanged = false;
     for (const listener of [...this.#listeners]) listener();

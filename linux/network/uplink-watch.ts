@@ -52,6 +52,7 @@ export class UplinkWatch {
       });
       this.#name = name;
     }
+    if (this.#uplink.router === null) return;
     const mac = view.neighbour(this.#link, this.#uplink.router)?.mac ?? null;
     if (mac === null || mac === this.#routerMac) return;
     if (this.#routerMac !== null)

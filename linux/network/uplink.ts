@@ -11,8 +11,8 @@ export interface Uplink {
   /** Addresses of this interface. */
   readonly ownAddress: IpAddress;
   readonly ownAddressIpv6: IpAddress | null;
-  /** Next hops on this interface for all outgoing packets. Without `routerIpv6`, IPv6 packets go to `router`, too. */
-  readonly router: IpAddress;
+  /** Routers of the settings, else of this interface's default routes at the start; null: none. `router` may be IPv6. */
+  readonly router: IpAddress | null;
   readonly routerIpv6: IpAddress | null;
   /** Maximum length in bytes of an outgoing packet, with its outer header. */
   readonly mtuBytes: number;
@@ -43,15 +43,11 @@ export function uplinkOf(settings: UplinkSettings, view: NetworkView): Uplink {
   if (!facts.link.isUp) return refuse(`${name} is down; run: ip link set ${name} up`);
   const ownAddress =
     facts.ipv4[0] ?? refuse(`${name} has no IPv4 address; run: ip address add ADDRESS/LENGTH dev ${name}`);
-  const router =
-    settings.router ??
-    facts.router ??
-    refuse(`no default route leads through ${name}; set io.router to the address of the router there`);
   return {
     interface: name,
     ownAddress,
     ownAddressIpv6: facts.ipv6[0] ?? null,
-    router,
+    router: settings.router ?? facts.router,
     routerIpv6: settings.routerIpv6 ?? facts.routerIpv6,
     mtuBytes: settings.mtu ?? facts.link.mtuBytes,
   };

@@ -77,7 +77,7 @@ export const MUX_ID = 1 as MuxId;
  */
 export function items(groups?: readonly string[]): readonly HostItem[] {
   const found: HostItem[] = [
-    { kind: "mux", muxId: MUX_ID, address: CONFIG.router, addressIpv6: CONFIG.routerIpv6! },
+    { kind: "mux", muxId: MUX_ID, address: CONFIG.router!, addressIpv6: CONFIG.routerIpv6! },
     { kind: "site", hashKey: new Uint8Array(8) },
   ];
   for (const { dips, vips } of PLACES)

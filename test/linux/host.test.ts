@@ -157,7 +157,7 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
         waiting.push(await site.knock(site.networkOf(place), CLIENT[family], SERVICE));
       }
     expect((await site.call(site.outside, CONFIG.ownAddress, SERVICE)).peer.address).toBe(CONFIG.router);
-    expect((await site.call(site.host, CONFIG.router, SERVICE)).peer.address).toBe(CONFIG.ownAddress);
+    expect((await site.call(site.host, CONFIG.router!, SERVICE)).peer.address).toBe(CONFIG.ownAddress);
     site.outside.run(() => execFileSync("bash", ["-c", "echo > /dev/udp/10.9.0.2/9999"]));
     expect((await output.next()).value).toContain("9999"); // nothing was seen before it
     seen.kill();

@@ -186,6 +186,6 @@ describe("the way to the router", () => {
     tell(message(NEW.link, link(2, "eth0")));
     expect(() => ask()).toThrow("eth0 has no IPv4 address; run: ip address add ADDRESS/LENGTH dev eth0");
     tell(message(NEW.address, address(2, ipv4("10.0.0.5"))));
-    expect(() => ask()).toThrow("no default route leads through eth0; set io.router");
+    expect(ask().router).toBeNull(); // one switch needs none
   });
 });

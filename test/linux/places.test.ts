@@ -148,7 +148,7 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       for (const packet of redirects({
         initiator: { vip, port: call.peer.port, dip, dipId },
         responder: { vip: other.vips[family], port: 80, dip: peer, dipId: dipIdOf(peer) },
-        mux: { muxId: MUX_ID, address: CONFIG.router, addressIpv6: CONFIG.routerIpv6! },
+        mux: { muxId: MUX_ID, address: CONFIG.router!, addressIpv6: CONFIG.routerIpv6! },
         key: FASTPATH_KEY,
       }))
         agent.hear(packet);
