@@ -1,15 +1,18 @@
 /** Messages between the main thread and the BFD thread. */
 import type { IpAddress } from "../../core/brands.js";
-import type { BfdState } from "./packet.js";
+import type { BfdObstacle } from "./session.js";
 
 export interface BfdNeighbour {
   readonly router: IpAddress;
   /** This machine's address towards the router. */
   readonly own: IpAddress;
+  /** Index of the interface if the addresses are link-local, else 0. */
+  readonly scope: number;
+  /** Name of that interface. */
+  readonly interface: string;
 }
 
 export interface BfdThreadData {
-  readonly neighbours: readonly BfdNeighbour[];
   readonly intervalMs: number;
   readonly multiplier: number;
   /** Counter that the main thread's event loop increments. */
@@ -19,13 +22,14 @@ export interface BfdThreadData {
 /** Makes the thread end all sessions in order. */
 export const STOP = "stop";
 
-export type BfdEvent =
-  | {
-      readonly kind: "state";
-      readonly router: IpAddress;
-      readonly state: BfdState;
-      /** See `BfdSession`. */
-      readonly isEndedByRouter: boolean;
-    }
-  /** BFD does not work with this router. The thread tries again. */
-  | { readonly kind: "problem"; readonly router: IpAddress; readonly reason: string };
+/** A list replaces the thread's neighbours. */
+export type BfdCommand = readonly BfdNeighbour[] | typeof STOP;
+
+/** State of a session after a change. */
+export interface BfdEvent {
+  readonly router: IpAddress;
+  /** Null: the session is up. */
+  readonly obstacle: BfdObstacle | null;
+  /** Reason why this machine cannot run BFD with the router; null: it can. */
+  readonly socketProblem: string | null;
+}

@@ -1,4 +1,5 @@
 /** BFD sessions with routers. A separate thread runs them (thread.ts), and this event loop sends heartbeats to it. */
+import { isDeepStrictEqual } from "node:util";
 import { Worker } from "node:worker_threads";
 import { STOP, type BfdNeighbour, type BfdEvent, type BfdThreadData } from "./messages.js";
 
@@ -8,7 +9,6 @@ const HEARTBEAT_MS = 250;
 const STOP_MS = 500;
 
 export interface BfdMonitorOptions {
-  readonly neighbours: readonly BfdNeighbour[];
   readonly intervalMs: number;
   readonly multiplier: number;
   readonly onEvent: (event: BfdEvent) => void;
@@ -17,16 +17,23 @@ export interface BfdMonitorOptions {
 export class BfdMonitor {
   readonly #thread: Worker;
   readonly #feeding: NodeJS.Timeout;
+  #neighbours: readonly BfdNeighbour[] = [];
 
-  constructor({ neighbours, intervalMs, multiplier, onEvent }: BfdMonitorOptions) {
+  constructor({ intervalMs, multiplier, onEvent }: BfdMonitorOptions) {
     const heartbeat = new Int32Array(new SharedArrayBuffer(4));
-    const workerData: BfdThreadData = { neighbours, intervalMs, multiplier, heartbeat };
+    const workerData: BfdThreadData = { intervalMs, multiplier, heartbeat };
     this.#thread = new Worker(new URL("thread.js", import.meta.url), { workerData });
     this.#thread.on("message", onEvent);
     this.#thread.on("error", ({ message }) => {
-      for (const { router } of neighbours) onEvent({ kind: "problem", router, reason: message });
+      for (const { router } of this.#neighbours) onEvent({ router, obstacle: "silent", socketProblem: message });
     });
     this.#feeding = setInterval(() => Atomics.add(heartbeat, 0, 1), HEARTBEAT_MS);
+  }
+
+  /** May be called again with an equal list. */
+  setNeighbours(neighbours: readonly BfdNeighbour[]): void {
+    if (!isDeepStrictEqual(neighbours, this.#neighbours)) this.#thread.postMessage(neighbours);
+    this.#neighbours = neighbours;
   }
 
   /** Tells the routers that the sessions end on purpose. */

@@ -19,6 +19,8 @@ export interface BfdPacket {
   /** Requests an answer with `isFinal`. A change of timers applies from that answer on. */
   readonly isPoll: boolean;
   readonly isFinal: boolean;
+  /** The sender wants no periodic packets while the session is up (RFC 5880 §6.6). */
+  readonly isDemand: boolean;
   readonly detectMultiplier: number;
   readonly myDiscriminator: number;
   /** 0: not known yet. */
@@ -33,12 +35,14 @@ const PACKET_BYTES = 24;
 const POLL = 0x20;
 const FINAL = 0x10;
 const AUTHENTICATION = 0x04;
+const DEMAND = 0x02;
 const MULTIPOINT = 0x01;
 
 export function encodeBfd(packet: BfdPacket): Uint8Array {
   const view = new DataView(new ArrayBuffer(PACKET_BYTES));
   view.setUint8(0, (VERSION << 5) | packet.diagnostic);
-  view.setUint8(1, (STATES.indexOf(packet.state) << 6) | (packet.isPoll ? POLL : 0) | (packet.isFinal ? FINAL : 0));
+  const flags = (packet.isPoll ? POLL : 0) | (packet.isFinal ? FINAL : 0) | (packet.isDemand ? DEMAND : 0);
+  view.setUint8(1, (STATES.indexOf(packet.state) << 6) | flags);
   view.setUint8(2, packet.detectMultiplier);
   view.setUint8(3, PACKET_BYTES);
   view.setUint32(4, packet.myDiscriminator);
@@ -47,6 +51,10 @@ export function encodeBfd(packet: BfdPacket): Uint8Array {
   view.setUint32(16, packet.requiredMinRxMs * 1_000);
   return new Uint8Array(view.buffer);
 }
+
+/** True if the packet has an authentication section. */
+export const asksForAuthentication = (bytes: Uint8Array): boolean =>
+  bytes.length > PACKET_BYTES && bytes[0]! >>> 5 === VERSION && (bytes[1]! & AUTHENTICATION) !== 0; // long enough
 
 /** Returns null for packets that RFC 5880 §6.8.6 does not accept without authentication. */
 export function parseBfd(bytes: Uint8Array): BfdPacket | null {
@@ -59,6 +67,7 @@ export function parseBfd(bytes: Uint8Array): BfdPacket | null {
     diagnostic: view.getUint8(0) & 0x1f,
     isPoll: (flags & POLL) !== 0,
     isFinal: (flags & FINAL) !== 0,
+    isDemand: (flags & DEMAND) !== 0,
     detectMultiplier: view.getUint8(2),
     myDiscriminator: view.getUint32(4),
     yourDiscriminator: view.getUint32(8),

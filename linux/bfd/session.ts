@@ -1,17 +1,29 @@
 /**
  * One BFD session with a router on the same network (RFC 5880 §6, RFC 5881), in asynchronous mode. Both ends send a
- * packet every few hundred milliseconds, and `multiplier` intervals without a packet take the session down. The session
- * has no clock: its owner passes received packets to it, and calls `tick` at `wakeAtMs`.
+ * packet every 50 ms or more, and `multiplier` intervals without a packet take the session down. The session has no
+ * clock: its owner passes received packets to it, and calls `tick` at `wakeAtMs`, which each packet may change.
  *
  *              the router says:      down                    init, up
  *     down  ------------------->  init  ------------------->   up
  *       ^                            (init, up: straight to up)  |
  *       +--- silence; the router says down or admin-down --------+
+ *
+ * (F1) The time of the next periodic packet follows from the last one and the intervals that apply at this moment. A
+ *      router that asks for a shorter interval gets it at once (§6.8.3), because it shortens its detection time too.
+ * (F2) Each packet of the router causes at most two of this end, and all of these share `REPLIES_PER_SECOND`.
  */
-import { DIAGNOSTIC, encodeBfd, parseBfd, type BfdPacket, type BfdState } from "./packet.js";
+import { asksForAuthentication, DIAGNOSTIC, encodeBfd, parseBfd, type BfdPacket, type BfdState } from "./packet.js";
 
 /** Minimum interval in ms of packets before the session is up (RFC 5880 §6.8.3). */
 const SLOW_MS = 1_000;
+/** A router that polls with every packet needs 27 answers a second at the shortest interval, 50 ms less jitter. */
+const REPLIES_PER_SECOND = 40;
+
+/**
+ * Reason why a session is not up. "silent": the router sends nothing. "authentication": it demands some. "unheard": it
+ * sends, but does not take the packets of this end. "switched-off": it says admin-down.
+ */
+export type BfdObstacle = "silent" | "authentication" | "unheard" | "switched-off";
 
 export interface BfdOptions {
   readonly intervalMs: number;
@@ -30,12 +42,16 @@ export class BfdSession {
   /** Latest packet of the router. Null: there is none, or the detection time has passed since. */
   #peer: BfdPacket | null = null;
   #silentAtMs = Infinity;
-  /** Infinity: the router wants no periodic packets, or the session has ended. */
-  #sendAtMs = 0;
-  /** True once the session is up and until the router has confirmed the shorter interval (RFC 5880 §6.8.3). */
+  #sentAtMs = -Infinity;
+  /** Share of the interval that the next periodic packet waits: 75 to 90 % (RFC 5880 §6.8.7). */
+  #jitter = 1;
+  /** True once the session is up and until the router has confirmed the shorter interval (RFC 5880 §6.5). */
   #isPolling = false;
   /** True while this machine cannot forward packets. The session then stays down. */
   #isSuspended = false;
+  #wantsAuthentication = false;
+  #replies = 0;
+  #repliesSinceMs = -Infinity;
 
   constructor(options: BfdOptions) {
     this.#options = options;
@@ -50,40 +66,51 @@ export class BfdSession {
     return this.#peer?.state === "admin-down";
   }
 
+  /** Null: the session is up. */
+  get obstacle(): BfdObstacle | null {
+    if (this.#state === "up") return null;
+    if (this.#peer === null) return this.#wantsAuthentication ? "authentication" : "silent";
+    return this.isEndedByRouter ? "switched-off" : "unheard";
+  }
+
   get wakeAtMs(): number {
-    return Math.min(this.#sendAtMs, this.#silentAtMs);
+    return Math.max(0, Math.min(this.#sendAtMs, this.#silentAtMs));
   }
 
   tick(nowMs: number): void {
     if (nowMs >= this.#silentAtMs) {
-      this.#peer = null;
+      this.#peer = null; // §6.8.1: the router's discriminator is forgotten
       this.#silentAtMs = Infinity;
-      this.#sendAtMs = nowMs;
-      if (this.#state === "up" || this.#state === "init") this.#down(DIAGNOSTIC.detectionTimeExpired, nowMs);
+      if (this.#state === "up" || this.#state === "init") {
+        this.#enter("down", DIAGNOSTIC.detectionTimeExpired);
+        this.#transmit(nowMs);
+      }
     }
-    if (nowMs < this.#sendAtMs) return;
-    this.#send(false);
-    this.#schedule(nowMs);
+    if (nowMs >= this.#sendAtMs) this.#transmit(nowMs);
   }
 
+  /** RFC 5880 §6.8.6. */
   receive(bytes: Uint8Array, nowMs: number): void {
     const packet = parseBfd(bytes);
+    if (packet === null) this.#wantsAuthentication ||= asksForAuthentication(bytes);
     if (packet === null || this.#state === "admin-down") return;
-    const { yourDiscriminator, state } = packet;
-    if (yourDiscriminator !== 0 && yourDiscriminator !== this.#options.discriminator) return;
+    if (packet.yourDiscriminator !== 0 && packet.yourDiscriminator !== this.#options.discriminator) return;
+    this.#wantsAuthentication = false;
     this.#peer = packet;
     this.#silentAtMs = nowMs + packet.detectMultiplier * Math.max(this.#options.intervalMs, packet.desiredMinTxMs);
     if (packet.isFinal) this.#isPolling = false;
-    if (packet.requiredMinRxMs > 0 && this.#sendAtMs === Infinity) this.#sendAtMs = nowMs;
-    if (!this.#isSuspended) this.#follow(state, nowMs);
-    if (packet.isPoll) this.#send(true);
+    const before = this.#state;
+    if (!this.#isSuspended) this.#follow(packet.state);
+    if (packet.isPoll && this.#mayReply(nowMs)) this.#send(true);
+    if (this.#state !== before && this.#mayReply(nowMs)) this.#transmit(nowMs);
   }
 
   /** Takes the session down until `resume`, so that routers use other paths. */
   suspend(nowMs: number): void {
-    if (this.#isSuspended) return;
+    if (this.#isSuspended || this.#state === "admin-down") return;
     this.#isSuspended = true;
-    this.#down(DIAGNOSTIC.forwardingPlaneReset, nowMs);
+    this.#enter("down", DIAGNOSTIC.forwardingPlaneReset);
+    this.#transmit(nowMs);
   }
 
   resume(): void {
@@ -92,46 +119,55 @@ export class BfdSession {
 
   /** Ends the session on purpose, so that the router does not count it as a failure. */
   stop(): void {
-    this.#state = "admin-down";
-    this.#diagnostic = DIAGNOSTIC.adminDown;
-    this.#send(false);
-    this.#sendAtMs = Infinity;
+    this.#enter("admin-down", DIAGNOSTIC.adminDown);
     this.#silentAtMs = Infinity;
+    this.#send(false);
   }
 
-  #follow(peerState: BfdState, nowMs: number): void {
-    const before = this.#state;
-    if (peerState === "admin-down" || peerState === "down") {
-      if (before === "up") {
-        this.#down(DIAGNOSTIC.neighbourDown, nowMs);
-        return;
-      }
-      this.#state = peerState === "down" ? "init" : "down";
-    } else if (peerState === "init" || before === "init") this.#state = "up";
-    if (this.#state === before) return;
-    this.#sendAtMs = nowMs; // a router that wants no periodic packets still gets each change
-    if (this.#state !== "up") return;
-    this.#diagnostic = DIAGNOSTIC.none;
-    this.#isPolling = true;
+  #follow(peerState: BfdState): void {
+    const isPeerComing = peerState === "init" || peerState === "up";
+    if (this.#state === "up") {
+      if (!isPeerComing) this.#enter("down", DIAGNOSTIC.neighbourDown);
+    } else if (this.#state === "init") {
+      if (isPeerComing) this.#enter("up", DIAGNOSTIC.none);
+      else if (peerState === "admin-down") this.#enter("down", DIAGNOSTIC.neighbourDown);
+    } else if (peerState === "down") this.#enter("init", this.#diagnostic);
+    else if (peerState === "init") this.#enter("up", DIAGNOSTIC.none);
   }
 
-  #down(diagnostic: number, nowMs: number): void {
-    this.#state = "down";
+  #enter(state: BfdState, diagnostic: number): void {
+    this.#state = state;
     this.#diagnostic = diagnostic;
-    this.#isPolling = false;
-    this.#sendAtMs = nowMs; // tells the router at once, before its detection time has passed
-    this.tick(nowMs);
+    this.#isPolling = this.#desiredMinTxMs < SLOW_MS;
   }
 
-  #schedule(nowMs: number): void {
-    const { intervalMs, random } = this.#options;
-    const requiredMs = this.#peer?.requiredMinRxMs ?? SLOW_MS;
-    if (requiredMs === 0) {
-      this.#sendAtMs = Infinity; // RFC 5880 §6.8.7: the router wants no periodic packets
-      return;
+  get #desiredMinTxMs(): number {
+    const { intervalMs } = this.#options;
+    return this.#state === "up" ? intervalMs : Math.max(SLOW_MS, intervalMs);
+  }
+
+  /** Time of the next periodic packet (F1). Infinity: the router wants none (§6.8.7), or the session has ended. */
+  get #sendAtMs(): number {
+    const peer = this.#peer;
+    const isOnDemand = peer?.isDemand === true && peer.state === "up" && this.#state === "up" && !this.#isPolling;
+    if (this.#state === "admin-down" || peer?.requiredMinRxMs === 0 || isOnDemand) return Infinity;
+    return this.#sentAtMs + Math.max(this.#desiredMinTxMs, peer?.requiredMinRxMs ?? 0) * this.#jitter;
+  }
+
+  /** (F2) */
+  #mayReply(nowMs: number): boolean {
+    if (nowMs - this.#repliesSinceMs >= 1_000) {
+      this.#repliesSinceMs = nowMs;
+      this.#replies = 0;
     }
-    const everyMs = this.#state === "up" ? Math.max(intervalMs, requiredMs) : Math.max(SLOW_MS, requiredMs);
-    this.#sendAtMs = nowMs + everyMs * (0.75 + random() * 0.15); // RFC 5880 §6.8.7: 75 to 90 %
+    return ++this.#replies <= REPLIES_PER_SECOND;
+  }
+
+  /** Sends a packet from which the next interval counts. */
+  #transmit(nowMs: number): void {
+    this.#sentAtMs = nowMs;
+    this.#jitter = 0.75 + this.#options.random() * 0.15;
+    this.#send(false);
   }
 
   #send(isFinal: boolean): void {
@@ -142,10 +178,11 @@ export class BfdSession {
         diagnostic: this.#diagnostic,
         isPoll: this.#isPolling && !isFinal,
         isFinal,
+        isDemand: false,
         detectMultiplier: multiplier,
         myDiscriminator: discriminator,
         yourDiscriminator: this.#peer?.myDiscriminator ?? 0,
-        desiredMinTxMs: this.#state === "up" ? intervalMs : Math.max(SLOW_MS, intervalMs),
+        desiredMinTxMs: this.#desiredMinTxMs,
         requiredMinRxMs: intervalMs,
       }),
     );

@@ -8,6 +8,7 @@ import type { IpAddress } from "../../core/brands.js";
 import { acceptOnly } from "../ports/socket-filter.js";
 import { bind, checked, close, socket } from "../system.js";
 import { socketAddress } from "../tcp-md5.js";
+import type { BfdNeighbour } from "./messages.js";
 
 export const BFD_PORT = 3_784;
 const SOURCE_PORT_MIN = 49_152;
@@ -24,12 +25,12 @@ const NETWORK_HEADER = -0x10_0000;
 const TTL_AT = { ipv4: 8, ipv6: 7 };
 
 /** Opens the socket for packets from neighbours to `own`. Throws a `SystemError` if another program uses the port. */
-export function openReceiver(own: IpAddress): Socket {
+export function openReceiver({ own, scope }: BfdNeighbour): Socket {
   const family = familyOf(own);
   const fd = checked("socket", socket(family === "ipv4" ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0));
   try {
     acceptOnly(fd, [{ at: NETWORK_HEADER + TTL_AT[family], value: TTL }]);
-    const address = socketAddress(own, BFD_PORT);
+    const address = socketAddress(own, BFD_PORT, scope);
     checked(`bind ${own} port ${BFD_PORT}`, bind(fd, address, address.length));
   } catch (error) {
     close(fd);
@@ -41,10 +42,15 @@ export function openReceiver(own: IpAddress): Socket {
 }
 
 /** Opens a socket for one session. Each session has its own source port. `random` returns a number in [0, 1). */
-export function openSender(own: IpAddress, random: () => number): Socket {
+export function openSender(neighbour: BfdNeighbour, random: () => number): Socket {
+  const { own } = neighbour;
   const sender = createSocket(familyOf(own) === "ipv4" ? "udp4" : "udp6");
-  sender.bind(SOURCE_PORT_MIN + Math.floor(random() * SOURCE_PORTS), own, () => {
+  sender.bind(SOURCE_PORT_MIN + Math.floor(random() * SOURCE_PORTS), scoped(own, neighbour), () => {
     sender.setTTL(TTL); // earlier packets wait for this
   });
   return sender;
 }
+
+/** Returns the address as `node:dgram` needs it: a link-local one with the name of its interface. */
+export const scoped = (address: IpAddress, neighbour: BfdNeighbour): string =>
+  neighbour.scope === 0 ? address : `${address}%${neighbour.interface}`;

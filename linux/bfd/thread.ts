@@ -1,89 +1,128 @@
 /**
  * The thread that runs the BFD sessions of a process. A busy event loop of the main thread does not delay its packets.
- * If that loop has not run for `LOOP_SILENT_MS`, the process no longer forwards packets, and the thread takes all
- * sessions down.
+ * If that loop has not run for `LOOP_SILENT_MS`, the process cannot forward packets, and the thread takes all sessions
+ * down.
  */
+import { randomInt } from "node:crypto";
 import type { Socket } from "node:dgram";
 import { setPriority } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
-import type { IpAddress } from "../../core/brands.js";
-import { STOP, type BfdNeighbour, type BfdEvent, type BfdThreadData } from "./messages.js";
+import { type BfdCommand, type BfdEvent, type BfdNeighbour, type BfdThreadData, STOP } from "./messages.js";
 import { BfdSession } from "./session.js";
-import { BFD_PORT, openReceiver, openSender } from "./socket.js";
+import { BFD_PORT, openReceiver, openSender, scoped } from "./socket.js";
 
 const LOOP_SILENT_MS = 2_000;
 /** Maximum sleep in ms, after which the thread checks the main thread's heartbeat. */
 const LOOK_MS = 250;
 /** Interval in ms of attempts to open sockets. An address may come back, or another program may release the port. */
-const REOPEN_MS = 5_000;
+const REOPEN_MS = 500;
 /** Priority of the thread, so that packets leave in time when all cores are busy. */
 const NICE = -10;
 
-const { neighbours, intervalMs, multiplier, heartbeat } = workerData as BfdThreadData;
+const { intervalMs, multiplier, heartbeat } = workerData as BfdThreadData;
 const main = parentPort!; // this file runs as a worker only
-const post = (event: BfdEvent): void => main.postMessage(event);
 
 interface Neighbour extends BfdNeighbour {
   readonly session: BfdSession;
   sender: Socket | null;
-  reportedState: string;
+  /** Reason why the sockets cannot be opened; null: they are open. */
+  socketProblem: string | null;
+  reported: string;
 }
 
+/** Sockets by `endOf`. Routers on one network share one. */
 const receivers = new Map<string, Socket>();
-const all: readonly Neighbour[] = neighbours.map((neighbour, index) => {
+const neighbours = new Map<string, Neighbour>();
+const endOf = ({ own, scope }: BfdNeighbour): string => `${own}%${scope}`;
+const keyOf = (neighbour: BfdNeighbour): string => `${endOf(neighbour)} ${neighbour.router}`;
+
+/** Sessions of neighbours that stay go on undisturbed. */
+function setNeighbours(wanted: readonly BfdNeighbour[]): void {
+  for (const [key, each] of neighbours) {
+    if (wanted.some((other) => keyOf(other) === key)) continue;
+    neighbours.delete(key);
+    each.session.stop();
+    setImmediate(() => each.sender?.close()); // after its last packet has been sent
+    if (!isStopping) report(each);
+  }
+  for (const [end, receiver] of receivers) {
+    if (wanted.some((other) => endOf(other) === end)) continue;
+    receivers.delete(end);
+    receiver.close();
+  }
+  for (const neighbour of wanted)
+    if (!neighbours.has(keyOf(neighbour))) neighbours.set(keyOf(neighbour), create(neighbour));
+  open();
+}
+
+function create(neighbour: BfdNeighbour): Neighbour {
   const session = new BfdSession({
     intervalMs,
     multiplier,
-    discriminator: (Math.floor(Math.random() * 0xff_ffff) + 1) * 0x100 + index, // at most 16 neighbours
+    discriminator: randomInt(1, 2 ** 32),
     random: Math.random,
-    send: (packet) => each.sender?.send(packet, BFD_PORT, neighbour.router),
+    // A packet that cannot be sent counts as lost.
+    send: (packet) => each.sender?.send(packet, BFD_PORT, scoped(neighbour.router, neighbour), () => undefined),
   });
-  const each: Neighbour = { ...neighbour, session, sender: null, reportedState: session.state };
+  const each: Neighbour = { ...neighbour, session, sender: null, socketProblem: null, reported: "" };
   return each;
-});
-
-function report(): void {
-  for (const each of all) {
-    const { state, isEndedByRouter } = each.session;
-    if (state === each.reportedState) continue;
-    each.reportedState = state;
-    post({ kind: "state", router: each.router, state, isEndedByRouter });
-  }
 }
 
-function receive(packet: Uint8Array, from: string): void {
-  const nowMs = performance.now();
-  for (const each of all) if (each.router === from) each.session.receive(packet, nowMs);
-  report();
+function report(each: Neighbour): void {
+  const { router, session, socketProblem } = each;
+  const event: BfdEvent = { router, obstacle: session.obstacle, socketProblem };
+  const text = JSON.stringify(event);
+  if (text !== each.reported) main.postMessage(event);
+  each.reported = text;
 }
 
 /** Opens missing sockets: at the start, and after errors. */
 function open(): void {
-  for (const each of all) {
+  for (const each of neighbours.values()) {
     const failed = (error: unknown): void => {
       each.sender?.close();
       each.sender = null;
-      post({ kind: "problem", router: each.router, reason: error instanceof Error ? error.message : String(error) });
+      each.socketProblem = error instanceof Error ? error.message : String(error);
     };
     try {
-      if (!receivers.has(each.own)) receivers.set(each.own, listen(each.own));
-      if (each.sender !== null) continue;
-      each.sender = openSender(each.own, Math.random);
-      each.sender.on("error", failed);
+      if (!receivers.has(endOf(each))) receivers.set(endOf(each), listen(each));
+      each.sender ??= openSender(each, Math.random)
+        .on("error", failed)
+        .on("listening", () => (each.socketProblem = null));
     } catch (error) {
       failed(error);
     }
   }
 }
 
-function listen(own: IpAddress): Socket {
-  const receiver = openReceiver(own);
-  receiver.on("message", (packet, { address }) => receive(packet, address));
+function listen(neighbour: BfdNeighbour): Socket {
+  const end = endOf(neighbour);
+  const receiver = openReceiver(neighbour);
+  receiver.on("message", (packet, { address }) => {
+    const each = neighbours.get(`${end} ${address.replace(/%.*/, "")}`);
+    if (each === undefined) return;
+    const { session } = each;
+    const before = session.obstacle;
+    session.receive(packet, performance.now());
+    if (before === null) report(each); // the next packet would hide why the session went down
+    lookAt(session.obstacle === before ? session.wakeAtMs : 0);
+  });
   receiver.on("error", () => {
     receiver.close();
-    receivers.delete(own);
+    receivers.delete(end);
   });
   return receiver;
+}
+
+let isStopping = false;
+let timer: NodeJS.Timeout | undefined;
+let lookAtMs = Infinity;
+/** Waiting packets are read before the look: after a pause of this thread they prove that the router is alive. */
+function lookAt(atMs: number): void {
+  if (atMs >= lookAtMs || isStopping) return;
+  lookAtMs = atMs;
+  clearTimeout(timer);
+  timer = setTimeout(() => setImmediate(look), Math.max(1, atMs - performance.now()));
 }
 
 let beats = 0;
@@ -95,15 +134,17 @@ function look(): void {
     beats = now;
     beatAtMs = nowMs;
   }
-  const isSilent = nowMs - beatAtMs > LOOP_SILENT_MS;
-  for (const { session } of all) {
-    if (isSilent) session.suspend(nowMs);
+  let wakeAtMs = nowMs + LOOK_MS;
+  for (const each of neighbours.values()) {
+    const { session } = each;
+    if (nowMs - beatAtMs > LOOP_SILENT_MS) session.suspend(nowMs);
     else session.resume();
-    if (nowMs >= session.wakeAtMs) session.tick(nowMs);
+    session.tick(nowMs);
+    report(each);
+    wakeAtMs = Math.min(wakeAtMs, session.wakeAtMs);
   }
-  report();
-  const wakeAtMs = Math.min(...all.map(({ session }) => session.wakeAtMs));
-  timer = setTimeout(look, Math.max(1, Math.min(LOOK_MS, wakeAtMs - performance.now())));
+  lookAtMs = Infinity;
+  lookAt(wakeAtMs);
 }
 
 try {
@@ -111,19 +152,14 @@ try {
 } catch {
   // Without the permission, packets are sent with normal priority.
 }
-open();
 const reopening = setInterval(open, REOPEN_MS);
-let timer = setTimeout(look, 0);
 
-main.on("message", (message) => {
-  if (message !== STOP) return;
+main.on("message", (command: BfdCommand) => {
+  isStopping ||= command === STOP;
+  setNeighbours(command === STOP ? [] : command);
+  lookAt(0);
+  if (!isStopping) return;
   clearTimeout(timer);
   clearInterval(reopening);
-  for (const { session } of all) session.stop();
-  for (const socket of receivers.values()) socket.close();
-  // The socket closes after its packets have been sent.
-  setImmediate(() => {
-    for (const { sender } of all) sender?.close();
-    main.close();
-  });
+  setImmediate(() => main.close());
 });

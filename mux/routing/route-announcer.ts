@@ -32,6 +32,8 @@ export interface RouterSessionStatus {
   readonly isUp: boolean;
   /** Null: the session has no BFD. */
   readonly isBfdUp: boolean | null;
+  /** Reason why BFD stays down beside a BGP session that is up, with a remedy; null: it does not. */
+  readonly bfdProblem: string | null;
   /** Routes that this router has from this MUX. */
   readonly routes: number;
   /** Number of times that the session was lost after it had been established. */

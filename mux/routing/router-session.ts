@@ -1,6 +1,9 @@
 /** A BGP session with its TCP connection and timer. A problem is logged once, not with every attempt. */
 import type { IpAddress } from "../../core/brands.js";
+import type { BfdEvent } from "../../linux/bfd/messages.js";
+import type { Path } from "../../linux/network/path.js";
 import type { Clock, Log, Timer } from "../../runtime/env.js";
+import { bfdAdvice } from "./bgp/advice.js";
 import { BgpSession, type BgpSessionOptions, type WantedRoutes } from "./bgp/session.js";
 import type { RouterSessionStatus } from "./route-announcer.js";
 
@@ -26,6 +29,8 @@ export interface RouterSessionOptions extends BgpSessionOptions {
 
 /** Time in ms for the router to receive the last message before the connection is destroyed. */
 const CLOSE_MS = 1_000;
+/** Time in ms in which BFD must come up beside an established session. Routers begin it then, at a packet a second. */
+const BFD_START_MS = 10_000;
 
 export class RouterSession {
   readonly #options: RouterSessionOptions;
@@ -35,7 +40,12 @@ export class RouterSession {
   #isUp = false;
   #loggedProblem: string | null = null;
   #loggedGap: string | null = null;
-  #isBfdUp = false;
+  #bfd: Omit<BfdEvent, "router"> = { obstacle: "silent", socketProblem: null };
+  /** Time in ms since which the session is up and BFD is not; Infinity: that is not so. */
+  #withoutBfdSinceMs = Infinity;
+  #loggedBfdProblem: string | null = null;
+  #isReachable = true;
+  #isRouted = false;
   #losses = 0;
 
   constructor(options: RouterSessionOptions) {
@@ -64,7 +74,8 @@ export class RouterSession {
     return {
       router: this.router,
       isUp: this.#isUp,
-      isBfdUp: this.#options.hasBfd ? this.#isBfdUp : null,
+      isBfdUp: this.#options.hasBfd ? this.#bfd.obstacle === null : null,
+      bfdProblem: this.#bfdProblem(),
       routes: this.#session.sentRoutes.size,
       losses: this.#losses,
       problem: this.#session.problem,
@@ -79,11 +90,22 @@ export class RouterSession {
     this.#step(() => this.#session.announce(wanted));
   }
 
-  /** `isEndedByRouter`: the router has switched BFD off. The BGP session goes on without it (RFC 5882 §3.2). */
-  bfdChanged(isUp: boolean, isEndedByRouter = false): void {
-    const wasUp = this.#isBfdUp;
-    this.#isBfdUp = isUp;
-    if (wasUp && !isUp && !isEndedByRouter) this.#step((nowMs) => this.#session.bfdDown(nowMs));
+  /** If the router has switched BFD off, or this machine cannot run it, BGP goes on without (RFC 5882 §3.2). */
+  bfdChanged(bfd: Omit<BfdEvent, "router">): void {
+    const wasUp = this.#bfd.obstacle === null;
+    const isLost = bfd.obstacle !== null && bfd.obstacle !== "switched-off" && bfd.socketProblem === null;
+    this.#bfd = bfd;
+    this.#step((nowMs) => {
+      if (wasUp && isLost) this.#session.bfdDown(nowMs);
+    });
+  }
+
+  /** Passes on the kernel's view of the way to the router. */
+  pathChanged({ kind, problem }: Pick<Path, "kind" | "problem">): void {
+    const isBack = problem === null && !this.#isReachable;
+    this.#isReachable = problem === null;
+    this.#isRouted = kind === "routed";
+    if (isBack) this.#step((nowMs) => this.#session.routerIsBack(nowMs));
   }
 
   stop(text: string): void {
@@ -104,8 +126,13 @@ export class RouterSession {
     );
   }
 
+  #bfdProblem(): string | null {
+    const isOverdue = this.#options.clock.nowMs() - this.#withoutBfdSinceMs >= BFD_START_MS;
+    return isOverdue ? bfdAdvice(this.#bfd, this.#isRouted) : null;
+  }
+
   #report(): void {
-    const { log, router } = this.#options;
+    const { clock, log, router, hasBfd } = this.#options;
     const { state, problem, gap } = this.#session;
     const isUp = state === "established";
     if (isUp && !this.#isUp) log.info("BGP session is up", { router });
@@ -113,6 +140,12 @@ export class RouterSession {
       log.warn("the BGP session leaves VIPs out", { router, vips: this.#session.leftOut.length, remedy: gap });
     if (!isUp && this.#isUp) this.#losses++;
     if (problem !== null && problem !== this.#loggedProblem) log.warn("no BGP session", { router, problem });
+    const lacksBfd = hasBfd && isUp && this.#bfd.obstacle !== null;
+    this.#withoutBfdSinceMs = lacksBfd ? Math.min(this.#withoutBfdSinceMs, clock.nowMs()) : Infinity;
+    const bfdProblem = this.#bfdProblem();
+    if (bfdProblem !== null && bfdProblem !== this.#loggedBfdProblem)
+      log.warn("BFD does not work; BGP goes on without", { router, problem: bfdProblem });
+    this.#loggedBfdProblem = bfdProblem;
     this.#isUp = isUp;
     this.#loggedProblem = problem;
     this.#loggedGap = gap;

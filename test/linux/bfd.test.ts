@@ -10,6 +10,7 @@ const PACKET: BfdPacket = {
   diagnostic: 0,
   isPoll: true,
   isFinal: false,
+  isDemand: false,
   detectMultiplier: 3,
   myDiscriminator: 0x01020304,
   yourDiscriminator: 0x05060708,
@@ -158,5 +159,113 @@ describe("a BFD session", () => {
     expect(cable.states).toBe("admin-down down");
     expect([cable.router.isEndedByRouter, cable.mux.isEndedByRouter]).toEqual([true, false]);
     expect(cable.mux.wakeAtMs).toBe(Infinity);
+  });
+});
+
+/** A session with timers of 50 ms, whose router is the test. */
+function scripted(intervalMs = 50) {
+  const sent: (BfdPacket & { readonly atMs: number })[] = [];
+  let nowMs = 0;
+  const session = new BfdSession({
+    ...{ intervalMs, multiplier: 3, discriminator: 1, random: () => 0.999 },
+    send: (bytes) => void sent.push({ ...parseBfd(bytes)!, atMs: nowMs }),
+  });
+  const slow = { yourDiscriminator: 1, isPoll: false, desiredMinTxMs: 1_000, requiredMinRxMs: 1_000 };
+  return {
+    session,
+    sent,
+    hears: (bytes: Uint8Array) => session.receive(bytes, nowMs),
+    says: (change: Partial<BfdPacket>) => session.receive(encodeBfd({ ...PACKET, ...slow, ...change }), nowMs),
+    advance(ms: number) {
+      for (const end = nowMs + ms; nowMs < end;) if (session.wakeAtMs <= ++nowMs) session.tick(nowMs);
+    },
+  };
+}
+
+describe("the timers of a BFD session (RFC 5880 §6.8)", () => {
+  it.each([50, 100, 200, 300])("go down to %i ms as soon as the router asks for that", (intervalMs) => {
+    const { sent, says, advance } = scripted(intervalMs);
+    says({ state: "init" });
+    advance(5);
+    says({ isPoll: true, requiredMinRxMs: intervalMs });
+    advance(1_000);
+    const periodic = sent.filter(({ isFinal }) => !isFinal).map(({ atMs }) => atMs);
+    const pauses = periodic.slice(1).map((atMs, index) => atMs - periodic[index]!);
+    expect(new Set(pauses)).toEqual(new Set([intervalMs * 0.9]));
+  });
+
+  it("go up as soon as the router asks for that", () => {
+    const { sent, says, advance } = scripted();
+    says({ state: "init", requiredMinRxMs: 50 });
+    says({ requiredMinRxMs: 2_000 });
+    advance(2_000);
+    expect(sent.map(({ atMs }) => atMs)).toEqual([0, 1_800]);
+  });
+
+  it("are announced by a poll until its final, and no packet has both bits", () => {
+    const { sent, says, advance } = scripted();
+    says({ state: "init", requiredMinRxMs: 50, isPoll: true });
+    advance(50);
+    says({ requiredMinRxMs: 50, isFinal: true });
+    advance(50);
+    expect(sent.map(({ isPoll, isFinal }) => `${isPoll ? "P" : ""}${isFinal ? "F" : ""}`)).toEqual(["F", "P", "P", ""]);
+  });
+
+  it("detect silence after the router's multiplier and the slower interval", () => {
+    const { session, sent, says, advance } = scripted();
+    says({ state: "init", desiredMinTxMs: 3.3, detectMultiplier: 4 });
+    advance(199);
+    expect(session.state).toBe("up");
+    advance(1);
+    expect(sent.at(-1)).toMatchObject({ state: "down", diagnostic: 1, yourDiscriminator: 0, desiredMinTxMs: 1_000 });
+  });
+
+  it("stop for a router in demand mode, once the poll has ended", () => {
+    const { sent, says, advance } = scripted();
+    says({ state: "init", requiredMinRxMs: 50 });
+    says({ requiredMinRxMs: 50, isDemand: true });
+    advance(50);
+    says({ requiredMinRxMs: 50, isDemand: true, isFinal: true });
+    advance(500);
+    expect(sent).toHaveLength(2);
+  });
+});
+
+describe("a BFD session with a strange router", () => {
+  it("says why it is not up", () => {
+    const { session, says, hears } = scripted();
+    expect(session.obstacle).toBe("silent");
+    const signed = Uint8Array.of(...encodeBfd({ ...PACKET, state: "down" }), 1, 4, 1, 120);
+    signed[1]! |= 4;
+    signed[3] = signed.length;
+    hears(signed);
+    expect(session.obstacle).toBe("authentication");
+    says({ state: "down" });
+    expect(session.obstacle).toBe("unheard");
+    says({ state: "admin-down" });
+    expect(session.obstacle).toBe("switched-off");
+  });
+
+  it("sends few and valid packets whatever arrives, and comes up afterwards", () => {
+    const random = createRandom(testSeed("strange BFD"));
+    const pick = <One>(...all: readonly One[]): One => all[random.below(all.length)]!;
+    const interval = (): number => pick(0, 0.001, 3.3, 50, 1_000, 4_294_967);
+    const { session, sent, says, hears, advance } = scripted();
+    for (let ms = 0; ms < 5_000; ms++) {
+      const bytes = encodeBfd({
+        ...{ state: pick("admin-down", "down", "init", "up"), diagnostic: random.below(32) },
+        ...{ isPoll: pick(true, false), isFinal: pick(true, false), isDemand: pick(true, false) },
+        ...{ myDiscriminator: pick(1, 2, 2 ** 32 - 1), yourDiscriminator: pick(0, 1, 1, 9) },
+        ...{ detectMultiplier: pick(1, 3, 255), desiredMinTxMs: interval(), requiredMinRxMs: interval() },
+      });
+      if (random.below(4) === 0) bytes[random.below(bytes.length)] = random.below(256);
+      hears(pick(bytes, bytes, Uint8Array.of(...bytes, 0, 0), bytes.subarray(0, random.below(24))));
+      advance(1);
+    }
+    expect(sent.length).toBeLessThan(5 * 100);
+    expect(sent.filter((one) => one.myDiscriminator !== 1 || (one.isPoll && one.isFinal))).toEqual([]);
+    says({ state: "down" });
+    says({ state: "init" });
+    expect(session.state).toBe("up");
   });
 });

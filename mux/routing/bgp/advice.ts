@@ -1,6 +1,7 @@
 /** Suggests to operators what to change if a router and this MUX cannot establish a session. */
 import type { AddressFamily } from "../../../core/address.js";
 import type { IpAddress } from "../../../core/brands.js";
+import type { BfdEvent } from "../../../linux/bfd/messages.js";
 import type { Fault } from "./wire.js";
 
 export interface SessionIdentity {
@@ -50,3 +51,21 @@ export const familyAdvice = (family: AddressFamily, hasNextHop: boolean, { route
 
 export const closedAdvice = ({ router, asn }: SessionIdentity): string =>
   `check that BGP runs on ${router} and has this MUX as a neighbour of AS ${asn}`;
+
+const BFD_ADVICE = {
+  silent: "the router sends no BFD packets; switch on single-hop BFD for this MUX there and let UDP port 3784 pass",
+  authentication: "the router demands BFD authentication, which Ananta lacks; switch it off for this MUX there",
+  unheard: "the router does not take this MUX's BFD packets; let UDP port 3784 pass to it, and check its BFD neighbour",
+  "switched-off": "BFD is shut down on the router; switch it on for this MUX there",
+} as const;
+
+/** For a BFD session that does not come up. `isRouted`: the router is not on a network of this server. */
+export function bfdAdvice({ obstacle, socketProblem }: Omit<BfdEvent, "router">, isRouted: boolean): string {
+  const remedy = (): string => {
+    if (socketProblem !== null) return `${socketProblem}; stop any other BFD daemon on this server`;
+    if (isRouted)
+      return "the router is several hops away, and Ananta has single-hop BFD only; use its address on this network";
+    return BFD_ADVICE[obstacle ?? "silent"];
+  };
+  return `${remedy()}, or remove routes.bfd`;
+}

@@ -12,13 +12,18 @@ const PARAMETER_CAPABILITIES = 2;
 const PARAMETER_EXTENDED = 255;
 const CAPABILITY_MULTIPROTOCOL = 1;
 const CAPABILITY_ROUTE_REFRESH = 2;
+const CAPABILITY_EXTENDED_NEXT_HOP = 5;
 const CAPABILITY_LONG_ASN = 65;
+/** Entry of the extended next hop capability: IPv4 unicast routes with IPv6 next hops. */
+const IPV4_OVER_IPV6 = [...u16(AFI.ipv4), ...u16(SAFI_UNICAST), ...u16(AFI.ipv6)];
 
 export interface Speaker {
   readonly asn: number;
   readonly routerId: IpAddress;
   readonly holdTimeSeconds: number;
   readonly families: ReadonlySet<AddressFamily>;
+  /** True if IPv4 routes may have IPv6 next hops (RFC 8950). */
+  readonly hasExtendedNextHop?: boolean;
 }
 
 export interface PeerOpen extends Speaker {
@@ -30,10 +35,11 @@ export interface PeerOpen extends Speaker {
  * Encodes an OPEN message. It offers no graceful restart, so that the router removes the routes as soon as it loses the
  * session.
  */
-export function encodeOpen({ asn, routerId, holdTimeSeconds, families }: Speaker): Uint8Array {
+export function encodeOpen({ asn, routerId, holdTimeSeconds, families, hasExtendedNextHop }: Speaker): Uint8Array {
   const capabilities = [
     ...[...families].flatMap((family) => [CAPABILITY_MULTIPROTOCOL, 4, ...u16(AFI[family]), 0, SAFI_UNICAST]),
     ...[CAPABILITY_ROUTE_REFRESH, 0],
+    ...(hasExtendedNextHop === true ? [CAPABILITY_EXTENDED_NEXT_HOP, IPV4_OVER_IPV6.length, ...IPV4_OVER_IPV6] : []),
     ...[CAPABILITY_LONG_ASN, 4, ...u32(asn)],
   ];
   const parameters = [PARAMETER_CAPABILITIES, capabilities.length, ...capabilities];
@@ -76,7 +82,15 @@ export function parseOpen(body: Uint8Array): PeerOpen | Fault {
   }
   if (!isMultiprotocol) families.add("ipv4"); // RFC 4760 §8: a speaker without this capability has IPv4
   if (asn === 0) return fault(2, 2);
-  return { asn, hasLongAsns, holdTimeSeconds, families, routerId: formatIpv4(routerId as Ipv4) };
+  const extended = capabilities.some(offersExtendedNextHop) ? { hasExtendedNextHop: true } : {};
+  return { asn, hasLongAsns, holdTimeSeconds, families, routerId: formatIpv4(routerId as Ipv4), ...extended };
+}
+
+function offersExtendedNextHop({ code, value }: Capability): boolean {
+  if (code !== CAPABILITY_EXTENDED_NEXT_HOP) return false;
+  for (let at = 0; at < value.length; at += IPV4_OVER_IPV6.length)
+    if (IPV4_OVER_IPV6.every((byte, index) => value[at + index] === byte)) return true;
+  return false;
 }
 
 interface Capability {

@@ -10,8 +10,9 @@
  * (B2) If the router is silent for the hold time, this end closes the session.
  * (B3) UPDATEs of the router reset the hold timer and are otherwise ignored.
  * (B4) If the router reads nothing for the send hold time, the kernel closes the connection.
+ * (B5) The router cannot make this end send much: its requests for all routes are served once in `REFRESH_MS`.
  */
-import { familyOf } from "../../../core/address.js";
+import { familyOf, type AddressFamily } from "../../../core/address.js";
 import { assertNever } from "../../../core/assert.js";
 import type { IpAddress } from "../../../core/brands.js";
 import { BACKOFF, backoffMs } from "../../../core/retry.js";
@@ -32,12 +33,16 @@ import { encodeOpen, parseOpen, type PeerOpen } from "./open.js";
 import { encodeAnnouncements, encodeWithdrawals, type NextHops } from "./update.js";
 import { AFI, fault, KEEPALIVE, message, NOTIFICATION, OPEN, ROUTE_REFRESH, type Fault } from "./wire.js";
 
+const FAMILIES = ["ipv4", "ipv6"] as const;
+
 /** Maximum time in ms to open a TCP connection. The kernel repeats its SYN after 1 and 3 s. */
 const CONNECT_MS = 5_000;
 /** Maximum time in ms from the connection to the router's OPEN. */
 const OPEN_MS = 10_000;
 /** A session that has lasted this time in ms was a success: the next failure counts as the first one. */
 const STABLE_MS = 30_000;
+/** Minimum time in ms between two answers to ROUTE-REFRESH (B5). */
+const REFRESH_MS = 1_000;
 
 /**
  * Time in ms without room for a message, because the router reads none, after which the TCP connection ends: the send
@@ -48,6 +53,8 @@ export const sendHoldMs = (holdTimeSeconds: number): number => Math.max(480, 2 *
 export interface BgpSessionOptions extends SessionIdentity {
   readonly holdTimeSeconds: number;
   readonly nextHops: NextHops;
+  /** Returns this end's link-local address if the session uses one, else null. It is then the next hop. */
+  readonly linkLocal?: () => IpAddress | null;
   readonly communities: readonly Community[];
   readonly localPreference: number;
   /** Returns a number in [0, 1), which spreads the retries of many MUXes. */
@@ -94,6 +101,11 @@ export class BgpSession {
   readonly #sentRoutes = new Set<IpAddress>();
   #isSentDraining = false;
   #failures = 0;
+  /** Families whose routes the router has asked for again. */
+  readonly #toRefresh = new Set<AddressFamily>();
+  #refreshedAtMs = -Infinity;
+  /** Own address of the current connection, if it is link-local. */
+  #linkLocal: IpAddress | null = null;
   /** Reason why there is no session, with a remedy. Null while there is one, and before the first attempt has ended. */
   problem: string | null = null;
 
@@ -120,7 +132,7 @@ export class BgpSession {
     const [vip] = this.leftOut;
     if (vip === undefined) return null;
     const family = familyOf(vip);
-    return familyAdvice(family, this.#options.nextHops[family] !== null, this.#options);
+    return familyAdvice(family, this.#hasNextHop(family), this.#options);
   }
 
   /** Time of the next `tick`. */
@@ -134,7 +146,7 @@ export class BgpSession {
         return state.untilMs;
       case "open-confirm":
       case "established":
-        return Math.min(state.holdUntilMs, state.keepaliveAtMs);
+        return Math.min(state.holdUntilMs, state.keepaliveAtMs, this.#refreshAtMs);
       case "stopped":
         return Infinity;
       default:
@@ -159,12 +171,12 @@ export class BgpSession {
       case "open-confirm":
       case "established":
         if (nowMs >= state.holdUntilMs) {
-          const seconds = state.holdMs / 1_000;
+          const seconds = (state.kind === "established" ? state.holdMs : Math.min(state.holdMs, OPEN_MS)) / 1_000;
           this.#refuse(HOLD_TIMER_EXPIRED, `the router was silent for the hold time of ${seconds} s`, nowMs); // (B2)
         } else if (nowMs >= state.keepaliveAtMs) {
           this.#connection.send(message(KEEPALIVE));
           this.#state = { ...state, keepaliveAtMs: nowMs + state.holdMs / 3 };
-        }
+        } else this.#refresh(nowMs);
         return;
       case "stopped":
         return;
@@ -175,9 +187,11 @@ export class BgpSession {
 
   connected(nowMs: number): void {
     if (this.#state.kind !== "connecting") return;
-    const { asn, routerId, holdTimeSeconds, nextHops } = this.#options;
-    const families = new Set((["ipv4", "ipv6"] as const).filter((family) => nextHops[family] !== null));
-    this.#connection.send(encodeOpen({ asn, routerId, holdTimeSeconds, families }));
+    const { asn, routerId, holdTimeSeconds, linkLocal } = this.#options;
+    this.#linkLocal = linkLocal?.() ?? null;
+    const families = new Set(FAMILIES.filter((family) => this.#hasNextHop(family)));
+    const hasExtendedNextHop = this.#linkLocal !== null;
+    this.#connection.send(encodeOpen({ asn, routerId, holdTimeSeconds, families, hasExtendedNextHop }));
     this.#state = { kind: "open-sent", untilMs: nowMs + OPEN_MS, reader: new MessageReader() };
   }
 
@@ -210,6 +224,18 @@ export class BgpSession {
   /** Ends the session because BFD reports the router as down, although the TCP connection may still look alive. */
   bfdDown(nowMs: number): void {
     if (this.#state.kind === "established") this.#refuse(BFD_DOWN, "BFD lost the router", nowMs);
+  }
+
+  /**
+   * Notes that the router can be reached again. An attempt begins at once, whatever has failed before. A session that
+   * looks established sends a KEEPALIVE: if the router has ended it meanwhile, its answer resets the connection.
+   */
+  routerIsBack(nowMs: number): void {
+    const { kind } = this.#state;
+    this.#failures = 0;
+    if (kind === "established") this.#connection.send(message(KEEPALIVE));
+    if (kind === "connecting") this.#connection.close();
+    if (kind === "connecting" || kind === "idle") this.#state = { kind: "idle", retryAtMs: nowMs };
   }
 
   /** Ends the session for good. The router withdraws all routes at once and shows `text`. */
@@ -245,7 +271,9 @@ export class BgpSession {
         return;
       }
       this.#state = { ...state, holdUntilMs: nowMs + state.holdMs }; // (B3)
-      if (type === ROUTE_REFRESH) this.#resendRoutes((body[0]! << 8) | body[1]!);
+      if (type !== ROUTE_REFRESH) return;
+      for (const family of FAMILIES) if (AFI[family] === ((body[0]! << 8) | body[1]!)) this.#toRefresh.add(family);
+      this.#refresh(nowMs);
     }
   }
 
@@ -264,7 +292,7 @@ export class BgpSession {
         reader,
         peer,
         holdMs,
-        holdUntilMs: nowMs + holdMs,
+        holdUntilMs: nowMs + Math.min(holdMs, OPEN_MS), // also without a hold time, the KEEPALIVE must come
         keepaliveAtMs: nowMs + holdMs / 3,
       };
     }
@@ -276,12 +304,14 @@ export class BgpSession {
     const { peer } = this.#state;
     const { asn, nextHops, communities, localPreference } = this.#options;
     const { vips, isDraining } = this.#wanted;
-    const wanted = new Set(vips.filter((vip) => peer.families.has(familyOf(vip)) && nextHops[familyOf(vip)] !== null));
+    const wanted = new Set(vips.filter((vip) => peer.families.has(familyOf(vip)) && this.#hasNextHop(familyOf(vip))));
     const gone = [...this.#sentRoutes].filter((vip) => !wanted.has(vip));
     const changed = [...wanted].filter((vip) => isDraining !== this.#isSentDraining || !this.#sentRoutes.has(vip));
     const attributes = {
       asn,
       nextHops,
+      linkLocal: this.#linkLocal,
+      hasExtendedNextHop: peer.hasExtendedNextHop === true,
       isInternal: peer.asn === asn,
       hasLongAsns: peer.hasLongAsns,
       localPreference: isDraining ? 0 : localPreference,
@@ -295,9 +325,20 @@ export class BgpSession {
   }
 
   /** Sends all routes of a family again, because the router asks for them after a change of its filters (RFC 2918). */
-  #resendRoutes(afi: number): void {
-    for (const vip of this.#sentRoutes) if (AFI[familyOf(vip)] === afi) this.#sentRoutes.delete(vip);
+  #refresh(nowMs: number): void {
+    if (nowMs < this.#refreshAtMs) return; // (B5)
+    for (const vip of this.#sentRoutes) if (this.#toRefresh.has(familyOf(vip))) this.#sentRoutes.delete(vip);
+    this.#toRefresh.clear();
+    this.#refreshedAtMs = nowMs;
     this.#sendRoutes();
+  }
+
+  get #refreshAtMs(): number {
+    return this.#toRefresh.size === 0 ? Infinity : this.#refreshedAtMs + REFRESH_MS;
+  }
+
+  #hasNextHop(family: AddressFamily): boolean {
+    return this.#options.nextHops[family] !== null || (family === "ipv6" && this.#linkLocal !== null);
   }
 
   #refuseOrder(type: number, subcode: number, nowMs: number): void {
@@ -316,6 +357,7 @@ export class BgpSession {
     const waitMs = backoffMs(BACKOFF.bgpSession, ++this.#failures, this.#options.random);
     this.problem = problem;
     this.#sentRoutes.clear(); // (B1)
+    this.#toRefresh.clear();
     this.#connection.close();
     this.#state = { kind: "idle", retryAtMs: nowMs + waitMs };
   }

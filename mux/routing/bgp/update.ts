@@ -36,6 +36,10 @@ export interface RouteAttributes {
   /** True if AS numbers have four bytes. */
   readonly hasLongAsns: boolean;
   readonly nextHops: NextHops;
+  /** Own address of a link-local session. It is part of each IPv6 next hop (RFC 2545 §3). */
+  readonly linkLocal?: IpAddress | null;
+  /** True if the router takes IPv6 next hops for IPv4 routes. A link-local session then uses them (RFC 8950). */
+  readonly hasExtendedNextHop?: boolean;
   readonly localPreference: number;
   readonly communities: readonly Community[];
 }
@@ -46,22 +50,31 @@ export type NextHops = Readonly<Record<AddressFamily, IpAddress | null>>;
 /** `routes` are VIPs whose family has a next hop. */
 export function encodeAnnouncements(routes: readonly IpAddress[], attributes: RouteAttributes): readonly Uint8Array[] {
   const common = [...attribute(WELL_KNOWN, ORIGIN, [ORIGIN_IGP]), ...asPath(attributes)];
-  const { nextHops, isInternal, localPreference, communities } = attributes;
+  const {
+    nextHops,
+    linkLocal = null,
+    hasExtendedNextHop = false,
+    isInternal,
+    localPreference,
+    communities,
+  } = attributes;
   const optional = [
     ...(isInternal ? attribute(WELL_KNOWN, LOCAL_PREF, u32(localPreference)) : []),
     ...(communities.length === 0 ? [] : attribute(OPTIONAL_TRANSITIVE, COMMUNITIES, communities.flatMap(u32))),
     ...as4Path(attributes),
   ];
+  const overIpv6 = (family: AddressFamily, chunk: readonly IpAddress[]): Uint8Array => {
+    const nextHop = [nextHops.ipv6 ?? linkLocal, linkLocal].flatMap((hop) => (hop === null ? [] : addressBytes(hop)));
+    const reach = [...u16(AFI[family]), SAFI_UNICAST, nextHop.length, ...nextHop, 0, ...prefixes(chunk)];
+    return update([], [...attribute(OPTIONAL, MP_REACH_NLRI, reach), ...common, ...optional], []);
+  };
   return [
     ...chunks(routes, "ipv4").map((chunk) => {
+      if (linkLocal !== null && hasExtendedNextHop) return overIpv6("ipv4", chunk);
       const nextHop = attribute(WELL_KNOWN, NEXT_HOP, addressBytes(nextHops.ipv4!)); // guaranteed by the caller
       return update([], [...common, ...nextHop, ...optional], prefixes(chunk));
     }),
-    ...chunks(routes, "ipv6").map((chunk) => {
-      const nextHop = addressBytes(nextHops.ipv6!); // guaranteed by the caller
-      const reach = [...u16(AFI.ipv6), SAFI_UNICAST, nextHop.length, ...nextHop, 0, ...prefixes(chunk)];
-      return update([], [...attribute(OPTIONAL, MP_REACH_NLRI, reach), ...common, ...optional], []);
-    }),
+    ...chunks(routes, "ipv6").map((chunk) => overIpv6("ipv6", chunk)),
   ];
 }
 

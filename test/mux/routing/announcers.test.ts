@@ -14,6 +14,7 @@ const VIP = ip("203.0.113.10");
 const OTHER = ip("203.0.113.11");
 const VIP6 = ip("2001:db8::10");
 const ROUTERS = [ip("10.0.0.253"), ip("10.0.0.254")];
+const BFD_UP = { obstacle: null, socketProblem: null };
 
 /** The router's end of a connection. It counts UPDATEs, and the test sends its messages. */
 class Link implements RouterConnection {
@@ -77,7 +78,7 @@ function speaker() {
     log,
     name: "mux-1",
     sessions,
-    startBfd: () => null,
+    watchRouters: () => null,
     own: [],
     selfTest: () => isHealthy,
     willAnnounce: () => undefined,
@@ -172,9 +173,9 @@ describe("the BGP announcer", () => {
     const { time, announcer, accept, sessions, link } = speaker();
     announcer.announce([VIP]);
     await accept(ROUTERS[0]!);
-    sessions[0]!.bfdChanged(true);
+    sessions[0]!.bfdChanged(BFD_UP);
     const before = link(ROUTERS[0]!);
-    sessions[0]!.bfdChanged(false);
+    sessions[0]!.bfdChanged({ ...BFD_UP, obstacle: "silent" });
     expect([before.isEnded, announcer.sessions[0]!.losses, announcer.announced]).toEqual([true, 1, []]);
     await time.advance(1_000);
     await accept(ROUTERS[0]!);
@@ -185,9 +186,46 @@ describe("the BGP announcer", () => {
     const { announcer, accept, sessions } = speaker();
     announcer.announce([VIP]);
     await accept(ROUTERS[0]!);
-    sessions[0]!.bfdChanged(true);
-    sessions[0]!.bfdChanged(false, true);
+    sessions[0]!.bfdChanged(BFD_UP);
+    sessions[0]!.bfdChanged({ ...BFD_UP, obstacle: "switched-off" });
     expect([announcer.sessions[0]!.isBfdUp, announcer.announced]).toEqual([false, [VIP]]);
+  });
+
+  it.each([
+    { obstacle: "silent", says: "switch on single-hop BFD" },
+    { obstacle: "authentication", says: "demands BFD authentication" },
+    { obstacle: "unheard", says: "does not take this MUX's BFD packets" },
+    { obstacle: "silent", kind: "routed", says: "several hops away" },
+    { obstacle: "silent", socketProblem: "bind: EADDRINUSE", says: "stop any other BFD daemon" },
+  ] as const)("reports BFD that never comes up: $says", async (row) => {
+    const { time, accept, sessions, link, warnings } = speaker();
+    const session = sessions[0]!;
+    await accept(ROUTERS[0]!);
+    session.pathChanged({ kind: row.kind ?? "direct", problem: null });
+    session.bfdChanged({ obstacle: row.obstacle, socketProblem: row.socketProblem ?? null });
+    for (let second = 0; second < 15; second++) {
+      if (second < 10) expect(session.status().bfdProblem).toBeNull();
+      await time.advance(1_000);
+      link(ROUTERS[0]!).emit("data", message(KEEPALIVE));
+    }
+    expect(session.status()).toMatchObject({ isUp: true, bfdProblem: expect.stringContaining(row.says) as string });
+    expect(warnings.filter((line) => line.includes(row.says))).toHaveLength(1);
+    session.bfdChanged(BFD_UP);
+    expect(session.status().bfdProblem).toBeNull();
+  });
+
+  it("connects at once when the way to a router is back, however long it was gone", async () => {
+    const { time, announcer, accept, sessions, link } = speaker();
+    announcer.announce([VIP]);
+    sessions[0]!.pathChanged({ kind: "none", problem: "eth0 is down" });
+    await time.advance(100_000);
+    const before = link(ROUTERS[0]!);
+    before.end();
+    sessions[0]!.pathChanged({ kind: "direct", problem: null });
+    await time.advance(1);
+    expect(link(ROUTERS[0]!)).not.toBe(before);
+    await accept(ROUTERS[0]!);
+    expect(announcer.announced).toEqual([VIP]);
   });
 
   it("logs a problem once, not at each attempt, and never the password", async () => {

@@ -195,3 +195,18 @@ describe("the stream of messages", () => {
     }
   });
 });
+
+describe("a link-local session", () => {
+  const attributes: RouteAttributes = {
+    ...{ asn: 64_513, isInternal: false, hasLongAsns: true, localPreference: 100, communities: [] },
+    ...{ nextHops: { ipv4: ip("10.0.0.1"), ipv6: null }, linkLocal: ip("fe80::5") },
+  };
+  const sent = (more: Partial<RouteAttributes>): string =>
+    Buffer.concat(encodeAnnouncements([ip("203.0.113.10")], { ...attributes, ...more })).toString("hex");
+
+  it("gives IPv4 routes an IPv6 next hop if the router takes one (RFC 8950)", () => {
+    const linkLocal = `fe80${"00".repeat(13)}05`;
+    expect(sent({ hasExtendedNextHop: true })).toContain(`00010120${linkLocal}${linkLocal}0020cb00710a`);
+    expect(sent({ hasExtendedNextHop: false })).toContain("4003040a000001");
+  });
+});

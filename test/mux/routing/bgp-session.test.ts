@@ -1,11 +1,13 @@
 /** One BGP session on virtual time. The test sends the router's messages. */
 import { describe, expect, it } from "vitest";
 import type { IpAddress } from "../../../core/brands.js";
+import { createRandom } from "../../../core/random.js";
 import { MessageReader } from "../../../mux/routing/bgp/message-reader.js";
 import { describeFault, encodeNotification, parseNotification } from "../../../mux/routing/bgp/notification.js";
 import { encodeOpen, type Speaker } from "../../../mux/routing/bgp/open.js";
 import { BgpSession, sendHoldMs, type BgpSessionOptions } from "../../../mux/routing/bgp/session.js";
 import { fault, KEEPALIVE, message, NOTIFICATION, ROUTE_REFRESH, UPDATE } from "../../../mux/routing/bgp/wire.js";
+import { testSeed } from "../../kit/virtual-world.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;
 const VIP = ip("203.0.113.10");
@@ -246,5 +248,72 @@ describe("a session that does not come up says how to fix it", () => {
     ],
   ])("%s", (_what, act, expected, options) => {
     expect(problemAfter(act, options)).toMatch(expected);
+  });
+});
+
+describe("a BGP session with a strange router", () => {
+  const refresh = message(ROUTE_REFRESH, [0, 1, 0, 1]);
+
+  it("serves a flood of requests for its routes once a second, and forgets none", () => {
+    const scene = new Scene();
+    scene.session.announce({ vips: [VIP], isDraining: false });
+    scene.establish();
+    expect(scene.done).toContain("UPDATE");
+    for (let count = 0; count < 1_000; count++) scene.says(refresh);
+    expect(scene.done).toEqual(["UPDATE"]);
+    scene.advance(2_500);
+    expect(scene.done).toEqual(["UPDATE"]);
+  });
+
+  it("does not wait for ever for the first KEEPALIVE of a router without a hold time", () => {
+    const scene = new Scene();
+    scene.advance(0);
+    scene.session.connected(0);
+    scene.says(encodeOpen({ ...ROUTER, holdTimeSeconds: 0 }));
+    scene.advance(10_000);
+    expect(scene.done.slice(-2)).toEqual(["hold time expired (4/0)", "close"]);
+  });
+
+  it("stays up through odd but legal messages, cut at any place", () => {
+    const random = createRandom(testSeed("odd BGP"));
+    const scene = new Scene();
+    scene.establish();
+    const legal = [
+      message(KEEPALIVE),
+      message(UPDATE, [0, 0, 0, 0]), // end of RIB
+      message(UPDATE, [0x0f, 0xe9, ...Array<number>(4_073).fill(0), 0, 0]), // the longest message
+      message(ROUTE_REFRESH, [0, 25, 0, 70]), // a family that was not agreed on
+      refresh,
+    ];
+    const stream = Buffer.concat(Array.from({ length: 300 }, () => legal[random.below(legal.length)]!));
+    for (let at = 0; at < stream.length;) scene.says(stream.subarray(at, (at += 1 + random.below(600))));
+    expect(scene.session.state).toBe("established");
+  });
+
+  it("survives damaged messages in every state, and comes up again", () => {
+    const random = createRandom(testSeed("damaged BGP sessions"));
+    const valid = [
+      encodeOpen({ ...ROUTER, hasExtendedNextHop: true }),
+      message(KEEPALIVE),
+      refresh,
+      encodeNotification(fault(6, 2, [200, 27, 0xff, 10])),
+    ];
+    for (let round = 0; round < 500; round++) {
+      const scene = new Scene();
+      scene.session.announce({ vips: [VIP, VIP6], isDraining: false });
+      scene.advance(0);
+      scene.session.connected(0);
+      for (const whole of valid) {
+        const bytes = whole.slice();
+        for (let hits = random.below(2) * random.below(4); hits > 0; hits--)
+          bytes[16 + random.below(bytes.length - 16)] = random.below(256);
+        scene.says(bytes);
+        expect(scene.session.problem ?? "").not.toMatch(/\p{Cc}|undefined|NaN/u);
+      }
+      scene.session.disconnected(null, 0);
+      scene.advance(1_000);
+      scene.establish();
+      expect(scene.session.sentRoutes.size).toBe(2);
+    }
   });
 });

@@ -1,0 +1,120 @@
+/** Connects the BGP announcer to this server: TCP connections, BFD, and the kernel's paths to the routers. */
+import { familyOf } from "../../core/address.js";
+import type { IpAddress } from "../../core/brands.js";
+import { BfdMonitor } from "../../linux/bfd/monitor.js";
+import { HostNetwork } from "../../linux/network/host-network.js";
+import { connectTcp } from "../../linux/tcp-md5.js";
+import type { Env } from "../../runtime/env.js";
+import type { BgpRouterConfig, BgpRoutesConfig, MuxConfig, XdpIoConfig } from "../config.js";
+import { parseCommunity } from "./bgp/community.js";
+import { sendHoldMs } from "./bgp/session.js";
+import { BgpAnnouncer, type BgpAnnouncerOptions } from "./bgp-announcer.js";
+import { RouterSession } from "./router-session.js";
+
+const BGP_PORT = 179;
+/**
+ * LOCAL_PREF of iBGP routes if the settings name none. RFC 4271 §9.1.1 requires a value; this is the usual default of
+ * routers.
+ */
+const LOCAL_PREFERENCE = 100;
+
+type Interface = Pick<XdpIoConfig, "interface" | "ownAddress" | "ownAddressIpv6">;
+
+const isLinkLocal = (address: IpAddress): boolean => /^fe[89ab].:/.test(address);
+
+export function createSpeaker(
+  { clock, log, random }: Pick<Env, "clock" | "log" | "random">,
+  { name, address, addressIpv6 }: Pick<MuxConfig, "name" | "address" | "addressIpv6">,
+  routes: BgpRoutesConfig,
+  io: Interface,
+  hooks: Pick<BgpAnnouncerOptions, "selfTest" | "willAnnounce">,
+): BgpAnnouncer {
+  const { asn, holdTimeSeconds, bfd } = routes;
+  const { ownAddress, ownAddressIpv6 } = io;
+  const chance = random.fork();
+  const sessionWith = ({ address: router, asn: routerAsn, password }: BgpRouterConfig): RouterSession =>
+    new RouterSession({
+      clock,
+      log,
+      asn,
+      routerId: ownAddress,
+      router,
+      routerAsn,
+      hasPassword: password !== null,
+      holdTimeSeconds,
+      hasBfd: bfd !== null,
+      nextHops: { ipv4: ownAddress, ipv6: ownAddressIpv6 },
+      linkLocal: () => (isLinkLocal(router) ? (endTowards(router, io)?.own ?? null) : null),
+      communities: routes.communities.map(parseCommunity),
+      localPreference: routes.localPreference ?? LOCAL_PREFERENCE,
+      random: () => chance.nextFloat(),
+      connect: (connected) => {
+        const end = endTowards(router, io);
+        if (end === null) throw new Error(`${io.interface} has no IPv6 address from which to reach ${router}`);
+        const sendTimeoutMs = sendHoldMs(holdTimeSeconds);
+        return connectTcp(router, BGP_PORT, { password, from: end.own, scope: end.scope, sendTimeoutMs }, connected);
+      },
+    });
+  const sessions = routes.routers.map(sessionWith);
+  return new BgpAnnouncer({
+    clock,
+    log,
+    name,
+    sessions,
+    own: [address, ...(addressIpv6 === null ? [] : [addressIpv6])].filter(
+      (each) => each !== ownAddress && each !== ownAddressIpv6,
+    ),
+    ...hooks,
+    watchRouters: () => watchRouters(sessions, io, bfd),
+  });
+}
+
+/** This server's end of the sessions with a router. Null: the interface has no fitting address at this moment. */
+function endTowards(router: IpAddress, io: Interface): { readonly own: IpAddress; readonly scope: number } | null {
+  if (!isLinkLocal(router)) {
+    const own = familyOf(router) === "ipv4" ? io.ownAddress : io.ownAddressIpv6;
+    return own === null ? null : { own, scope: 0 };
+  }
+  const { view } = HostNetwork.shared;
+  const index = view.linkNamed(io.interface)?.index;
+  const own = view.addresses.find(({ link, address, isUsable }) => link === index && isUsable && isLinkLocal(address));
+  return own === undefined ? null : { own: own.address, scope: own.link };
+}
+
+/** Tells the sessions when their routers can be reached again, and what BFD finds. */
+function watchRouters(
+  sessions: readonly RouterSession[],
+  io: Interface,
+  bfd: BgpRoutesConfig["bfd"],
+): { stop(): void } {
+  const network = HostNetwork.shared;
+  const monitor =
+    bfd === null
+      ? null
+      : new BfdMonitor({
+          ...bfd,
+          onEvent: (event) => sessions.find(({ router }) => router === event.router)?.bfdChanged(event),
+        });
+  const updateNeighbours = (): void =>
+    monitor?.setNeighbours(
+      sessions.flatMap(({ router }) => {
+        const end = endTowards(router, io);
+        return end === null ? [] : [{ router, ...end, interface: io.interface }];
+      }),
+    );
+  const unwatch = network.watch(updateNeighbours);
+  updateNeighbours();
+  const paths = sessions.map((session) => {
+    const query = { destination: session.router, interface: isLinkLocal(session.router) ? io.interface : undefined };
+    const path = network.follow(query, (changed) => session.pathChanged(changed));
+    session.pathChanged(path.current);
+    return path;
+  });
+  return {
+    stop: () => {
+      unwatch();
+      for (const path of paths) path.stop();
+      monitor?.stop();
+    },
+  };
+}
