@@ -32,6 +32,6 @@ export class Patience {
   }
 
   #recentMs(nowMs: number): number {
-    return this.#longestMs * Math.exp((this.#observedAtMs - nowMs) / FORGET_MS);
+    return this.#longestMs * Math.exp(Math.min(0, this.#observedAtMs - nowMs) / FORGET_MS);
   }
 }

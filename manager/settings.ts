@@ -9,6 +9,7 @@ import { isPrefix } from "./api/objects/schema-values.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
 import { dnsConfigOf, dnsSettings } from "./dns/settings.js";
 import { AUDIT_SETTINGS } from "./history/change-history.js";
+import { MUX_TIMINGS } from "./stages/mux-pool-management.js";
 import { REQUEST_RATES } from "./stages/request-buckets.js";
 
 const id = z.number().int().min(1).max(65_535);
@@ -21,6 +22,7 @@ const VIP_PREFIXES_MAX = 256;
 const ENDPOINT_CHECK_PREFIXES_MAX = 16;
 const prefix = z.string().refine(isPrefix, "is not a prefix; write it as in 203.0.113.0/24");
 const DAY_MS = 86_400_000;
+const MUX_TIMEOUT_MS = MUX_TIMINGS.leaseMs + MUX_TIMINGS.withdrawMs + MUX_TIMINGS.marginMs;
 
 export const managerSettings = z.object({
   nodeId: id,
@@ -30,6 +32,9 @@ export const managerSettings = z.object({
   bootstrap: z.boolean().default(false),
   join: z.boolean().default(false),
   leaseReads: z.boolean().default(false),
+  electionTimeoutMs: z.number().int().min(100).max(60_000).default(RAFT_TIMINGS.electionTimeoutMinMs),
+  storageStallMs: z.number().int().min(100).max(20_000).default(RAFT_TIMINGS.storageStallMs),
+  muxTimeoutMs: z.number().int().min(MUX_TIMEOUT_MS).max(600_000).default(MUX_TIMEOUT_MS),
   snapshotEveryEntries: z.number().int().min(100).max(1_000_000).default(RAFT_TIMINGS.snapshotEveryEntries),
   replicas: z
     .array(z.object({ nodeId: id, raftAddress: hostPort, apiAddress: hostPort }))
@@ -64,7 +69,8 @@ export type ManagerSettings = z.infer<typeof managerSettings>;
 
 export function configOf(settings: ManagerSettings): ManagerConfig {
   const { clusterEpoch, dataFolder, bootstrap, join, replicas, opsAddress, healthAddress } = settings;
-  const { leaseReads, snapshotEveryEntries } = settings;
+  const { leaseReads, snapshotEveryEntries, electionTimeoutMs, storageStallMs } = settings;
+  const scaled = (ms: number): number => (ms * electionTimeoutMs) / RAFT_TIMINGS.electionTimeoutMinMs;
   return managerConfig({
     nodeId: nodeId(settings.nodeId),
     clusterId: settings.clusterId,
@@ -72,8 +78,17 @@ export function configOf(settings: ManagerSettings): ManagerConfig {
     dataFolder,
     bootstrap,
     join,
-    // Half as many entries are kept before a snapshot's index, for followers that lag a little.
-    raft: { leaseReads, snapshotEveryEntries, trailingEntries: Math.floor(snapshotEveryEntries / 2) },
+    raft: {
+      leaseReads,
+      snapshotEveryEntries,
+      // Half as many entries are kept before a snapshot's index, for followers that lag a little.
+      trailingEntries: Math.floor(snapshotEveryEntries / 2),
+      // Heartbeats keep their interval, so that the replicas of a cluster may differ in this setting.
+      electionTimeoutMinMs: electionTimeoutMs,
+      electionTimeoutMaxMs: scaled(RAFT_TIMINGS.electionTimeoutMaxMs),
+      storageStallMs,
+    },
+    mux: { marginMs: MUX_TIMINGS.marginMs + settings.muxTimeoutMs - MUX_TIMEOUT_MS },
     replicas: replicas.map((replica) => ({ ...replica, nodeId: nodeId(replica.nodeId) })),
     opsAddress,
     healthAddress,

@@ -9,7 +9,6 @@ import type { State } from "./core/state.js";
 
 export class PendingTransfer {
   readonly #clock: Clock;
-  readonly #timeoutMs: number;
   #waiting: {
     readonly target: NodeId;
     readonly timer: Timer;
@@ -17,17 +16,16 @@ export class PendingTransfer {
     reject(error: AnantaError): void;
   } | null = null;
 
-  constructor(clock: Clock, timeoutMs: number) {
+  constructor(clock: Clock) {
     this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
   }
 
-  wait(target: NodeId): Promise<void> {
+  wait(target: NodeId, timeoutMs: number): Promise<void> {
     this.abandon("another transfer was requested");
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(this.#timeoutMs, () => {
+      const timer = this.#clock.setTimer(timeoutMs, () => {
         this.#waiting = null;
-        reject(new AnantaError("UNAVAILABLE", `No leader is known ${this.#timeoutMs} ms after the transfer began.`));
+        reject(new AnantaError("UNAVAILABLE", `No leader is known ${timeoutMs} ms after the transfer began.`));
       });
       this.#waiting = { target, timer, resolve, reject };
     });

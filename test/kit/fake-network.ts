@@ -194,7 +194,7 @@ export class FakeNetwork {
         outcome.failed(new AnantaError("UNAVAILABLE", `no connection to ${address}: timed out`, { address })),
       ),
     );
-    this.clock.schedule(this.links.streamDelay(process.name, homeName()), arrive);
+    this.clock.schedule(this.links.lookUpMs + this.links.streamDelay(process.name, homeName()), arrive);
     return {
       cancel: () => {
         over = true;

@@ -16,6 +16,8 @@ export interface LinkOptions {
   /** Fraction of a stream's frames that need a retransmission of up to `retransmitMs`. The frames behind them wait. */
   readonly streamLoss: number;
   readonly retransmitMs: number;
+  /** Time in ms that each connection attempt needs to look up its address. */
+  readonly lookUpMs: number;
 }
 
 export const DEFAULT_LINK: LinkOptions = {
@@ -26,6 +28,7 @@ export const DEFAULT_LINK: LinkOptions = {
   detourMs: 2,
   streamLoss: 0,
   retransmitMs: 60, // TCP's smallest retransmission time-out is 40 to 200 ms
+  lookUpMs: 0,
 };
 
 export class Links {
@@ -79,6 +82,10 @@ export class Links {
   /** Time since which the link has been cut, or null. */
   cutSinceMs(from: string, to: string): number | null {
     return this.#cut.get(`${from}>${to}`) ?? null;
+  }
+
+  get lookUpMs(): number {
+    return this.#default.lookUpMs;
   }
 
   streamDelay(from: string, to: string): number {

@@ -4,6 +4,7 @@
  */
 import type { HostId, LogIndex, NodeId, Term } from "../../../core/brands.js";
 import { AnantaError } from "../../../core/errors.js";
+import { Patience } from "../../../core/patience.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { Channel, MessageStream, Timer } from "../../../runtime/env.js";
 import { type Acknowledgements, muxKey } from "../../projection/acknowledgements.js";
@@ -31,7 +32,9 @@ const REOPEN_MS = 10;
  */
 const FIRST_OPEN_MS = 3;
 /** Time in ms without a message after which the stream counts as dead. The leader sends a beat every 100 ms. */
-const SILENCE_MAX_MS = 500;
+const SILENCE_MS = 500;
+/** That time grows up to this one when it expires: a distant leader or a slow name server needs more for a stream. */
+const SILENCE_MAX_MS = 12_000;
 /**
  * Interval in ms at which connections to all replicas are kept open. Any of them may lead next, without a handshake.
  */
@@ -61,6 +64,7 @@ export class RemoteLeader implements Leader {
   #silence: Timer | null = null;
   #warm: Timer | null = null;
   #heardAtMs = 0;
+  readonly #patience = new Patience(SILENCE_MS, SILENCE_MAX_MS);
   #nextId = 1;
   readonly #awaiting = new Map<number, Submission>();
   #outbox: ananta.v1.ForwardedCommand.$Properties[] = [];
@@ -165,7 +169,7 @@ export class RemoteLeader implements Leader {
     const stream = channel.open(REPLICA_FORWARD);
     this.#stream = stream;
     this.#heardAtMs = this.#options.replica.env.clock.nowMs();
-    this.#silence = this.#options.replica.env.clock.setTimer(SILENCE_MAX_MS, () => this.#listenForSilence(stream));
+    this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));
     stream.listen({
       message: (message) => {
         if (this.#stream !== stream) return;
@@ -182,20 +186,22 @@ export class RemoteLeader implements Leader {
   }
 
   /** Silence is checked again in the next event-loop iteration: if this process stalled, messages wait to be read. */
-  #listenForSilence(stream: MessageStream<Up, Down>): void {
+  #listenForSilence(stream: MessageStream<Up, Down>, limitMs: number): void {
     const { clock } = this.#options.replica.env;
     const silentMs = (): number => clock.nowMs() - this.#heardAtMs;
     const checkSilence = (): void => {
       if (this.#stream !== stream) return;
-      if (silentMs() < SILENCE_MAX_MS) {
-        this.#silence = clock.setTimer(SILENCE_MAX_MS - silentMs(), () => this.#listenForSilence(stream));
+      if (silentMs() < limitMs) {
+        const again = (): void => this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));
+        this.#silence = clock.setTimer(limitMs - silentMs(), again);
         return;
       }
-      this.#drop(new AnantaError("UNAVAILABLE", `the leader was silent for ${SILENCE_MAX_MS} ms`));
+      this.#patience.waited(limitMs, clock.nowMs());
+      this.#drop(new AnantaError("UNAVAILABLE", `the leader was silent for ${limitMs} ms`));
       this.#forgetChannel(); // the other end of the connection may be gone, and another stream on it would be as silent
       this.#reopen = clock.setTimer(REOPEN_MS, () => this.#open());
     };
-    if (silentMs() < SILENCE_MAX_MS) checkSilence();
+    if (silentMs() < limitMs) checkSilence();
     else this.#silence = clock.nextTurn(checkSilence);
   }
 

@@ -5,18 +5,32 @@
  * as long as the load lasts.
  *
  * Followers therefore remember the silences of a live leader and tolerate twice the longest one, up to three times the
- * configured minimum. A leader tolerates the same from its quorum before it steps down. The adaptation decays within
+ * configured minimum. A leader tolerates the same from its quorum, without that bound. The adaptation decays within
  * seconds: on an idle machine silences are shorter than half a timeout, and the configured timeout applies. A dead
  * leader process is detected without any timeout (`unreachable`). Cf. Hayashibara et al., "The phi accrual failure
  * detector" (2004).
+ *
+ * An election needs two disk writes and a round trip, which may take longer than any of these timeouts. A replica that
+ * knows of an election therefore allows it some time before it begins the next one: three of its own writes, and a
+ * back-off that doubles with each term that had no working leader.
  *
  * (P1) The timeout is never shorter than configured, because leases and the refusal of votes for a fresh leader depend
  * on that.
  */
 import type { CoreConfig } from "./types.js";
 
-interface SilenceHistory {
+/** Measurements of one replica, in active ticks. */
+export interface Slowness {
+  /** Longest recent silence of a live leader, or for a leader of its quorum. */
   longestSilenceTicks: number;
+  backoffTicks: number;
+  /** Durations of the last two writes. */
+  writeTicks: readonly [number, number];
+}
+
+interface Replica {
+  readonly slowness: Slowness;
+  readonly role: { readonly kind: string };
   readonly config: Pick<CoreConfig, "electionTimeoutMinTicks" | "electionTimeoutMaxTicks">;
 }
 
@@ -30,16 +44,46 @@ const EXTENDED_TIMEOUT_MAX = 3;
 /** The longest silence decays to a third after this many of the longest configured timeouts: 10 s. */
 const FORGET_TIMEOUTS = 40;
 
+/** Upper bound of all other extensions, as a multiple of the longest configured timeout: 5 s. */
+const SLOWEST_TIMEOUTS = 20;
+/** An election is allowed the time of so many writes: the candidate's, a voter's, and one that was in progress. */
+const WRITES_PER_ELECTION = 3;
+
+const slowestTicks = (s: Replica): number => SLOWEST_TIMEOUTS * s.config.electionTimeoutMaxTicks;
+
+/** A follower's longer silence has another cause, such as a partition. A leader would have stepped down in it. */
+const timeoutMaxTicks = (s: Replica): number =>
+  s.role.kind === "leader" ? slowestTicks(s) : EXTENDED_TIMEOUT_MAX * s.config.electionTimeoutMinTicks;
+
 /** Records that a leader, or for a leader its quorum, was heard again after `silenceTicks` active ticks. */
-export function silenceEnded(s: SilenceHistory, silenceTicks: number): void {
-  const forgotten = silenceTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks);
-  // a longer silence has another cause, for example a network partition
-  const longest = (EXTENDED_TIMEOUT_MAX * s.config.electionTimeoutMinTicks) / MARGIN;
-  s.longestSilenceTicks = Math.min(longest, Math.max(silenceTicks, s.longestSilenceTicks * Math.max(0, 1 - forgotten)));
+export function silenceEnded(s: Replica, silenceTicks: number): void {
+  const { slowness } = s;
+  const kept = Math.max(0, 1 - silenceTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
+  const longest = Math.max(silenceTicks, slowness.longestSilenceTicks * kept);
+  slowness.longestSilenceTicks = Math.min(timeoutMaxTicks(s) / MARGIN, longest);
+  slowness.backoffTicks *= kept;
 }
 
 /** (P1) Number of ticks by which the election timeout is extended. */
-export function timeoutExtensionTicks(s: SilenceHistory): number {
-  const { electionTimeoutMinTicks: min } = s.config;
-  return Math.max(0, Math.min(Math.ceil(MARGIN * s.longestSilenceTicks), EXTENDED_TIMEOUT_MAX * min) - min);
+export function timeoutExtensionTicks(s: Replica): number {
+  const { longestSilenceTicks, backoffTicks } = s.slowness;
+  const tolerated = Math.min(Math.ceil(MARGIN * longestSilenceTicks), timeoutMaxTicks(s));
+  const forFirstRound = s.role.kind === "leader" ? Math.floor(backoffTicks) : 0;
+  return Math.max(forFirstRound, tolerated - s.config.electionTimeoutMinTicks);
 }
+
+export function writeEnded({ slowness }: Replica, ticks: number): void {
+  slowness.writeTicks = [slowness.writeTicks[1], ticks];
+}
+
+/** Time for the writes of an election. One slow write is a stall, and two are the speed of the disk. */
+export const writesTicks = (s: Replica): number =>
+  Math.min(slowestTicks(s), WRITES_PER_ELECTION * Math.min(...s.slowness.writeTicks));
+
+/** Records that a term has ended without a leader that a quorum had answered. */
+export function termFailed(s: Replica): void {
+  s.slowness.backoffTicks = Math.min(slowestTicks(s), 2 * s.slowness.backoffTicks + s.config.electionTimeoutMinTicks);
+}
+
+/** Time that an election may take before this replica begins another one, if that is more than its timeout. */
+export const electionTicks = (s: Replica): number => writesTicks(s) + Math.floor(s.slowness.backoffTicks);

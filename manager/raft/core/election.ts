@@ -14,13 +14,14 @@
  * (E5) A follower grants a pre-vote to one node at a time. The next request waits as in (E4) until the first node has
  * had time to become a candidate. Otherwise two nodes could win their pre-votes together, and with an even number of
  * live voters the votes could split, which costs a timeout.
+ * (E6) With slow disks or links, a replica lets an election finish before it begins the next one (adaptive-timeout.ts).
  */
 import { assert } from "../../../core/assert.js";
 import type { NodeId, Term } from "../../../core/brands.js";
 import { startRound } from "./heartbeat.js";
 import type { PreVoteRequest, PreVoteResponse, TimeoutNow, VoteRequest, VoteResponse } from "./messages.js";
 import { isVoter, membersOf } from "./membership.js";
-import { silenceEnded } from "./adaptive-timeout.js";
+import { electionTicks, silenceEnded, termFailed, writesTicks } from "./adaptive-timeout.js";
 import { Progress } from "./progress.js";
 import { forgetAskedRead } from "./read-index.js";
 import { voteOutcome } from "./quorum.js";
@@ -38,9 +39,15 @@ import { entryBytes } from "./types.js";
 
 function raiseTerm(s: State, term: Term): void {
   assert(term > s.term, "terms only rise");
+  if (s.election?.term === s.term) termFailed(s);
   s.term = term;
   s.votedFor = null;
+  s.election = { term, since: s.activeTick };
 }
+
+/** (E6) */
+export const electionIsUnderWay = (s: State): boolean =>
+  s.election !== null && s.activeTick - s.election.since < electionTicks(s);
 
 function restartElectionTimer(s: State): void {
   s.electionElapsed = 0;
@@ -75,6 +82,7 @@ export function leaderHeard(s: State, leader: NodeId): void {
   const { term, activeTick } = s;
   if (s.leaderHeard?.term === term) silenceEnded(s, activeTick - s.leaderHeard.activeTick);
   s.leaderHeard = { term, activeTick };
+  s.election = null;
   s.electionElapsed = 0;
 }
 
@@ -209,6 +217,8 @@ export function handlePreVoteRequest(s: State, m: PreVoteRequest): void {
     ...(granted ? {} : { reason: refusal(s, { fresh, upToDate, free }) }),
   });
   if (granted) s.preVoteGranted = { to: m.from, term: m.term, at: s.activeTick };
+  // Only the first grant counts for (E6): a node that asks for ever and cannot win must not hold back this one.
+  if (granted && s.election === null) s.election = { term: m.term, since: s.activeTick };
   // A refusal carries this node's term, from which a pre-candidate that is behind learns the current one.
   send(s, m.from, { kind: "pre-vote-response", from: s.id, term: granted ? m.term : s.term, granted });
   if (granted && s.role.kind === "pre-candidate" && m.term === s.term + 1 && m.from < s.id) {
@@ -222,7 +232,7 @@ export function handlePreVoteRequest(s: State, m: PreVoteRequest): void {
  * one itself.
  */
 function isTaken(s: State, m: PreVoteRequest): boolean {
-  const { unreachableDelayMaxTicks: patience } = s.config;
+  const patience = s.config.unreachableDelayMaxTicks + writesTicks(s);
   if (s.role.kind === "pre-candidate")
     return s.electionElapsed < patience && [...s.role.votes.values()].filter((granted) => granted).length > 1;
   if (s.role.kind !== "follower" || s.preVoteGranted === null) return false;

@@ -74,6 +74,7 @@ function confirmRounds(s: State, leader: LeaderRole): void {
   const confirmed = reachedByQuorum(s.membership, reached);
   if (confirmed <= leader.confirmedRound) return;
   leader.confirmedRound = confirmed;
+  s.election = null;
   for (const [round, sent] of leader.roundsSent) {
     if (round > confirmed) break; // the map has the rounds in ascending order
     if (round === confirmed) {

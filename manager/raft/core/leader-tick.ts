@@ -4,7 +4,7 @@
  */
 import { becomeFollower } from "./election.js";
 import { startRound } from "./heartbeat.js";
-import { timeoutExtensionTicks } from "./adaptive-timeout.js";
+import { timeoutExtensionTicks, writesTicks } from "./adaptive-timeout.js";
 import { forgetDeparted } from "./reconfiguration.js";
 import { diskIsStalled, note, type LeaderRole, type State } from "./state.js";
 import { bestSuccessor, startTransfer } from "./transfer.js";
@@ -17,7 +17,7 @@ export function leaderTick(s: State, leader: LeaderRole): void {
   }
   if (
     leader.transfer !== null &&
-    s.activeTick - leader.transfer.startedActiveTick >= s.config.electionTimeoutMaxTicks
+    s.activeTick - leader.transfer.startedActiveTick >= s.config.electionTimeoutMaxTicks + writesTicks(s)
   ) {
     note(s, "info", "transfer given up", { target: leader.transfer.target, term: s.term });
     leader.transfer = null;

@@ -39,16 +39,18 @@ export function forgetAskedRead(s: State): void {
   s.reads.asked = null;
 }
 
+/** Longest wait for the answer to a request, as a multiple of the longest election timeout. */
+const READ_TIMEOUTS_MAX = 8;
+
 /** Sends a request for all waiting reads, if a leader is known and no request is in flight. */
 export function askForReads(s: State): void {
   const { reads } = s;
-  const timeoutTicks = s.config.electionTimeoutMinTicks;
   if (reads.asked !== null) {
-    const stale =
-      reads.asked.leader !== s.leader ||
-      reads.asked.term !== s.term ||
-      s.activeTick - reads.asked.activeTick >= timeoutTicks;
-    if (stale) forgetAskedRead(s);
+    const timeoutTicks = Math.max(s.config.electionTimeoutMinTicks, reads.patienceTicks);
+    const isLate = s.activeTick - reads.asked.activeTick >= timeoutTicks;
+    // The answer to an earlier request does not count (Q3), so a distant leader needs more time for each.
+    if (isLate) reads.patienceTicks = Math.min(2 * timeoutTicks, READ_TIMEOUTS_MAX * s.config.electionTimeoutMaxTicks);
+    if (isLate || reads.asked.leader !== s.leader || reads.asked.term !== s.term) forgetAskedRead(s);
   }
   if (reads.asked !== null || reads.waiting.length === 0 || s.leader === null) return;
   reads.lastSequence++;
@@ -121,6 +123,7 @@ function takeAnswer(s: State, id: ReadId, index: LogIndex): void {
   const asked = s.reads.asked;
   if (asked === null || asked.id.nonce !== id.nonce || asked.id.sequence !== id.sequence) return; // (Q3)
   s.reads.asked = null;
+  s.reads.patienceTicks = 2 * (s.activeTick - asked.activeTick);
   for (const read of asked.reads) {
     if (read === s.catchUp.read) s.catchUp = { read: null, target: index };
     else s.reads.confirmed.push({ read, index });

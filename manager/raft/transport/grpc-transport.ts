@@ -386,7 +386,8 @@ export class GrpcTransport implements RaftTransport {
     const { clock } = this.#options.env;
     this.#watch = clock.setTimer(SILENCE_MS / 4, () => {
       for (const peer of this.#peers.values()) {
-        if (peer.unansweredSinceMs === null || clock.nowMs() - peer.unansweredSinceMs < SILENCE_MS) continue;
+        const limitMs = SILENCE_MS + 2 * peer.lanes.control.openingMs; // the answer may wait for the peer's own stream
+        if (peer.unansweredSinceMs === null || clock.nowMs() - peer.unansweredSinceMs < limitMs) continue;
         peer.unansweredSinceMs = null;
         for (const lane of LANES) peer.lanes[lane].redial("the peer is silent");
       }

@@ -16,6 +16,8 @@
  * (P4) A peer whose process has ended is dialled ever more rarely, because it connects itself when it is back. Each
  * attempt costs processor time, which a small machine lacks after a death.
  * (P5) Waiting messages are meant for one process. They are dropped when another process answers.
+ * (P6) One attempt that got no welcome in time stays open beside the next ones, and the first welcome wins. A slow name
+ * server or a distant peer needs a long attempt, and the end of an interruption is found soonest by short ones.
  */
 import type { Random } from "../../../core/random.js";
 import { AnantaError } from "../../../core/errors.js";
@@ -48,16 +50,20 @@ export interface PeerLaneOptions {
   dropped(): void;
 }
 
+type LaneStream = MessageStream<RaftFrame, WireWelcome>;
+
 type LaneState =
   | { readonly kind: "waiting"; readonly timer: Timer }
-  | { readonly kind: "opening"; readonly stream: MessageStream<RaftFrame, WireWelcome>; readonly timer: Timer }
-  | { readonly kind: "open"; readonly stream: MessageStream<RaftFrame, WireWelcome>; paused: boolean }
+  | { readonly kind: "opening"; readonly stream: LaneStream; readonly timer: Timer }
+  | { readonly kind: "open"; readonly stream: LaneStream; paused: boolean }
   | { readonly kind: "stopped" };
 
 /** Time limit in ms for the welcome, which needs one round trip and no disk. A slower peer is paused or unreachable. */
 const WELCOME_TIMEOUT_MS = 1_000;
 /** Time limit in ms for the handshake and the welcome together. A paused machine does not finish a handshake. */
 const HANDSHAKE_TIMEOUT_MS = 5_000;
+/** (P6) Further time in ms for the long attempt. A resolver asks its next name server after 5 s. */
+const LONG_ATTEMPT_MS = 15_000;
 
 const REFUSALS: ReadonlySet<string> = new Set(["PERMISSION_DENIED", "UNAUTHENTICATED", "WRONG_CLUSTER"]);
 
@@ -72,6 +78,8 @@ export class PeerLane {
   #outbox: RaftFrame[] = [];
   #outboxBytes = 0;
   #failures = 0;
+  #openingMs = 0;
+  #longAttempt: { readonly channel: Channel; readonly stream: LaneStream; readonly timer: Timer } | null = null;
   /** Boot id of the process that last accepted this stream. */
   #acceptedBy: Uint8Array | null = null;
 
@@ -82,6 +90,11 @@ export class PeerLane {
 
   get open(): boolean {
     return this.#state.kind === "open";
+  }
+
+  /** Time in ms that the last successful attempt took. */
+  get openingMs(): number {
+    return this.#openingMs;
   }
 
   start(): void {
@@ -95,6 +108,7 @@ export class PeerLane {
     if (state.kind === "opening" || state.kind === "open") state.stream.end();
     this.#clearOutbox();
     this.#channel.close();
+    this.#endLongAttempt();
   }
 
   send(bytes: Uint8Array): void {
@@ -145,26 +159,54 @@ export class PeerLane {
   #dial(): void {
     const { clock, hello, lane } = this.#options;
     const stream = this.#channel.open(METHODS[lane]);
-    const endMs = clock.nowMs() + HANDSHAKE_TIMEOUT_MS;
+    const startMs = clock.nowMs();
+    const endMs = startMs + HANDSHAKE_TIMEOUT_MS;
     const wait = (): Timer =>
       clock.setTimer(WELCOME_TIMEOUT_MS, () => {
         if (this.#state.kind === "opening" && this.#channel.isHandshaking() && clock.nowMs() < endMs)
           this.#state = { ...this.#state, timer: wait() }; // (P2)
+        else if (this.#longAttempt === null) this.#keepAsLongAttempt(stream);
         else this.redial("no welcome in time");
       });
     this.#state = { kind: "opening", stream, timer: wait() };
     stream.listen({
-      message: (welcome) => this.#welcomed(stream, welcome),
-      closed: (error) => this.#closed(stream, error ?? null),
+      message: (welcome) => this.#welcomed(stream, welcome, clock.nowMs() - startMs),
+      closed: (error) => {
+        if (this.#longAttempt?.stream === stream) this.#endLongAttempt();
+        else this.#closed(stream, error ?? null);
+      },
       drained: () => this.#drained(stream),
     });
     stream.send({ kind: "encoded", bytes: hello });
   }
 
-  #welcomed(stream: MessageStream<RaftFrame, WireWelcome>, welcome: WireWelcome): void {
-    if (this.#state.kind !== "opening" || this.#state.stream !== stream) return;
-    this.#state.timer.cancel();
+  /** (P6) */
+  #keepAsLongAttempt(stream: LaneStream): void {
+    const timer = this.#options.clock.setTimer(LONG_ATTEMPT_MS, () => this.#endLongAttempt());
+    this.#longAttempt = { channel: this.#channel, stream, timer };
+    this.#channel = this.#options.connect();
+    this.#closed(stream, null);
+  }
+
+  #endLongAttempt(): void {
+    const attempt = this.#longAttempt;
+    this.#longAttempt = null;
+    attempt?.timer.cancel();
+    attempt?.channel.close();
+  }
+
+  #welcomed(stream: LaneStream, welcome: WireWelcome, tookMs: number): void {
+    const state = this.#state;
+    if (state.kind !== "opening" && state.kind !== "waiting") return;
+    const long = this.#longAttempt;
+    if (long?.stream === stream) {
+      this.#longAttempt = { ...long, channel: this.#channel }; // the connection of the newer attempt is closed instead
+      this.#channel = long.channel;
+    } else if (state.kind !== "opening" || state.stream !== stream) return;
+    state.timer.cancel();
+    this.#openingMs = tookMs;
     this.#state = { kind: "open", stream, paused: false };
+    this.#endLongAttempt();
     this.#failures = 0;
     const before = this.#acceptedBy;
     this.#acceptedBy = welcome.bootId ?? null;
@@ -175,7 +217,7 @@ export class PeerLane {
     this.#flush();
   }
 
-  #drained(stream: MessageStream<RaftFrame, WireWelcome>): void {
+  #drained(stream: LaneStream): void {
     if (this.#state.kind !== "open" || this.#state.stream !== stream) return;
     this.#state.paused = false;
     this.#flush();
@@ -192,7 +234,7 @@ export class PeerLane {
     this.#outbox.splice(0, sent);
   }
 
-  #closed(stream: MessageStream<RaftFrame, WireWelcome>, error: AnantaError | null): void {
+  #closed(stream: LaneStream, error: AnantaError | null): void {
     const state = this.#state;
     if ((state.kind !== "opening" && state.kind !== "open") || state.stream !== stream) return;
     if (state.kind === "opening") state.timer.cancel();
