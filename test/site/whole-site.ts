@@ -21,13 +21,15 @@ import { FlowGenerator, type FlowPlan } from "../../fabric/flow-generator.js";
 import type { RouterEvent, RouterPort } from "../../fabric/router-model.js";
 import { planSite, type SitePlan } from "../../fabric/site.js";
 import { OPERATOR_DELETE } from "../../manager/api/methods.js";
-import { muxConfig } from "../../mux/config.js";
+import { muxConfig, type MuxConfig } from "../../mux/config.js";
 import { createMux, type Mux } from "../../mux/mux.js";
 import type { DatagramSocket } from "../../runtime/env.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { withOldBootId } from "./old-boot-id.js";
 import { CLUSTER_ID, replicaName, VirtualManagers } from "./virtual-managers.js";
+
+export { poolObject, ruleObject, vipObject } from "./site-objects.js";
 
 /** Typical number of MUXes in a pool (Ananta §3.3). */
 export const MUXES = 8;
@@ -61,6 +63,10 @@ export interface WholeSiteOptions {
   readonly hasIdentities?: boolean;
   /** True: the Managers know that all processes share one machine, as with `npm start`. Default: they do not. */
   readonly isBuiltIn?: boolean;
+  /** Returns the setting `tunnel` of each MUX that starts. Default: "auto". */
+  readonly tunnel?: () => MuxConfig["tunnel"];
+  /** Returns true for packets that the router drops, probes included. */
+  readonly firewall?: (packet: Uint8Array, port: RouterPort) => boolean;
 }
 
 /** Called with a packet that the router forwards, other than a host probe, and its output port. Copy what you keep. */
@@ -428,6 +434,7 @@ export class WholeSite {
     const forward = router.forward.bind(router);
     router.forward = (packet) => {
       const port = forward(packet);
+      if (port !== null && this.#options.firewall?.(packet, port) === true) return null;
       const view = new DataView(packet.buffer, packet.byteOffset, packet.byteLength);
       if (hostProbeAt(view, 0, packet.length) >= 0)
         return port?.kind === "host" && this.#withoutProbes.has(port.name) ? null : port;
@@ -443,7 +450,7 @@ export class WholeSite {
       clusterId: CLUSTER_ID,
       managers: this.managers.apiAddresses,
       address: own,
-      ...given({ addressIpv6 }),
+      ...given({ addressIpv6, tunnel: this.#options.tunnel?.() }),
       ipv6: this.#options.ipv4Muxes?.includes(n + 1) !== true,
       capacity: { rules: 256, snatRanges: 16_384 },
       io: { kind: "fabric", listen: wire, router: this.plan.router },
@@ -459,36 +466,6 @@ function dropsOf(snapshots: readonly CounterSnapshot[]): Record<string, number> 
   for (const { drops } of snapshots)
     for (const [reason, count] of Object.entries(drops)) if (count > 0) sums[reason] = (sums[reason] ?? 0) + count;
   return sums;
-}
-
-// ---- objects in operators' notation ----
-
-type PoolSpec = NonNullable<ApiObject["backendPool"]>;
-type VipSpec = NonNullable<ApiObject["vip"]>;
-type Rule = NonNullable<VipSpec["rules"]>[number];
-
-export const poolObject = (
-  name: string,
-  dips: readonly string[],
-  spec: PoolSpec = {},
-  tenant = "default",
-): ApiObject => ({
-  metadata: { name, tenant },
-  backendPool: { members: dips.map((dip) => ({ dip })), maxMembers: 20, ...spec },
-});
-
-export const vipObject = (name: string, vip: string, spec: VipSpec, tenant = "default"): ApiObject => ({
-  metadata: { name, tenant },
-  vip: { address: vip, ...spec },
-});
-
-/** Parses "tcp/80 -> web:8080", "udp/53 -> web:5353" or "tcp_udp/53 -> web:53". */
-export function ruleObject(text: string, more: Partial<Rule> = {}): Rule {
-  const [, protocol = "", port, pool = "", backendPort] = /^(\w+)\/(\d+) -> ([a-z0-9-]+):(\d+)$/.exec(text) ?? [];
-  const number = { tcp: 6, udp: 17, tcp_udp: 256 }[protocol];
-  if (number === undefined) throw new Error(`not a rule: ${text}`);
-  const ports = { port: Number(port), backendPort: Number(backendPort) };
-  return { name: `${protocol.replace("_", "-")}-${port ?? ""}`, protocol: number, pool, ...ports, ...more };
 }
 
 export const destination = (vip: string, port: number): { readonly address: IpAddress; readonly port: Port } => ({
