@@ -6,10 +6,15 @@
  *
  *     host: NAT entry of a stray flow --message, signed with the host's key--> every MUX --> entry in its flow table
  *
+ * A host also *disowns* flows of datagrams that its machine does not serve any more. Their clients may send from the
+ * same port for ever, and would stay with a former member that is dead.
+ *
+ *     host: no endpoint, "port unreachable", or a failed probe --message--> every MUX --> entry removed
+ *
  * The message is a UDP packet to `FASTPATH_ADDRESS`, encapsulated (IP-in-IP) from the locator of the DIP to the MUX.
  * Numbers are big-endian. Addresses are four words, IPv4 as ::ffff:a.b.c.d.
  *
- *     0   4  "ASF1"
+ *     0   4  "ASF1": stray flows; "ADF1": disowned flows
  *     4   4  id of the DIP that has the flows
  *     8   4  number of flows
  *    12  40  first flow: client 16, VIP 16, client's port 2, VIP's port 2, protocol 4
@@ -19,8 +24,10 @@
  * Invariants
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with the
  * key of the DIP's host, and compares the tenants of DIP and VIP.
- * (T2) A message only adds missing entries. It does not change an entry that a MUX has, so an old message cannot harm a
- * newer flow.
+ * (T2) A report of stray flows only adds missing entries. It does not change an entry that a MUX has, so an old message
+ * cannot harm a newer flow.
+ * (T3) A disowned flow loses its entry only if it is no TCP flow, and if the entry leads to this DIP, which takes no
+ * new flows of the rule.
  */
 import { isEqualTag, SIP_TAG_BYTES, sipHash128 } from "./sip-hash.js";
 
@@ -30,6 +37,7 @@ export const STRAY_FLOWS_PORT = 46_803;
 export const STRAY_FLOWS_MAX = 32;
 
 const MAGIC = 0x41534631; // "ASF1"
+const DISOWNED_MAGIC = 0x41444631; // "ADF1"
 const HEAD_BYTES = 12;
 const FLOW_BYTES = 40;
 
@@ -45,11 +53,16 @@ export interface StrayFlow {
 }
 
 /** Returns a signed message about 1 to `STRAY_FLOWS_MAX` flows of the DIP. */
-export function writeStrayFlows(dipId: number, flows: readonly StrayFlow[], hostKey: Uint8Array): Uint8Array {
+export function writeStrayFlows(
+  dipId: number,
+  flows: readonly StrayFlow[],
+  hostKey: Uint8Array,
+  areDisowned = false,
+): Uint8Array {
   const bodyBytes = HEAD_BYTES + flows.length * FLOW_BYTES;
   const bytes = new Uint8Array(bodyBytes + SIP_TAG_BYTES);
   const view = new DataView(bytes.buffer);
-  view.setUint32(0, MAGIC);
+  view.setUint32(0, areDisowned ? DISOWNED_MAGIC : MAGIC);
   view.setUint32(4, dipId);
   view.setUint32(8, flows.length);
   flows.forEach(({ remote, vip, remotePort, vipPort, protocol }, place) => {
@@ -71,9 +84,13 @@ export function dipOfStrayFlows(bytes: Uint8Array): number {
   if (bytes.length < HEAD_BYTES + FLOW_BYTES + SIP_TAG_BYTES) return 0;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const count = view.getUint32(8);
-  const isMessage = view.getUint32(0) === MAGIC && bytes.length === HEAD_BYTES + count * FLOW_BYTES + SIP_TAG_BYTES;
-  return isMessage ? view.getUint32(4) : 0;
+  const isKnown = view.getUint32(0) === MAGIC || disownsFlows(bytes);
+  return isKnown && bytes.length === HEAD_BYTES + count * FLOW_BYTES + SIP_TAG_BYTES ? view.getUint32(4) : 0;
 }
+
+/** True if the bytes begin like a message about disowned flows. */
+export const disownsFlows = (bytes: Uint8Array): boolean =>
+  bytes.length >= HEAD_BYTES && new DataView(bytes.buffer, bytes.byteOffset).getUint32(0) === DISOWNED_MAGIC;
 
 const tag = new Uint8Array(SIP_TAG_BYTES);
 

@@ -19,14 +19,18 @@
 // socket of the pipeline sees each packet before the tc hook does, and `hears_mux` selects those that the tc program
 // then drops.
 #include <linux/pkt_cls.h>
+#include <stdbool.h>
 #include "balance.h"
 
 #define YOUNG_PACKETS 12
 #define REPORT_MS 10000 // far below the idle times of flows
+#define OPEN_MS 240000  // time after its last report in which a young connection counts as open
+#define NO_DIP 0xffffffff
 #define PACKET_BYTES_MAX 65535
 
-// `header_bytes`: length of the IP and the transport header.
-struct inner { __u32 bytes, header_bytes, ports, protocol; __u8 tcp_flags; };
+// `header_bytes`: length of the IP and the transport header. `sequence`: in network order.
+// `is_known`: the table of known flows has a segment's ports.
+struct inner { __u32 bytes, ports, sequence; __u16 header_bytes; __u8 protocol, tcp_flags; bool is_known; };
 
 // Returns 0 if the transport header has no ports, is incomplete or has a wrong length. `length`: number of bytes of the
 // IP packet after its header.
@@ -36,6 +40,8 @@ static __always_inline int read_transport(void *at, void *end, __u32 protocol, _
   inner->ports = *(__u32 *)at;
   inner->protocol = protocol;
   inner->tcp_flags = 0;
+  inner->sequence = 0;
+  inner->is_known = false;
   __s32 bytes = sizeof *udp;
   inner->header_bytes = inner->bytes - length + bytes;
   if (protocol == IPPROTO_UDP) {
@@ -44,6 +50,7 @@ static __always_inline int read_transport(void *at, void *end, __u32 protocol, _
   }
   if (protocol != IPPROTO_TCP || at + sizeof(struct tcphdr) > end) return 0;
   inner->tcp_flags = ((__u8 *)at)[13];
+  inner->sequence = ((struct tcphdr *)at)->seq;
   bytes = ((__u8 *)at)[12] >> 4 << 2;
   inner->header_bytes = inner->bytes - length + bytes;
   return bytes >= (__s32)sizeof(struct tcphdr) && bytes <= length;
@@ -88,18 +95,21 @@ static __noinline int sample(__u32 queue, const void *key, int family, const str
   return 1;
 }
 
-// Reports a new connection to the pipeline.
+// Reports a segment to the pipeline. `young` may be null.
 static __always_inline void report(enum new_flow_kind kind, __u32 queue_index, const void *key, int family,
-                                   const struct inner *inner, const struct young *young) {
+                                   const struct inner *inner, const struct flow *flow, const struct young *young) {
   struct queue *queue = &shared.queues[queue_index & (QUEUES - 1)];
   __u32 at = (queue_index * 2 + kind) * NEW_FLOWS + (queue->new_flows[kind] & (NEW_FLOWS - 1));
   struct new_flow *new = bpf_map_lookup_elem(&new_flows, &at);
   if (!new) return;
   copy_addresses(key, family, new->source, new->destination);
   new->ports = bpf_ntohl(inner->ports);
-  new->hash = young->flow.hash;
-  new->vip = young->flow.vip;
-  new->member = young->member;
+  new->hash = flow->hash;
+  new->vip = flow->vip;
+  new->member = young ? young->member : 0;
+  new->opening = young ? young->opening : 0;
+  new->sequence = bpf_ntohl(inner->sequence);
+  new->tcp_flags = inner->tcp_flags;
   new->now = shared.now;
   queue->new_flows[kind]++;
 }
@@ -152,63 +162,81 @@ static __always_inline enum verdict judge_flow(struct flow *flow, const void *ke
   return count(flow, vip, overhead_bytes(dip->is_ipv6, target->is_udp), key, family, from, inner) ? FORWARDED : DROPPED;
 }
 
-// Decides about a SYN, and begins its connection.
-static __always_inline enum verdict judge_syn(void *young_flows, const void *key, int family, const struct received *from,
-                                              const struct inner *inner, int acts, struct target *target) {
-  struct young begun;
+// Decides about a SYN, and begins its connection. The pipeline gets the SYN if a connection with its ports may be open
+// at another DIP (`mux/dataplane/handshakes.ts`). A young flow without DIP then leaves the next SYNs to it, too.
+static __always_inline enum verdict judge_syn(void *flows, void *young_flows, const void *key, int family,
+                                              const struct received *from, const struct inner *inner, int acts,
+                                              struct target *target) {
+  __u32 first = 0;
+  struct young *begun = bpf_map_lookup_elem(&beginning, &first);
+  if (!begun) return UNKNOWN;
   enum verdict verdict = UNKNOWN;
-  if (balance(key, family, inner->ports, inner->tcp_flags, &begun)) {
-    begun.flow.checked = shared.changes; // nothing has changed since
-    verdict = judge_flow(&begun.flow, key, family, from, inner, acts, target);
+  bool has_dip = balance(key, family, inner->ports, inner->tcp_flags, begun);
+  struct flow *former = inner->is_known ? bpf_map_lookup_elem(flows, key) : 0;
+  struct young *young = former ? 0 : bpf_map_lookup_elem(young_flows, key);
+  if (young && shared.now - young->reported < OPEN_MS) former = &young->flow;
+  if (has_dip && (!former || former->dip == begun->flow.dip)) {
+    begun->flow.checked = shared.changes; // nothing has changed since
+    verdict = judge_flow(&begun->flow, key, family, from, inner, acts, target);
   }
   if (!acts || verdict == DROPPED) return verdict;
+  if (inner->is_known) bpf_map_delete_elem(flows, key);
   if (verdict == UNKNOWN) {
-    if (bpf_map_lookup_elem(young_flows, key)) bpf_map_delete_elem(young_flows, key);
+    begun->flow.dip = NO_DIP;
+    begun->packets = YOUNG_PACKETS;
+    begun->reported = young ? young->reported : shared.now;
+    if (former || young) bpf_map_update_elem(young_flows, key, begun, BPF_ANY);
     return UNKNOWN;
   }
-  __u32 vip_at = from->queue * vip_count + begun.flow.vip;
+  begun->opening = bpf_ntohl(inner->sequence);
+  begun->reported = shared.now;
+  __u32 vip_at = from->queue * vip_count + begun->flow.vip;
   struct vip *vip = bpf_map_lookup_elem(&vips, &vip_at);
-  if (vip) begun.flow.vip_epoch = vip->epoch;
-  begun.flow.dip_epoch = target->dip->epoch; // `no_entry` has epoch 0
-  bpf_map_update_elem(young_flows, key, &begun, BPF_ANY);
-  report(BEGUN, from->queue, key, family, inner, &begun);
+  if (vip) begun->flow.vip_epoch = vip->epoch;
+  begun->flow.dip_epoch = target->dip->epoch; // `no_entry` has epoch 0
+  bpf_map_update_elem(young_flows, key, begun, BPF_ANY);
+  report(BEGUN, from->queue, key, family, inner, &begun->flow, begun);
   return FORWARDED;
 }
 
-// Decides about a packet of TCP that has no known flow, or begins one.
-static __always_inline enum verdict judge_young(void *young_flows, const void *key, int family, const struct received *from,
-                                                const struct inner *inner, int acts, struct target *target) {
-  if (inner->tcp_flags & TCP_SYN) return judge_syn(young_flows, key, family, from, inner, acts, target);
-  struct young *young = bpf_map_lookup_elem(young_flows, key);
-  if (!young || young->packets >= YOUNG_PACKETS) return UNKNOWN;
-  enum verdict verdict = judge_flow(&young->flow, key, family, from, inner, acts, target);
+// Decides about a packet of TCP that has no known flow, or that begins or ends a connection.
+static __always_inline enum verdict judge_young(void *flows, void *young_flows, const void *key, int family,
+                                                const struct received *from, const struct inner *inner, int acts,
+                                                struct target *target) {
+  if (inner->tcp_flags & TCP_SYN) return judge_syn(flows, young_flows, key, family, from, inner, acts, target);
+  struct flow *flow = inner->is_known ? bpf_map_lookup_elem(flows, key) : 0;
+  struct young *young = flow ? 0 : bpf_map_lookup_elem(young_flows, key);
+  if (young && young->packets < YOUNG_PACKETS) flow = &young->flow;
+  if (!flow) return UNKNOWN;
+  enum verdict verdict = judge_flow(flow, key, family, from, inner, acts, target);
   if (!acts || verdict != FORWARDED) return verdict;
-  if (!young->packets++ || shared.now - young->reported >= REPORT_MS) {
+  if (young && (!young->packets++ || shared.now - young->reported >= REPORT_MS)) {
     young->reported = shared.now;
-    report(CONFIRMED, from->queue, key, family, inner, young);
+    report(CONFIRMED, from->queue, key, family, inner, flow, young);
   }
+  if (inner->tcp_flags & (TCP_FIN | TCP_RST)) report(BEGUN, from->queue, key, family, inner, flow, 0);
   return FORWARDED;
 }
 
 static __noinline enum verdict judge_young4(const struct flow_key4 *key, const struct received *from, const struct inner *inner, int acts,
                                             struct target *target) {
-  return judge_young(&young4, key, 4, from, inner, acts, target);
+  return judge_young(&flows4, &young4, key, 4, from, inner, acts, target);
 }
 
 static __noinline enum verdict judge_young6(const struct flow_key6 *key, const struct received *from, const struct inner *inner, int acts,
                                             struct target *target) {
-  return judge_young(&young6, key, 6, from, inner, acts, target);
+  return judge_young(&flows6, &young6, key, 6, from, inner, acts, target);
 }
 
 // Decides about a packet with ports. Packets of known flows pass few instructions: the rest is in functions of its own,
 // which get copies, so that the originals stay in registers.
 static __always_inline enum verdict judge_ports(void *flows, const void *key, int family, const struct received *from,
-                                                const struct inner *inner, int acts, struct target *target) {
+                                                struct inner *inner, int acts, struct target *target) {
   struct flow *flow = bpf_map_lookup_elem(flows, key);
-  if (flow && flow->protocol == inner->protocol && !(inner->tcp_flags & TCP_SYN))
+  if (flow && flow->protocol == inner->protocol && !(inner->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
     return judge_flow(flow, key, family, from, inner, acts, target);
   if (inner->protocol != IPPROTO_TCP) return UNKNOWN;
-  if (flow && acts && inner->tcp_flags & TCP_SYN) bpf_map_delete_elem(flows, key);
+  inner->is_known = flow && flow->protocol == IPPROTO_TCP;
   // The socket filter has the largest frame, and no room for the copies: Linux 6.1 rounds each frame up to 32 bytes.
   if (!acts && family == 4) return judge_young4(key, from, inner, 0, target);
   if (!acts) return judge_young6(key, from, inner, 0, target);

@@ -33,8 +33,8 @@ struct flow {
   __u32 checked;   // `shared.changes` when the epochs were last compared
 };
 // A connection that `balance` has begun. `packets`: number of packets after the SYN. `reported`: the pipeline's clock when
-// it was last told about one of them.
-struct young { struct flow flow; __u32 member, packets, reported; };
+// it was last told about one of them. `opening`: sequence number of the SYN.
+struct young { struct flow flow; __u32 member, packets, reported, opening; };
 
 // The pipeline writes `epoch` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
 struct vip { __u32 epoch, drop, unused[2]; __u64 packets, bytes; };                   // [queue * vip_count + vip]
@@ -55,8 +55,9 @@ struct two_slots { __u32 members[2]; };                                 // of al
 struct two_members { __s32 dips[2]; };                                  // -1: the member has no host
 
 // What the pipeline reads about connections that `balance` has begun: first the SYN, then some of the next packets.
+// A FIN or a RST of any flow is reported as `BEGUN`, so that it keeps its order with SYNs.
 enum new_flow_kind { BEGUN, CONFIRMED };
-struct new_flow { __u32 source[4], destination[4], ports, hash, vip, member, now, unused[3]; };
+struct new_flow { __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags; };
 
 struct queue {
   __u64 packets, bytes;                 // forwarded, without outer headers
@@ -111,6 +112,14 @@ FLOWS(flows4, flow_key4, flow, 1);
 FLOWS(flows6, flow_key6, flow, 1);
 FLOWS(young4, flow_key4, young, YOUNG_FLOWS);
 FLOWS(young6, flow_key6, young, YOUNG_FLOWS);
+
+// The connection whose SYN this processor handles. The stack has no room for it.
+struct {
+  __uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+  __uint(max_entries, 1);
+  __type(key, __u32);
+  __type(value, struct young);
+} beginning SEC(".maps");
 
 volatile const __u32 own_address = 0;      // outer IPv4 source, in network order
 volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise

@@ -18,16 +18,18 @@ import { isEchoReply, isIcmpError } from "../../packet/icmp.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
 import { isIcmp, startsTcpFlow } from "../../packet/parse.js";
 import { isAboutReceiver, parseQuoted, reverseFlow } from "../../packet/quoted.js";
-import { TCP_ACK, TCP_FIN, TCP_RST } from "../../packet/tcp.js";
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../packet/tcp.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { Fastpath } from "./fastpath.js";
 import type { FlowTable } from "./flow-table.js";
+import type { Handshakes } from "./handshakes.js";
 import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
 
 export interface DipSelectorParts {
   readonly tables: MuxTables;
   readonly flows: FlowTable;
+  readonly handshakes: Handshakes;
   readonly pinned: PinnedFlows;
   readonly fastpath: Fastpath;
   readonly encapsulator: Encapsulator;
@@ -50,6 +52,7 @@ export class DipSelector {
   icmpHash = 0;
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
+  readonly #handshakes: Handshakes;
   readonly #pinned: PinnedFlows;
   readonly #fastpath: Fastpath;
   readonly #encapsulator: Encapsulator;
@@ -57,9 +60,10 @@ export class DipSelector {
   readonly #quoted = createPacketHeader();
   readonly #secondChance: boolean;
 
-  constructor({ tables, flows, pinned, fastpath, encapsulator, header, secondChance }: DipSelectorParts) {
+  constructor({ tables, flows, handshakes, pinned, fastpath, encapsulator, header, secondChance }: DipSelectorParts) {
     this.#tables = tables;
     this.#flows = flows;
+    this.#handshakes = handshakes;
     this.#pinned = pinned;
     this.#fastpath = fastpath;
     this.#encapsulator = encapsulator;
@@ -80,7 +84,7 @@ export class DipSelector {
     if (hasPorts) {
       const natDip = tables.nats.find(vipId, protocol, destinationPort);
       if (natDip !== 0) {
-        const entry = this.#pinned.toDip(hash, this.#header, vipId, ports, natDip, now);
+        const entry = this.#pinned.toDip(hash, this.#header, vipId, ports, natDip, this.#sequence(batch), now);
         return entry === NOT_FOUND ? orNoDip(tables.dips.find(natDip)) : this.#byEntry(entry);
       }
       const dipId = tables.snat.find(vipId, protocol, destinationPort);
@@ -98,13 +102,19 @@ export class DipSelector {
    */
   #withoutRule(batch: PacketBatch, vipId: number, ports: number, hash: number, now: number, out: PacketBatch): number {
     const header = this.#header;
-    const entry = this.#pinned.find(hash, header, vipId, ports, now);
+    const entry = this.#pinned.find(hash, header, vipId, ports, this.#sequence(batch), now);
     if (entry === NOT_FOUND) return ~DROP.no_rule;
     if (header.protocol === PROTOCOL_TCP) {
       if ((header.tcpFlags & TCP_RST) !== 0) return this.#byEntry(entry);
       this.#encapsulator.reset(batch, header, now, out);
     }
     return ~DROP.rule_removed;
+  }
+
+  /** Sequence number of the parsed packet; 0: it is no segment. */
+  #sequence(batch: PacketBatch): number {
+    const { protocol, transportOffset } = this.#header;
+    return protocol === PROTOCOL_TCP ? batch.view.getInt32(transportOffset + TCP_SEQUENCE) : 0;
   }
 
   #byEntry(entry: number): number {
@@ -131,6 +141,8 @@ export class DipSelector {
     this.rule = rule;
     let entry = flows.find(hash, header, vipId, ports, protocol);
     if (entry !== NOT_FOUND && !isFirst) {
+      if (isTcp && this.#handshakes.concerns(entry, tcpFlags))
+        this.#handshakes.follow(entry, header, this.#sequence(batch), now);
       const member = flows.member(entry);
       if (flows.generation(entry) === members.generation(member, protocol)) {
         const dipSlot = members.dipSlot[member]!;
@@ -149,7 +161,10 @@ export class DipSelector {
         return members.state[member] === MEMBER_ENDED ? ~DROP.drain_ended : ~DROP.probe_down_reset;
       }
     }
-    let member = this.#selectMember(header, rule, ports, hash);
+    let member = NOT_FOUND;
+    if (isFirst && entry !== NOT_FOUND)
+      member = this.#handshakes.memberOfCopy(entry, this.#sequence(batch), rules.pool(rule));
+    if (member === NOT_FOUND) member = this.#selectMember(header, rule, ports, hash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) return ~DROP.no_dip;
     const dipSlot = members.dipSlot[member]!;
@@ -164,13 +179,14 @@ export class DipSelector {
     if (entry === NOT_FOUND) {
       const idleClass = rules.idleClasses[rule]!;
       entry = flows.insert(hash, header, vipId, ports, protocol, member, generation, idleClass, now);
+      if (isFirst && entry !== NOT_FOUND) flows.setOpening(entry, this.#sequence(batch));
+    } else if (isFirst) {
+      entry = this.#handshakes.begin(entry, header, member, this.#sequence(batch), now);
     } else if (flows.member(entry) !== member || flows.generation(entry) !== generation) {
       flows.restart(entry, member, generation, now);
     }
     this.countedEntry = entry;
     this.isMapped = true; // the kernel gets the entry with the next packet
-    // A repeated SYN to the same member leaves the entry as it is: it neither makes the flow trusted nor extends its
-    // life.
     return dipSlot;
   }
 

@@ -3,10 +3,14 @@
  * cache: any entry may be missing. The pool's Maglev table then selects the DIP, as on every other MUX (Ananta §3.3.3).
  *
  *     first packet  -> untrusted   short lifetime, own quota
+ *     no second one -> lingering   datagrams only: lifetime of the rule, unless a new flow needs the room
  *     second packet -> trusted     lifetime of the rule, another quota          (a SYN never counts as second packet)
  *
- * A SYN flood therefore fills only the quota of untrusted flows. When a quota is full, new flows get no entry and use
- * the Maglev table only. The VIP stays reachable, but such flows may move to another DIP when the pool changes.
+ * Lingering flows count as untrusted. A flood therefore fills only the quota of untrusted flows, and a slow client of
+ * UDP still becomes trusted.
+ *
+ * When a quota is full, new flows get no entry and use the Maglev table only. The VIP stays reachable, but such flows
+ * may move to another DIP when the pool changes.
  *
  * An entry names its member by slot and generation in the member table. Incrementing a member's generation makes all
  * its flows stale at once, without a scan.
@@ -16,8 +20,9 @@
  *                          v
  *              words   [ 16 words | 16 words | ... ]      one record is one cache line and has all that a packet needs
  *
- * Queues by age: 0 is untrusted; 1..15 are trusted, one per idle time, so that the oldest entry of a queue expires
- * first. A busy flow is moved to the front of its queue only when its time is older than `TOUCH_MS`.
+ * Queues by age: 0 is untrusted. Each idle time has a queue of trusted flows and one of lingering ones, so that the
+ * oldest entry of a queue expires first. A busy flow is moved to the front of its queue only when its time is older
+ * than `TOUCH_MS`.
  *
  * The kernel forwards known flows by itself (`known-flows.ts`) and stores the time of their last packet. The table
  * reads that time for every entry periodically, and before the entry expires, because the pipeline does not see these
@@ -27,13 +32,25 @@
  * none is allocated on the heap.
  */
 import { TOUCH_MS } from "../../dataplane/aged-queues.js";
+import { IDLE_CLASSES_MAX, IdleClasses } from "../../dataplane/idle-classes.js";
 import type { MuxLayout, MuxTimeouts } from "../../dataplane/layouts.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import type { PacketHeader } from "../../packet/header.js";
+import { PROTOCOL_TCP } from "../../packet/ipv4.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export const UNTRUSTED = 0;
 export const TRUSTED = 1;
+/** Distance from a queue of trusted flows to that of lingering flows with the same idle time. */
+const LINGERING = IDLE_CLASSES_MAX;
+
+// Marks of a TCP flow, see `handshakes.ts`.
+/** The client has sent a FIN or a RST. */
+export const CLOSED = 1 << 28;
+/** A SYN with the flow's ports has gone to another member. */
+export const HAS_SUCCESSOR = 1 << 29;
+/** Stands for the protocol in the key of a successor, which has the addresses and ports of an open connection. */
+const SUCCESSOR_PROTOCOL = 0x100 | PROTOCOL_TCP;
 
 /**
  * Maximum number of entries that one `expire` examines, so that a tick takes at most 1 to 2 ms. Insertion reclaims
@@ -56,7 +73,7 @@ const SOURCE0 = 4;
 const SOURCE1 = 5;
 const SOURCE2 = 6;
 const HASH = 7;
-/** `member | class << 24`; the class is the queue of the flow once it is trusted. */
+/** `member | class << 22 | marks`; the class is the queue of the flow once it is trusted. */
 const MEMBER = 8;
 const GENERATION = 9;
 const SEEN = 10;
@@ -66,12 +83,13 @@ const QUEUE = 13;
 const PACKETS = 14; // forwarded by the pipeline, without those that the kernel forwards by itself
 const REDIRECTED = 15; // state of FastPath, see `fastpath.ts`
 
-const MEMBER_BITS = 0xff_ffff;
-const CLASS_SHIFT = 24;
+const MEMBER_BITS = 0x3f_ffff;
+const CLASS_SHIFT = 22;
+const CLASS_BITS = 0x3f;
 
 const NIL = -1;
 const FREE = -1;
-const QUEUES = 16;
+const QUEUES = 1 + 2 * IDLE_CLASSES_MAX;
 
 export class FlowTable {
   readonly capacity: number;
@@ -79,14 +97,15 @@ export class FlowTable {
   /** Number of new flows that got no entry because their quota was full. */
   refusedCount = 0;
   readonly #words: Int32Array;
+  /** Sequence number of each flow's SYN. Only SYNs read it, so it is not in the record. */
+  readonly #openings: Int32Array;
   readonly #buckets: Int32Array;
   readonly #mask: number;
   readonly #quotas: readonly [number, number];
   readonly #lifetimesMs = new Int32Array(QUEUES);
-  readonly #sizes = new Int32Array(QUEUES);
+  readonly #classes = new IdleClasses();
   readonly #newest = new Int32Array(QUEUES).fill(NIL);
   readonly #oldest = new Int32Array(QUEUES).fill(NIL);
-  #queueCount = 2;
   #trustedSize = 0;
   #freeHead = NIL;
   /** Records from this one on have never been used, and their memory has not been touched. */
@@ -104,36 +123,28 @@ export class FlowTable {
     this.capacity = layout.trustedFlows + layout.untrustedFlows;
     this.#quotas = [layout.untrustedFlows, layout.trustedFlows];
     this.#words = new Int32Array(this.capacity << RECORD_SHIFT);
+    this.#openings = new Int32Array(this.capacity);
     let buckets = 8;
     while (buckets < this.capacity * 2) buckets *= 2;
     this.#mask = buckets - 1;
     this.#buckets = new Int32Array(buckets);
     this.#lifetimesMs[UNTRUSTED] = timeouts.untrustedMs;
-    this.#lifetimesMs[TRUSTED] = timeouts.trustedMs;
+    this.idleClass(timeouts.trustedMs); // the first class is `TRUSTED`
   }
 
   /** Returns the number of untrusted entries for `UNTRUSTED`, and of all trusted ones for `TRUSTED`. */
   sizeOf(queue: number): number {
-    return queue === UNTRUSTED ? this.#sizes[UNTRUSTED]! : this.#trustedSize;
+    return queue === UNTRUSTED ? this.size - this.#trustedSize : this.#trustedSize;
   }
 
-  /**
-   * Returns the class of an idle time, for `insert`; 0 ms is the default idle time. There are fifteen classes. Any
-   * further idle time shares the class of the next longer one, or of the longest. Not for the packet path.
-   */
+  /** Returns the class of an idle time, for `insert`; 0 ms is the default idle time. Not for the packet path. */
   idleClass(idleMs: number): number {
     if (idleMs === 0) return TRUSTED;
-    let best = TRUSTED;
-    for (let queue = TRUSTED; queue < this.#queueCount; queue++) {
-      const lifetime = this.#lifetimesMs[queue]!;
-      if (lifetime === idleMs) return queue;
-      const bestLifetime = this.#lifetimesMs[best]!;
-      const isBetter = bestLifetime < idleMs ? lifetime > bestLifetime : lifetime > idleMs && lifetime < bestLifetime;
-      if (isBetter) best = queue;
-    }
-    if (this.#queueCount === QUEUES) return best;
-    this.#lifetimesMs[this.#queueCount] = idleMs;
-    return this.#queueCount++;
+    const idleClass = this.#classes.classOf(idleMs);
+    const queue = TRUSTED + idleClass;
+    this.#lifetimesMs[queue] = this.#classes.timeMs(idleClass);
+    this.#lifetimesMs[queue + LINGERING] = this.#classes.timeMs(idleClass);
+    return queue;
   }
 
   /**
@@ -178,7 +189,7 @@ export class FlowTable {
     idleClass: number,
     nowMs: number,
   ): number {
-    if (!this.#hasRoom(UNTRUSTED, nowMs)) {
+    if (!this.#hasUntrustedRoom(nowMs)) {
       this.refusedCount++;
       return NOT_FOUND;
     }
@@ -199,6 +210,7 @@ export class FlowTable {
     words[at + GENERATION] = generation;
     words[at + PACKETS] = 0;
     words[at + REDIRECTED] = 0;
+    this.#openings[entry] = 0;
     const mask = this.#mask;
     let bucket = hash & mask;
     while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & mask;
@@ -210,6 +222,47 @@ export class FlowTable {
 
   member(entry: number): number {
     return this.#words[(entry << RECORD_SHIFT) + MEMBER]! & MEMBER_BITS;
+  }
+
+  /** `mark`: `CLOSED` or `HAS_SUCCESSOR`. */
+  has(entry: number, mark: number): boolean {
+    return (this.#words[(entry << RECORD_SHIFT) + MEMBER]! & mark) !== 0;
+  }
+
+  mark(entry: number, mark: number): void {
+    this.#words[(entry << RECORD_SHIFT) + MEMBER]! |= mark;
+  }
+
+  /** Returns the sequence number of the flow's SYN; 0: unknown. */
+  opening(entry: number): number {
+    return this.#openings[entry]!;
+  }
+
+  /** Notes the sequence number of a SYN. The flow is not closed from then on. */
+  setOpening(entry: number, sequence: number): void {
+    this.#openings[entry] = sequence;
+    this.#words[(entry << RECORD_SHIFT) + MEMBER]! &= ~CLOSED;
+  }
+
+  /** As `insert`, for the successor of a TCP flow. The kernel passes the flow's next packets to the pipeline. */
+  insertSuccessor(entry: number, header: PacketHeader, member: number, generation: number, nowMs: number): number {
+    const words = this.#words;
+    const at = entry << RECORD_SHIFT;
+    this.#kernel?.forgetEntry(entry);
+    this.mark(entry, HAS_SUCCESSOR);
+    const hash = words[at + HASH]!;
+    const ports = words[at + PORTS]!;
+    return this.insert(hash, header, words[at + VIP]!, ports, SUCCESSOR_PROTOCOL, member, generation, TRUSTED, nowMs);
+  }
+
+  /** Returns the successor of a TCP flow, or `NOT_FOUND`. Without one, the flow loses its mark. */
+  successorOf(entry: number, header: PacketHeader): number {
+    if (!this.has(entry, HAS_SUCCESSOR)) return NOT_FOUND;
+    const words = this.#words;
+    const at = entry << RECORD_SHIFT;
+    const successor = this.find(words[at + HASH]!, header, words[at + VIP]!, words[at + PORTS]!, SUCCESSOR_PROTOCOL);
+    if (successor === NOT_FOUND) words[at + MEMBER]! &= ~HAS_SUCCESSOR;
+    return successor;
   }
 
   /** Counts a forwarded packet of the flow. */
@@ -240,29 +293,23 @@ export class FlowTable {
     const at = entry << RECORD_SHIFT;
     const words = this.#words;
     const queue = words[at + QUEUE]!;
-    if (queue === UNTRUSTED && this.#hasRoom(TRUSTED, nowMs)) {
-      this.#unlink(entry);
-      this.#link(entry, words[at + MEMBER]! >>> CLASS_SHIFT, nowMs);
-    } else if (((nowMs - words[at + SEEN]!) | 0) >= TOUCH_MS) {
-      this.#unlink(entry);
-      this.#link(entry, queue, nowMs);
-    }
+    if (!isTrusted(queue) && this.#hasTrustedRoom(nowMs)) this.#move(entry, this.#classOf(entry), nowMs);
+    else if (((nowMs - words[at + SEEN]!) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
   }
 
   /** Assigns the flow to another member, and makes it untrusted. If that quota is full, the entry is removed. */
   restart(entry: number, member: number, generation: number, nowMs: number): void {
     this.#kernel?.forgetEntry(entry);
     const at = entry << RECORD_SHIFT;
-    if (this.#words[at + QUEUE] !== UNTRUSTED && !this.#hasRoom(UNTRUSTED, nowMs)) {
+    if (this.isTrusted(entry) && !this.#hasUntrustedRoom(nowMs)) {
       this.remove(entry);
       return;
     }
-    this.#words[at + MEMBER] = member | (this.#words[at + MEMBER]! & ~MEMBER_BITS);
+    this.#words[at + MEMBER] = member | (this.#classOf(entry) << CLASS_SHIFT);
     this.#words[at + GENERATION] = generation;
     this.#words[at + PACKETS] = 0;
     this.#words[at + REDIRECTED] = 0;
-    this.#unlink(entry);
-    this.#link(entry, UNTRUSTED, nowMs);
+    this.#move(entry, UNTRUSTED, nowMs);
   }
 
   remove(entry: number): void {
@@ -296,7 +343,6 @@ export class FlowTable {
   clear(): void {
     if (this.#kernel !== null) for (let entry = 0; entry < this.#fresh; entry++) this.#kernel.forgetEntry(entry);
     this.#buckets.fill(0);
-    this.#sizes.fill(0);
     this.#newest.fill(NIL);
     this.#oldest.fill(NIL);
     this.#trustedSize = 0;
@@ -309,7 +355,7 @@ export class FlowTable {
   expire(nowMs: number): void {
     this.#refresh(nowMs);
     let budget = EXPIRE_MAX;
-    for (let queue = 0; queue < this.#queueCount; queue++) {
+    for (let queue = 0; queue < QUEUES; queue++) {
       for (; budget > 0 && this.#expireOldest(queue, nowMs); budget--);
     }
   }
@@ -324,7 +370,7 @@ export class FlowTable {
   }
 
   isTrusted(entry: number): boolean {
-    return this.#words[(entry << RECORD_SHIFT) + QUEUE]! > UNTRUSTED;
+    return isTrusted(this.#words[(entry << RECORD_SHIFT) + QUEUE]!);
   }
 
   idleMs(entry: number, nowMs: number): number {
@@ -338,7 +384,7 @@ export class FlowTable {
   }
 
   protocol(entry: number): number {
-    return this.#words[(entry << RECORD_SHIFT) + PROTOCOL]!;
+    return this.#words[(entry << RECORD_SHIFT) + PROTOCOL]! & 0xff;
   }
 
   /** Returns a live entry's key in readable form. */
@@ -350,33 +396,46 @@ export class FlowTable {
   } {
     const at = entry << RECORD_SHIFT;
     const word = (which: number): number => this.#words[at + which]!;
-    return {
-      source: [word(SOURCE0), word(SOURCE1), word(SOURCE2), word(SOURCE3)],
-      ports: word(PORTS),
-      protocol: word(PROTOCOL),
-      vipId: word(VIP),
-    };
+    const source = [word(SOURCE0), word(SOURCE1), word(SOURCE2), word(SOURCE3)] as const;
+    return { source, ports: word(PORTS), protocol: this.protocol(entry), vipId: word(VIP) };
   }
 
-  /** Returns true if the quota has room. Removes its oldest entry if that has expired. */
-  #hasRoom(quota: number, nowMs: number): boolean {
-    if (quota === UNTRUSTED)
-      return this.#sizes[UNTRUSTED]! < this.#quotas[UNTRUSTED] || this.#expireOldest(UNTRUSTED, nowMs);
-    if (this.#trustedSize < this.#quotas[TRUSTED]) return true;
-    for (let queue = TRUSTED; queue < this.#queueCount; queue++) if (this.#expireOldest(queue, nowMs)) return true;
+  /** Returns true if the quota has room. Removes an entry that has expired or lingers for that. */
+  #hasUntrustedRoom(nowMs: number): boolean {
+    const quota = this.#quotas[UNTRUSTED];
+    if (this.sizeOf(UNTRUSTED) >= quota) this.#expireOldest(UNTRUSTED, nowMs);
+    if (this.sizeOf(UNTRUSTED) < quota) return true;
+    for (let idleClass = 0; idleClass < this.#classes.count; idleClass++) {
+      const entry = this.#oldest[TRUSTED + LINGERING + idleClass]!;
+      if (entry === NIL) continue;
+      this.remove(entry);
+      return true;
+    }
     return false;
   }
 
+  /** Returns true if the quota has room. Removes an entry that has expired for that. */
+  #hasTrustedRoom(nowMs: number): boolean {
+    if (this.#trustedSize < this.#quotas[TRUSTED]) return true;
+    for (let idleClass = 0; idleClass < this.#classes.count; idleClass++)
+      if (this.#expireOldest(TRUSTED + idleClass, nowMs)) return true;
+    return false;
+  }
+
+  /** Returns true if the oldest entry has left the queue. */
   #expireOldest(queue: number, nowMs: number): boolean {
     const entry = this.#oldest[queue]!;
+    if (entry === NIL) return false;
     const lifetimeMs = this.#lifetimesMs[queue]!;
-    if (entry === NIL || ((nowMs - this.#words[(entry << RECORD_SHIFT) + SEEN]!) | 0) < lifetimeMs) return false;
+    const seenMs = this.#words[(entry << RECORD_SHIFT) + SEEN]!;
+    if (((nowMs - seenMs) | 0) < lifetimeMs) return false;
     if (this.idleMs(entry, nowMs) < lifetimeMs) {
-      this.#unlink(entry);
-      this.#link(entry, queue, nowMs);
+      this.#touch(entry, nowMs);
       return false; // the next call examines another entry
     }
-    this.remove(entry);
+    const lingers = queue === UNTRUSTED && this.protocol(entry) !== PROTOCOL_TCP;
+    if (lingers) this.#move(entry, this.#classOf(entry) + LINGERING, seenMs);
+    else this.remove(entry);
     return true;
   }
 
@@ -391,10 +450,21 @@ export class FlowTable {
       const at = entry << RECORD_SHIFT;
       if (words[at + QUEUE] === FREE) continue;
       const own = words[at + SEEN]!;
-      if (((kernel.seen(entry, own) - own) | 0) < TOUCH_MS) continue;
-      this.#unlink(entry);
-      this.#link(entry, words[at + QUEUE]!, nowMs);
+      if (((kernel.seen(entry, own) - own) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
     }
+  }
+
+  #classOf(entry: number): number {
+    return (this.#words[(entry << RECORD_SHIFT) + MEMBER]! >>> CLASS_SHIFT) & CLASS_BITS;
+  }
+
+  #touch(entry: number, nowMs: number): void {
+    this.#move(entry, this.isTrusted(entry) ? this.#classOf(entry) : UNTRUSTED, nowMs);
+  }
+
+  #move(entry: number, queue: number, seenMs: number): void {
+    this.#unlink(entry);
+    this.#link(entry, queue, seenMs);
   }
 
   #link(entry: number, queue: number, nowMs: number): void {
@@ -408,8 +478,7 @@ export class FlowTable {
     if (newest === NIL) this.#oldest[queue] = entry;
     else words[(newest << RECORD_SHIFT) + PREVIOUS] = entry;
     this.#newest[queue] = entry;
-    this.#sizes[queue]!++;
-    if (queue !== UNTRUSTED) this.#trustedSize++;
+    if (isTrusted(queue)) this.#trustedSize++;
   }
 
   #unlink(entry: number): void {
@@ -422,7 +491,8 @@ export class FlowTable {
     else words[(previous << RECORD_SHIFT) + NEXT] = next;
     if (next === NIL) this.#oldest[queue] = previous;
     else words[(next << RECORD_SHIFT) + PREVIOUS] = previous;
-    this.#sizes[queue]!--;
-    if (queue !== UNTRUSTED) this.#trustedSize--;
+    if (isTrusted(queue)) this.#trustedSize--;
   }
 }
+
+const isTrusted = (queue: number): boolean => queue >= TRUSTED && queue < TRUSTED + LINGERING;

@@ -65,6 +65,11 @@ export class MemberTable {
     return this.generations[slot * 2 + (protocol === PROTOCOL_TCP ? 0 : 1)]!;
   }
 
+  /** True if a flow that got this member in this generation still goes to it. */
+  isValid(slot: number, generation: number, protocol: number): boolean {
+    return generation === this.generation(slot, protocol) && this.dipSlot[slot] !== NOT_FOUND;
+  }
+
   /**
    * Stores the current members of a pool. The caller has checked that there is room, and has called `takePool` for all
    * pools of the change.

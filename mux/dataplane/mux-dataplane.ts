@@ -153,7 +153,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     known,
   });
   kernel?.followPaths(pipeline.paths);
-  const newFlows = kernel === null ? null : new NewFlows(kernel, tables, flowTable, pipeline.fastpath);
+  const newFlows = kernel === null ? null : new NewFlows(kernel, tables, flowTable, pipeline);
   /** Adds connections to the flow table that the kernel's program has begun. */
   const readNewFlows = (): void => {
     if (newFlows === null) return;

@@ -40,7 +40,8 @@ import { PEER_PORT } from "../peers/peer-message.js";
 import { DipSelector } from "./dip-selector.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
-import type { FlowTable } from "./flow-table.js";
+import { type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import { Handshakes } from "./handshakes.js";
 import type { KnownFlows } from "./known-flows.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";
@@ -68,6 +69,7 @@ export class MuxPipeline {
   readonly #counts = new Float64Array(2);
   readonly fragments: FragmentTable;
   readonly fastpath: Fastpath;
+  readonly handshakes: Handshakes;
   readonly paths: PathMtus;
   readonly peers: PeerChannel;
   readonly #pinned: PinnedFlows;
@@ -99,12 +101,14 @@ export class MuxPipeline {
     this.#encapsulator = new Encapsulator(options, this.paths);
     this.#tunnelErrors = new TunnelErrors(tables, this.paths);
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
-    this.#pinned = new PinnedFlows(tables, flows, this.fastpath);
+    this.handshakes = new Handshakes(flows, tables.members);
+    this.#pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
     this.peers = new PeerChannel(poolOf(tables, this.#encapsulator.address), options.address);
     this.#relay = new Relay(tables, this.#encapsulator, this.peers);
     this.#selector = new DipSelector({
       tables,
       flows,
+      handshakes: this.handshakes,
       pinned: this.#pinned,
       fastpath: this.fastpath,
       encapsulator: this.#encapsulator,
@@ -214,13 +218,14 @@ export class MuxPipeline {
     return drop;
   }
 
-  /** Lets the kernel forward the next packets of the flow in `#header`, unless FastPath may still redirect the flow. */
+  /** Lets the kernel forward the next packets of the flow in `#header`, unless the flow may still go elsewhere. */
   #note(vipSlot: number, dipSlot: number, hash: number, now: number): void {
     const header = this.#header;
     const entry = this.#selector.entry;
     const isTcp = header.protocol === PROTOCOL_TCP;
     if ((!isTcp && header.protocol !== PROTOCOL_UDP) || (header.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return;
     if (isTcp && entry !== NOT_FOUND && !this.fastpath.isExempt(entry, this.#selector.rule)) return;
+    if (entry !== NOT_FOUND && this.#flows.has(entry, HAS_SUCCESSOR)) return;
     this.#known!.see(header, hash, vipSlot, dipSlot, entry, this.#selector.isMapped, now); // not null if `#isNotable`
   }
 

@@ -37,6 +37,11 @@ export class Pool {
     return size === 0 ? NOT_FOUND : this.members[this.slots[(hash >>> 0) % size]!]!;
   }
 
+  /** True if the member in this slot gets new flows. */
+  takesFlows(member: number): boolean {
+    return this.members.includes(member);
+  }
+
   /**
    * Returns a member slot for a known flow while no member takes new flows. Its host knows the flow's earlier owners.
    * `NOT_FOUND`: the pool has no member.

@@ -265,12 +265,47 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     for (let count = 0; count < 6; count++) older = bench.send(SEGMENT)[0]![19]!; // last byte of the locator
     const others = equalMembers(...[1, 2, 3, 4].filter((dipId) => dipId !== older));
     bench.change(upsert(poolItem(...others, { dipId: older as never, weight: 0 })));
-    const begun = bench.run(SYN).packet[14 + 19]!;
+    const begun = bench.run(segmentAt(70_000, "S")).packet[14 + 19]!;
     expect(begun).not.toBe(older);
     bench.flushNotes();
-    const { verdict, packet } = bench.run(SEGMENT);
-    const sent = verdict === XDP.tx ? packet.subarray(14) : bench.send(SEGMENT)[0]!;
-    expect(sent[19]).toBe(begun);
+    expect(dipOf(segmentAt(70_001))).toBe(begun);
+  });
+
+  const segmentAt = (sequence: number, flags = "A"): Uint8Array =>
+    tcp("198.51.100.7:40000", `${VIP}:80`, flags, { sequence });
+
+  /** Returns the DIP that gets the packet, from the program or else from the pipeline. */
+  function dipOf(sent: Uint8Array): number {
+    const { verdict, packet } = bench.run(sent);
+    return (verdict === XDP.tx ? packet.subarray(14) : bench.send(sent)[0]!)[19]!; // last byte of the locator
+  }
+
+  it.each([
+    { what: "young", segments: 1, syn: 100 },
+    { what: "young", segments: 1, syn: 9_000 },
+    { what: "known", segments: 30, syn: 100 },
+    { what: "known", segments: 30, syn: 9_000 },
+  ])("keeps a $what connection at its DIP when SYNs with number $syn come late", ({ segments, syn }) => {
+    bench = new KernelBench();
+    const own = dipOf(segmentAt(100, "S"));
+    for (let count = 0; count < segments; count++) dipOf(segmentAt(101));
+    bench.flushNotes();
+    bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== own)))));
+    for (let time = 0; time < 3; time++) {
+      expect(bench.run(segmentAt(syn, "S")).verdict).toBe(XDP.pass);
+      expect(bench.send(segmentAt(syn, "S"))[0]![19]).not.toBe(own);
+      expect(dipOf(segmentAt(101))).toBe(own);
+    }
+  });
+
+  it("gives an open connection back to the pipeline if it has taken its late SYN for a new one", () => {
+    bench = new KernelBench();
+    const own = bench.send(segmentAt(100, "S"))[0]![19]!;
+    bench.send(segmentAt(101));
+    bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== own)))));
+    expect(bench.run(segmentAt(100, "S")).verdict).toBe(XDP.tx);
+    bench.elapse(1);
+    expect(dipOf(segmentAt(101))).toBe(own);
   });
 
   it("forgets a known flow when a SYN begins it again", () => {

@@ -176,8 +176,8 @@ describe("flows", () => {
     const bench = new MuxBench();
     bench.send(tcp(from(port), `${VIP}:80`, "S"), tcp(from(port), `${VIP}:80`, "A"));
     bench.change(upsert(poolItem(...equalMembers(5))), upsert(dipItem(5)));
-    expect(locatorFor(bench, tcp(from(port), `${VIP}:80`, "S"))).toBe("10.0.0.5");
-    expect(locatorFor(bench, tcp(from(port), `${VIP}:80`, "A"))).toBe("10.0.0.5");
+    expect(locatorFor(bench, tcp(from(port), `${VIP}:80`, "S", { sequence: 70_000 }))).toBe("10.0.0.5");
+    expect(locatorFor(bench, tcp(from(port), `${VIP}:80`, "A", { sequence: 70_001 }))).toBe("10.0.0.5");
   });
 
   it("follow a DIP that moves to another host", () => {

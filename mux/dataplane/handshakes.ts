@@ -1,0 +1,115 @@
+/**
+ * SYNs whose ports have an entry in the flow table already. Such a SYN begins a new connection, or it is a late copy,
+ * or it is forged. A MUX sees one direction only and cannot tell at once. The client's next segments show it:
+ *
+ *     SYN, and the pool selects another member -> to that member, noted as the successor of the open connection
+ *         a segment that follows this SYN      -> the successor takes over the entry
+ *         any other segment                    -> to the member of the open connection
+ *
+ * The successor is an untrusted entry of its own, so it ends like any other handshake that is never completed.
+ *
+ * Invariants
+ * (H1) A SYN alone never moves an open connection (RFC 5961 §4), and neither does a FIN or a RST before it.
+ * (H2) Copies of a SYN go to one member for as long as it takes new connections.
+ * (H3) A member that takes no new connections gets no SYN.
+ */
+import { NOT_FOUND } from "../../dataplane/word-index.js";
+import type { PacketHeader } from "../../packet/header.js";
+import { PROTOCOL_TCP } from "../../packet/ipv4.js";
+import { TCP_FIN, TCP_RST } from "../../packet/tcp.js";
+import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import type { MemberTable } from "./members.js";
+import type { Pool } from "./pool-table.js";
+
+/** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
+const FIRST_BYTES_MAX = 65_535;
+
+export class Handshakes {
+  readonly #flows: FlowTable;
+  readonly #members: MemberTable;
+
+  constructor(flows: FlowTable, members: MemberTable) {
+    this.#flows = flows;
+    this.#members = members;
+  }
+
+  /** Returns the member that got an earlier copy of this SYN if it is to get this one too (H2), else `NOT_FOUND`. */
+  memberOfCopy(entry: number, sequence: number, pool: Pool): number {
+    if (!this.#isCopy(entry, sequence)) return NOT_FOUND;
+    const member = this.#flows.member(entry);
+    return pool.takesFlows(member) ? member : NOT_FOUND;
+  }
+
+  /**
+   * Notes that a SYN for the ports of `entry` went to `member`. `header` has the client's address. Returns the entry if
+   * it leads to this member, else `NOT_FOUND`.
+   */
+  begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number): number {
+    const flows = this.#flows;
+    const generation = this.#members.generation(member, PROTOCOL_TCP);
+    const isValid = this.#isValid(entry);
+    this.#dropSuccessor(entry, header);
+    if (isValid && flows.member(entry) === member) {
+      // It neither makes the flow trusted nor extends its life.
+      flows.setOpening(entry, sequence);
+      return entry;
+    }
+    if (isValid && flows.isTrusted(entry)) {
+      if (this.#isCopy(entry, sequence)) return NOT_FOUND; // (H1)
+      const successor = flows.insertSuccessor(entry, header, member, generation, now);
+      if (successor !== NOT_FOUND) flows.setOpening(successor, sequence);
+      // Without room for a successor, only a connection that its client has closed gives way.
+      if (successor !== NOT_FOUND || !flows.has(entry, CLOSED)) return NOT_FOUND;
+    }
+    flows.restart(entry, member, generation, now);
+    if (!flows.isLive(entry)) return NOT_FOUND; // the quota was full
+    flows.setOpening(entry, sequence);
+    return entry;
+  }
+
+  /** True if `follow` must see a segment with these flags. */
+  concerns(entry: number, tcpFlags: number): boolean {
+    return (tcpFlags & (TCP_FIN | TCP_RST)) !== 0 || this.#flows.has(entry, HAS_SUCCESSOR);
+  }
+
+  /** Updates the entry for a segment that is no SYN. Call it before the entry's member is read. */
+  follow(entry: number, header: PacketHeader, sequence: number, now: number): void {
+    const flows = this.#flows;
+    const successor = flows.successorOf(entry, header);
+    if (successor !== NOT_FOUND && this.#follows(entry, flows.opening(successor), sequence)) {
+      const member = flows.member(successor);
+      const generation = flows.generation(successor);
+      const opening = flows.opening(successor);
+      flows.remove(successor); // first, so that its room is free
+      flows.restart(entry, member, generation, now);
+      flows.setOpening(entry, opening);
+    }
+    if ((header.tcpFlags & (TCP_FIN | TCP_RST)) !== 0) flows.mark(entry, CLOSED);
+  }
+
+  /**
+   * True if a segment belongs to the connection of the SYN with the number `opening`. While the former connection may
+   * be open, only the end of the handshake counts. After it, a later segment may also be the first to arrive.
+   */
+  #follows(entry: number, opening: number, sequence: number): boolean {
+    const flows = this.#flows;
+    const distance = (sequence - opening) | 0;
+    if (!flows.has(entry, CLOSED)) return distance === 1;
+    // With equal numbers, higher ones are those of a half-closed connection.
+    return distance >= 0 && distance <= (opening === flows.opening(entry) ? 1 : FIRST_BYTES_MAX);
+  }
+
+  /** Some small TCPs begin every connection with the same number, so a SYN after a close is no copy. */
+  #isCopy(entry: number, sequence: number): boolean {
+    return this.#flows.opening(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.#isValid(entry);
+  }
+
+  #isValid(entry: number): boolean {
+    return this.#members.isValid(this.#flows.member(entry), this.#flows.generation(entry), PROTOCOL_TCP);
+  }
+
+  #dropSuccessor(entry: number, header: PacketHeader): void {
+    const successor = this.#flows.successorOf(entry, header);
+    if (successor !== NOT_FOUND) this.#flows.remove(successor);
+  }
+}
