@@ -1,0 +1,101 @@
+/** A virtual machine in qemu with software emulation, whose cards lead to tap devices of the router. */
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { CommandError, Program, sleep } from "../site/commands.js";
+import { inFolder } from "../site/plan.js";
+import type { Kernel } from "./debian-kernel.js";
+import { makeInitrd, USR_LOCAL } from "./guest-files.js";
+
+/** A virtio-net card. It has the name of its tap device. */
+export interface Card {
+  readonly name: string;
+  readonly queues: number;
+}
+
+/** Time limit in s of each step. Emulation on a busy machine is a hundred times slower than the machine itself. */
+export const PATIENCE_SECONDS = 300;
+const LOOK_MS = 50;
+
+const KERNEL_WORDS = [
+  ...["console=ttyS0", "quiet", "panic=-1", "net.ifnames=0"],
+  ...["no_timer_check", "cryptomgr.notests", "mitigations=off"], // these take long, or fail under emulation
+  ...["systemd.unit=commands.service", "systemd.condition-needs-update=0"],
+];
+
+export class Guest {
+  /** This machine's side of the guest's /share. */
+  readonly share: string;
+  readonly #qemu: Program;
+  #hasEnded = false;
+  #commandCount = 0;
+
+  /** Resolves when the guest takes commands. The tap devices are then in the router's namespace, and down. */
+  static async boot(kernel: Kernel, cards: readonly Card[]): Promise<Guest> {
+    const guest = new Guest(kernel, await makeInitrd(kernel), cards);
+    await guest.#answer(/^ready$/m, "the start of the guest");
+    const names = cards.map(({ name }, index) => `ip link set eth${index} name ${name}`);
+    await guest.run(["/etc/modprobe --all virtio_net tun", ...names].join("\n"));
+    return guest;
+  }
+
+  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[]) {
+    this.share = inFolder(kernel.release);
+    mkdirSync(this.share, { recursive: true });
+    const folder = (tag: string, path: string, options: string): string =>
+      `-virtfs local,mount_tag=${tag},path=${path},security_model=none,multidevs=remap,${options}`;
+    const words = [
+      "qemu-system-x86_64 -accel tcg -smp 2 -m 3072 -nodefaults -display none -no-reboot -device virtio-rng-pci",
+      `-kernel ${kernel.image} -initrd ${initrd} -append "${KERNEL_WORDS.join(" ")}"`,
+      `-serial file:${join(this.share, "console.log")} -serial stdio`,
+      folder("usr", "/usr", "id=usr,readonly=on"),
+      folder("usr/local", USR_LOCAL, "id=local,readonly=on"),
+      folder("kernel", kernel.folder, "id=kernel,readonly=on"),
+      folder("share", this.share, "id=share"),
+      ...cards.map(cardWords),
+    ];
+    this.#qemu = new Program("router", words.join(" "), { stays: true });
+    void this.#qemu.ended().then(() => (this.#hasEnded = true));
+  }
+
+  /** Runs a shell script in the guest, and resolves with its output. Rejects if it fails. */
+  async run(script: string): Promise<string> {
+    const n = ++this.#commandCount;
+    writeFileSync(join(this.share, `${n}.sh`), script);
+    this.#qemu.write(`${n}\n`);
+    const shown = `in the guest: ${script.trim()}`;
+    const [, code] = await this.#answer(new RegExp(`^${n} (\\d+)\n`, "m"), shown);
+    const output = this.read(`${n}.out`);
+    if (code !== "0") throw new CommandError(shown, output, `exit code ${code ?? ""}`);
+    return output;
+  }
+
+  /** As `run`, in a network namespace of the guest. */
+  on(namespace: string, script: string): Promise<string> {
+    return this.run(`ip netns exec ${namespace} bash -e <<'END'\n${script}\nEND`);
+  }
+
+  /** Returns the text of a file in /share; "": there is none. */
+  read(name: string): string {
+    const path = join(this.share, name);
+    return existsSync(path) ? readFileSync(path, "utf8") : "";
+  }
+
+  async #answer(pattern: RegExp, what: string): Promise<RegExpExecArray> {
+    const endMs = performance.now() + PATIENCE_SECONDS * 1_000;
+    for (;;) {
+      const found = pattern.exec(this.#qemu.output);
+      if (found !== null) return found;
+      if (this.#hasEnded) throw new CommandError(what, this.#qemu.output + this.read("console.log"), "qemu has ended");
+      if (performance.now() > endMs)
+        throw new CommandError(what, this.read("console.log"), `took more than ${PATIENCE_SECONDS} s`);
+      await sleep(LOOK_MS);
+    }
+  }
+}
+
+function cardWords({ name, queues }: Card): string {
+  const tap = `-netdev tap,id=${name},ifname=${name},script=no,downscript=no,queues=${queues}`;
+  // Each queue has an interrupt for each direction, and the card has two more.
+  const several = queues === 1 ? "" : `,mq=on,vectors=${2 * queues + 2}`;
+  return `${tap} -device virtio-net-pci,netdev=${name},romfile=${several}`;
+}

@@ -1,0 +1,21 @@
+/** Runs in a guest: loads every BPF program of the product, and prints what the kernel can do. */
+import { BpfObject, programFile } from "../../linux/bpf/bpf.js";
+import { kernelFeatures } from "../../linux/bpf/features.js";
+import { hookKind } from "../../linux/bpf/tc-hook.js";
+
+let count = 0;
+for (const name of ["mux", "host", "local"]) {
+  const object = new BpfObject(programFile(`${name}.bpf.o`));
+  for (const program of object.programNames) {
+    try {
+      object.program(program);
+      count++;
+    } catch (caught) {
+      process.stdout.write(`${(caught as Error).message}\n`);
+      process.exitCode = 1;
+    }
+  }
+  object.close();
+}
+const features = Object.entries(kernelFeatures()).flatMap(([name, isThere]) => (isThere ? [name] : []));
+process.stdout.write([`${count} programs`, `${hookKind()} hooks`, ...features].join(", "));
