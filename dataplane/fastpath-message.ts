@@ -6,7 +6,7 @@
  *     MUX --message, key of A--> host A,   MUX --message, key of B--> host B
  *     DIP1 --host A--encapsulated--> host B: DIP2, and back alike     after
  *
- * The message is a UDP packet from the MUX to `FASTPATH_ADDRESS`, which no machine has. It is encapsulated (IP-in-IP)
+ * The message is a UDP packet from the MUX to `FASTPATH_ADDRESS`, which no machine has. It is encapsulated
  * from the MUX to the locator of the receiver's DIP. Numbers are big-endian. Addresses are four words, IPv4 as
  * ::ffff:a.b.c.d.
  *

@@ -11,7 +11,7 @@
  *
  *     host: no endpoint, "port unreachable", or a failed probe --message--> every MUX --> entry removed
  *
- * The message is a UDP packet to `FASTPATH_ADDRESS`, encapsulated (IP-in-IP) from the locator of the DIP to the MUX.
+ * The message is a UDP packet to `FASTPATH_ADDRESS`, encapsulated from the locator of the DIP to the MUX.
  * Numbers are big-endian. Addresses are four words, IPv4 as ::ffff:a.b.c.d.
  *
  *     0   4  "ASF1": stray flows; "ADF1": disowned flows

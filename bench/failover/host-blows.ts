@@ -10,6 +10,10 @@ import { FlowGenerator } from "../../fabric/flow-generator.js";
 import { DEMO_VIP } from "../../fabric/site.js";
 import { progress } from "../measure/benchmark.js";
 import { pause } from "./gaps.js";
+import { NO_FAULT } from "../../packet/fault.js";
+import { createPacketHeader } from "../../packet/header.js";
+import { parseIpHeader, parseIpPacket, startsTcpFlow } from "../../packet/parse.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
 
 const KINDS = ["killed", "stopped", "cut off"] as const;
 /** A host without a new connection for this time in ms is out. Each of three hosts gets one every 30 ms. */
@@ -22,13 +26,13 @@ const MANAGERS_AWAY_MS = 5_000;
 const WATCH_MS = 5_000;
 const TAKEN_OUT = "a host does not answer: its DIPs get no new connections";
 
-const IPV4_IN_IPV4 = 4;
-const TCP = 6;
+const header = createPacketHeader();
 
-/** An encapsulated IPv4 packet with a TCP SYN, and no ACK. */
+/** True for a tunnel packet with a TCP SYN, and no ACK. */
 function beginsConnection(packet: Uint8Array): boolean {
-  const isTunnel = packet[0] === 0x45 && packet[9] === IPV4_IN_IPV4;
-  return isTunnel && packet[20] === 0x45 && packet[29] === TCP && ((packet[53] ?? 0) & 0x12) === 0x02;
+  const view = new DataView(packet.buffer, packet.byteOffset, packet.byteLength);
+  if (parseIpHeader(view, 0, packet.length, header) !== NO_FAULT || tunnelledFamily(view, header) === 0) return false;
+  return parseIpPacket(view, innerOffset(header), innerLength(header), header) === NO_FAULT && startsTcpFlow(header);
 }
 
 export class HostBlows {

@@ -43,7 +43,7 @@ export const dropCopies = (): Promise<string> =>
   on(
     "router",
     `nft 'table ip copies { chain path { type filter hook prerouting priority raw;
-       iifname "host${MIRRORED.host}" ip daddr ${TARGET.ipv4} ip protocol 4 counter drop; }; }'`,
+       iifname "host${MIRRORED.host}" ip daddr ${TARGET.ipv4} udp dport 4754 counter drop; }; }'`,
   );
 
 export async function startMirror(): Promise<void> {
