@@ -21,6 +21,7 @@ export interface TcpOptions {
   readonly dontFragment?: boolean;
 }
 
+const TUNNEL_PORT = 4_754;
 const FLAGS: Readonly<Record<string, number>> = { S: TCP_SYN, A: TCP_ACK, F: TCP_FIN, R: TCP_RST, P: TCP_PSH };
 
 export const address = (text: string): Ipv4 => {
@@ -107,7 +108,9 @@ export function read(packet: Uint8Array): ReadPacket {
   const isWhole = isIpv6 ? protocol !== 44 : (view.getUint16(6) & 0x3fff) === 0;
   const hasPorts = isWhole && (protocol === 6 || protocol === 17);
   const pseudoSum = onesSum(addresses) + protocol + body.length;
-  if (hasPorts && !(protocol === 17 && !isIpv6 && view.getUint16(headerBytes + 6) === 0))
+  // Only IPv4 and the tunnel have datagrams without a checksum.
+  const mayLackSum = isWhole && protocol === 17 && (!isIpv6 || view.getUint16(headerBytes + 2) === TUNNEL_PORT);
+  if (hasPorts && !(mayLackSum && view.getUint16(headerBytes + 6) === 0))
     expect(onesSum(body, pseudoSum), "transport checksum").toBe(0xffff);
   if (isWhole && protocol === 1) expect(onesSum(body), "ICMP checksum").toBe(0xffff);
   if (protocol === 58) expect(onesSum(body, pseudoSum), "ICMPv6 checksum").toBe(0xffff);
@@ -139,6 +142,18 @@ function addressText(bytes: Uint8Array): string {
 /** Reads an IP-in-IP packet of any combination of families: the fields of the outer header, and the inner packet. */
 export function readEncapsulated(packet: Uint8Array): { readonly outer: ReadPacket; readonly inner: ReadPacket } {
   const outer = read(packet);
+  if (outer.protocol === 17) {
+    const inner = read(outer.body.subarray(12));
+    const words = [2, 4, 6, 8, 10].map((at) => Buffer.from(outer.body).readUInt16BE(at));
+    expect(words, "UDP and GRE").toEqual([
+      TUNNEL_PORT,
+      outer.body.length,
+      0,
+      0,
+      inner.bytes[0]! >> 4 === 6 ? 0x86dd : 0x0800,
+    ]);
+    return { outer, inner };
+  }
   const inner = read(outer.body);
   expect(outer.protocol, "IP-in-IP").toBe(inner.bytes[0]! >> 4 === 6 ? 41 : 4);
   return { outer, inner };
@@ -180,7 +195,7 @@ export function inUdp(ipInIp: Uint8Array, sourcePort = 50_000): Uint8Array {
   view.setUint16(10, 0);
   view.setUint16(10, 0xffff - onesSum(bytes.subarray(0, 20)));
   view.setUint16(20, sourcePort);
-  view.setUint16(22, 4_754);
+  view.setUint16(22, TUNNEL_PORT);
   view.setUint16(24, bytes.length - 20);
   view.setUint16(30, inner[0]! >> 4 === 4 ? 0x0800 : 0x86dd);
   return bytes;

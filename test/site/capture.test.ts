@@ -90,7 +90,7 @@ describe.skipIf(!hasTshark)("ananta capture", () => {
     expect(toMachine).toHaveLength(received.length);
     expect(received[0]).toMatchObject({
       comment: "host host-1: from the network, before translation",
-      protocols: expect.stringMatching(/^raw:ip:ip:udp/) as string,
+      protocols: expect.stringMatching(/^raw:ip:udp:gre:ip:udp/) as string,
       destination: `10.0.1.1,${VIP}`,
     });
     expect(toMachine[0]!.destination).toBe("10.0.1.1");

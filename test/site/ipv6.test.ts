@@ -89,8 +89,8 @@ describe("a VIP of IPv6", () => {
     expect(toClients.sources).toEqual(new Set([VIP]));
     expect([...toClients.mss].sort(), "with room for the tunnel to come").toEqual([1_388, 1_408]);
     expect([...outers].sort()).toEqual([
-      ["10.2", new Set([41])],
-      ["2001", new Set([41])],
+      ["10.2", new Set([17])],
+      ["2001", new Set([17])],
     ]);
     await site.stop();
   });

@@ -66,7 +66,11 @@ it(
       { failed: (error) => managers.failures.push(error.message) },
     );
     await world.run(agent.start());
-    await world.runUntil(() => muxes.every((mux) => mux.status().membership === "joined"), 5_000, "both MUXes joined");
+    await world.runUntil(
+      () => muxes.every((mux) => mux.status().membership === "announcing"),
+      5_000,
+      "both MUXes joined",
+    );
 
     const session = api.newSession();
     const apply = async (rules: readonly number[]): Promise<void> => {

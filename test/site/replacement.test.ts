@@ -37,7 +37,7 @@ it("all five replicas are replaced, one after another, and MUXes follow the new 
     }),
   );
   await world.run(mux.start());
-  await world.runUntil(() => mux.status().membership === "joined", 5_000, "the MUX has joined");
+  await world.runUntil(() => mux.status().membership === "announcing", 5_000, "the MUX has joined");
 
   for (let old = 1; old <= 5; old++) {
     const fresh = old + 5;

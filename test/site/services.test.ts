@@ -80,7 +80,7 @@ describe("a TCP service", () => {
     expect(toHost).toHaveLength(toMux.length);
     for (const [n, packet] of toHost.entries()) {
       const { outer, inner } = readEncapsulated(packet);
-      expect(outer).toMatchObject({ protocol: 4, destination: "10.77.8.9" });
+      expect(outer).toMatchObject({ protocol: 17, destination: "10.77.8.9" });
       expect(outer.source).toMatch(/^10\.255\.0\.[1-8]$/);
       expect(inner.bytes, "a router and a MUX do not change what is inside").toEqual(read(toMux[n]!).bytes);
     }

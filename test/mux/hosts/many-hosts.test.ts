@@ -19,5 +19,5 @@ it("probes every host in each round, also when there are thousands", async () =>
   await world.runUntil(() => mux.status().hostProbes.hosts === HOSTS, 5_000, "the hosts");
   const before = mux.status().hostProbes.sent;
   await world.advance(ROUNDS * ROUND_MS);
-  expect(mux.status().hostProbes.sent - before).toBe(ROUNDS * HOSTS);
+  expect(mux.status().hostProbes.sent - before, "in both formats, until a host answers").toBe(2 * ROUNDS * HOSTS);
 });
