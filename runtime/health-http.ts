@@ -2,16 +2,13 @@
  * HTTP server for `GET /health/...`, for load balancers in front of several regions. It serves nothing else, so it may
  * listen where strangers reach it. Connections are limited, and slow clients are disconnected.
  */
-import { createServer, type Server } from "node:http";
-import { bindError, parseHostPort } from "./node/address.js";
+import type { Server } from "node:http";
+import { parseHostPort } from "./node/address.js";
+import { createHttpServer, listen } from "./node/listen.js";
 
 /** Answer to a path below /health/; null: no such page. */
 export type HealthPages = (path: string) => { readonly ok: boolean; readonly json: string } | null;
 
-const CONNECTIONS_MAX = 1_024;
-const REQUEST_MAX_MS = 5_000;
-/** Maximum bytes of the headers of a request. */
-const HEADER_BYTES_MAX = 8_192;
 const PREFIX = "/health/";
 
 export class HealthServer {
@@ -20,8 +17,7 @@ export class HealthServer {
   readonly answered = new Map<number, number>();
 
   constructor(pages: HealthPages) {
-    const limits = { maxHeaderSize: HEADER_BYTES_MAX, requestTimeout: REQUEST_MAX_MS, headersTimeout: REQUEST_MAX_MS };
-    this.#server = createServer(limits, (request, response) => {
+    this.#server = createHttpServer((request, response) => {
       const send = (status: number, text: string): void => {
         this.answered.set(status, (this.answered.get(status) ?? 0) + 1);
         const headers = { "content-type": "application/json", "cache-control": "no-store" };
@@ -37,16 +33,11 @@ export class HealthServer {
       if (page === null) send(404, '{"status":"unknown","reason":"no such VIP"}');
       else send(page.ok ? 200 : 503, page.json);
     });
-    this.#server.maxConnections = CONNECTIONS_MAX;
   }
 
   /** Starts listening at "host:port". Rejects with FAILED_PRECONDITION when the port is taken. */
-  listen(address: string): Promise<void> {
-    const { host, port } = parseHostPort(address);
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", (error) => reject(bindError(address, error)));
-      this.#server.listen(port, host, resolve);
-    });
+  async listen(address: string): Promise<void> {
+    await listen(this.#server, parseHostPort(address));
   }
 
   /** Port that it listens on. */

@@ -4,8 +4,9 @@
  * leaves one out, and /readyz/NAME runs only one. Liveness never depends on a quorum, because a restart would not
  * restore one.
  */
-import { createServer, type Server } from "node:http";
-import { bindError, checkListenAddress } from "./node/address.js";
+import type { Server } from "node:http";
+import { checkListenAddress } from "./node/address.js";
+import { createHttpServer, listen } from "./node/listen.js";
 
 export interface Check {
   /** Lower-case words with "-". The name is part of a path. */
@@ -25,9 +26,11 @@ export interface OpsContent {
 
 export class OpsServer {
   readonly #server: Server;
+  /** Reading of the metrics that is in progress. */
+  #metrics: Promise<Buffer> | null = null;
 
   constructor(content: OpsContent) {
-    this.#server = createServer((request, response) => {
+    this.#server = createHttpServer((request, response) => {
       const url = parseTarget(request.url ?? "/");
       if (url === null) {
         response.writeHead(400, { "content-type": "text/plain; charset=utf-8" }).end("not a path\n");
@@ -37,12 +40,12 @@ export class OpsServer {
         response.writeHead(405, { allow: "GET, HEAD" }).end();
         return;
       }
-      const send = (status: number, text: string): void =>
+      const send = (status: number, text: string | Buffer): void =>
         void response.writeHead(status, { "content-type": "text/plain; charset=utf-8" }).end(text);
       const [, endpoint = "", only] = url.pathname.split("/");
       switch (endpoint) {
         case "metrics":
-          content.metrics().then(
+          this.#metricsOf(content).then(
             (text) => send(200, text),
             (error: unknown) => send(500, `${String(error)}\n`),
           );
@@ -60,16 +63,21 @@ export class OpsServer {
     });
   }
 
+  /** Requests that arrive together share one reading and its memory. */
+  #metricsOf(content: OpsContent): Promise<Buffer> {
+    this.#metrics ??= content
+      .metrics()
+      .then((text) => Buffer.from(text))
+      .finally(() => (this.#metrics = null));
+    return this.#metrics;
+  }
+
   /**
    * Starts listening. Rejects with FAILED_PRECONDITION when the port is taken. Throws it for an address beyond loopback
    * unless `insecure` is set, because there is no TLS.
    */
   listen(address: string, { insecure = false }: { readonly insecure?: boolean } = {}): Promise<void> {
-    const { host, port } = checkListenAddress(address, insecure);
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", (error) => reject(bindError(address, error)));
-      this.#server.listen(port, host, resolve);
-    });
+    return listen(this.#server, checkListenAddress(address, insecure)).then(() => undefined);
   }
 
   stop(): Promise<void> {

@@ -1,41 +1,64 @@
 /**
  * Tells handlers who calls them. grpc-js passes a handler the metadata of its call, but not the connection. The SPIFFE
- * ID from the certificate of the connection is therefore written into the metadata of each call.
+ * ID from the certificate of the connection is therefore written into the metadata of each call. Connections and
+ * calls are also counted here against the limits of their client.
  *
  * (C1) Callers cannot choose it: the entry of every call is overwritten, or removed where the connection has none.
  */
 import type { ConnectionInjector, Metadata } from "@grpc/grpc-js";
-import type { Http2Server } from "node:http2";
+import type { Http2Server, ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { type Identity, identityUri, parseIdentity } from "../../core/identity.js";
+import { type Connection, connectionLimit } from "./connection-limit.js";
+import { type CallLimit, clientOf } from "./grpc-call-limit.js";
 
 const ENTRY = "ananta-caller";
 
 export class Callers {
-  #arriving: string | null = null;
+  readonly #calls: CallLimit;
+  #arriving: Identity | null = null;
+
+  constructor(calls: CallLimit) {
+    this.#calls = calls;
+  }
 
   /** Must be called before connections arrive. */
   watch(server: Http2Server): void {
     server.on("session", (session) => {
-      const uri = this.#arriving;
+      const identity = this.#arriving;
+      const uri = identity === null ? null : identityUri(identity);
+      const { localAddress, localPort, remoteAddress, remotePort } = session.socket;
+      const ends = { localAddress, localPort, remoteAddress, remotePort };
+      const client = clientOf(identity, remoteAddress ?? "");
+      let connection = identity === null ? null : connectionLimit.promote(ends);
       // At the session, because a stream that was reset at once no longer knows its session: the call would seem to
       // come from a connection in plain text. This listener runs before the one that passes the stream to the server.
-      session.prependListener("stream", (_stream, headers) => {
+      session.prependListener("stream", (stream, headers) => {
         if (uri !== null) headers[ENTRY] = uri;
         else if (ENTRY in headers) delete headers[ENTRY]; // (C1)
+        if (stream.destroyed) return;
+        connection ??= connectionLimit.promote(ends);
+        if (connection !== null) countCall(connection, stream);
+        this.#calls.watch(stream, headers, client);
       });
     });
   }
 
   /** Passes a connection to grpc-js. The identity is null for plain text. */
   admit(injector: ConnectionInjector, socket: Socket, identity: Identity | null): void {
-    this.#arriving = identity === null ? null : identityUri(identity);
+    this.#arriving = identity;
     try {
       injector.injectConnection(socket); // emits "session" before it returns
     } finally {
       this.#arriving = null;
     }
   }
+}
+
+function countCall(connection: Connection, stream: ServerHttp2Stream): void {
+  connection.callCount++;
+  connectionLimit.used(connection);
+  stream.once("close", () => connection.callCount--);
 }
 
 /** Returns the caller's identity from the metadata of a call; null: the connection is in plain text. */

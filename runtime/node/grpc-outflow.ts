@@ -13,10 +13,13 @@ const MESSAGE_BYTES = 64;
 export class Outflow {
   readonly #stream: Writable;
   readonly #drained: () => void;
+  readonly #hold: (byteCount: number) => void;
   #queuedBytes = 0;
   #blocked = false;
 
-  constructor(stream: Writable, drained: () => void) {
+  /** `hold` is called with each change of the waiting bytes. */
+  constructor(stream: Writable, drained: () => void, hold: (byteCount: number) => void = () => {}) {
+    this.#hold = hold;
     this.#stream = stream;
     this.#drained = drained;
   }
@@ -27,10 +30,12 @@ export class Outflow {
     this.#queuedBytes += cost;
     this.#stream.write(bytes, () => {
       this.#queuedBytes -= cost;
+      this.#hold(-cost);
       if (!this.#blocked || this.#queuedBytes >= DRAINED_BYTES) return;
       this.#blocked = false;
       this.#drained();
     });
+    this.#hold(cost);
     if (this.#queuedBytes >= BLOCKED_BYTES) this.#blocked = true;
     return !this.#blocked;
   }

@@ -60,11 +60,11 @@ const FACTS_TRAILER = "ananta-facts";
 const MESSAGE_TRAILER = "ananta-message";
 
 /**
- * Maximum length of a message. HTTP/2 peers refuse header blocks of more than 64 kB, and percent-encoding can make a
- * character nine bytes long.
+ * Maximum lengths of the message and the facts after percent-encoding. gRPC for Java, Python and C++ takes 8 kB of
+ * trailers; the rest is for the names and the other fields.
  */
-const MESSAGE_CHARACTERS_MAX = 2_000;
-const FACTS_BYTES_MAX = 16_384;
+const MESSAGE_BYTES_MAX = 2_400;
+const FACTS_BYTES_MAX = 5_200;
 
 export interface WireStatus {
   readonly code: Status;
@@ -112,8 +112,9 @@ function trailersOf(error: AnantaError): Metadata {
  * `problemCount` still counts all.
  */
 function encodeFacts(facts: ErrorFacts): string | null {
-  const encoded = encodeURIComponent(JSON.stringify(facts).replaceAll(/\p{Surrogate}/gu, "\ufffd"));
-  if (encoded === "%7B%7D") return null;
+  // Only what a header or a decoder of URLs would change is encoded. JSON has escaped half surrogate pairs.
+  const encoded = JSON.stringify(facts).replaceAll(/[^ -~]|[%+,]/gu, encodeURIComponent);
+  if (encoded === "{}") return null;
   if (encoded.length <= FACTS_BYTES_MAX) return encoded;
   const { problems } = facts;
   const listed: unknown = typeof problems === "string" ? JSON.parse(problems) : null;
@@ -123,11 +124,16 @@ function encodeFacts(facts: ErrorFacts): string | null {
   return encodeFacts({ ...facts, problems: JSON.stringify(listed.slice(0, count)) });
 }
 
-/** Removes half surrogate pairs, on which percent-encoding (ours and that of grpc-js) throws. */
+/** Shortens the message, and removes half surrogate pairs, on which percent-encoding (ours and that of grpc-js) throws. */
 function sendable(message: string): string {
-  const short =
-    message.length <= MESSAGE_CHARACTERS_MAX ? message : `${message.slice(0, MESSAGE_CHARACTERS_MAX - 3)}...`;
-  return short.replaceAll(/\p{Surrogate}/gu, "\ufffd");
+  let text = "";
+  let bytes = 0;
+  for (const character of message.slice(0, MESSAGE_BYTES_MAX + 1).replaceAll(/\p{Surrogate}/gu, "\ufffd")) {
+    bytes += encodeURIComponent(character).length;
+    if (bytes > MESSAGE_BYTES_MAX) return `${text}...`;
+    text += character;
+  }
+  return text;
 }
 
 /** Converts the status of an ended call; null: it ended without an error. */

@@ -6,6 +6,7 @@ import { type Socket as UdpSocket, createSocket } from "node:dgram";
 import { type Server, createServer, isIP } from "node:net";
 import type { Log } from "../env.js";
 import { bindError, formatHostPort, parseHostPort } from "./address.js";
+import { listen } from "./listen.js";
 import { QueryConnections, type Respond } from "./query-connections.js";
 
 /** Socket buffer in bytes for bursts of queries. The kernel limits it to net.core.rmem_max. */
@@ -25,10 +26,7 @@ export async function listenForQueries(address: string, respond: Respond, log: L
   for (let attempt = 1; ; attempt++) {
     const connections = new QueryConnections(respond);
     const tcp = createServer((socket) => connections.accept(socket));
-    await new Promise<void>((resolve, reject) => {
-      tcp.once("error", (error) => reject(bindError(address, error)));
-      tcp.listen(port, host, resolve);
-    });
+    await listen(tcp, { host, port });
     const bound = tcp.address() as { readonly address: string; readonly port: number };
     try {
       const udp = await listenUdp(bound.address, bound.port, respond, log);

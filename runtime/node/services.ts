@@ -5,10 +5,12 @@
 import { getServers, Resolver } from "node:dns/promises";
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
+import PQueue from "p-queue";
 import { parseIpAddress } from "../../core/address.js";
 import type { IpAddress } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import type { ConnectionEvents, ServiceConnection, ServiceNetwork, ServiceTarget } from "../env.js";
+import { connectionLimit } from "./connection-limit.js";
 
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: "connection refused",
@@ -30,7 +32,35 @@ const TRIES = 2;
 
 /** `dnsServers` are addresses such as "192.0.2.53" or "192.0.2.53:5353"; absent: those of /etc/resolv.conf. */
 export function createNodeServices(dnsServers?: readonly string[]): ServiceNetwork {
-  return { open, resolve: (hostName, timeoutMs) => resolve(hostName, timeoutMs, dnsServers) };
+  // Tenants choose what is checked, and each check of a silent address keeps a file for seconds.
+  const queue = new PQueue({ concurrency: Math.max(1, connectionLimit.outgoingMax) });
+  return {
+    resolve: (hostName, timeoutMs) => {
+      const untilMs = performance.now() + timeoutMs;
+      return queue.add(async () => {
+        const leftMs = untilMs - performance.now();
+        if (leftMs <= 0) throw new AnantaError("UNAVAILABLE", `too many checks at once to look up ${hostName}`);
+        return resolve(hostName, leftMs, dnsServers);
+      });
+    },
+    open: (target, events) => openInTurn(queue, target, events),
+  };
+}
+
+/** Opens the connection when the queue has room for it, unless it was ended before. */
+function openInTurn(queue: PQueue, target: ServiceTarget, events: ConnectionEvents): ServiceConnection {
+  let connection: ServiceConnection | null = null;
+  let isEnded = false;
+  void queue.add(async () => {
+    if (!isEnded) await new Promise<void>((closed) => (connection = open(target, events, closed)));
+  });
+  return {
+    send: (bytes) => connection?.send(bytes),
+    end: () => {
+      isEnded = true;
+      connection?.end();
+    },
+  };
 }
 
 async function resolve(
@@ -56,7 +86,7 @@ async function resolve(
   throw new AnantaError("UNAVAILABLE", `no DNS server answers for ${hostName}`);
 }
 
-function open({ address, port, tls }: ServiceTarget, events: ConnectionEvents): ServiceConnection {
+function open({ address, port, tls }: ServiceTarget, events: ConnectionEvents, ended: () => void): ServiceConnection {
   let isOver = false;
   const tcp = connect({ host: address, port });
   let socket: Socket = tcp;
@@ -69,6 +99,7 @@ function open({ address, port, tls }: ServiceTarget, events: ConnectionEvents): 
     isOver = true;
     socket.destroy();
     tcp.destroy();
+    ended();
   };
   const ready = (): void => {
     if (isOver) return;
@@ -82,7 +113,7 @@ function open({ address, port, tls }: ServiceTarget, events: ConnectionEvents): 
     const code = codeOf(error);
     close(REASONS[code] ?? (tls === null ? code : `TLS: ${code}`));
   };
-  tcp.once("error", failed);
+  tcp.on("error", failed);
   tcp.once("close", () => close(null));
   tcp.once("connect", () => {
     if (isOver) return;
@@ -97,7 +128,7 @@ function open({ address, port, tls }: ServiceTarget, events: ConnectionEvents): 
       rejectUnauthorized: false,
       ...(serverName === null ? {} : { servername: serverName }),
     });
-    socket.once("error", failed);
+    socket.on("error", failed);
     socket.once("secureConnect", ready);
   });
   const send = (bytes: Uint8Array): void => {

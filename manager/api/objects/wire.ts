@@ -11,7 +11,7 @@ import { type ananta } from "../../../proto/gen/wire.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { ObjectKind, ObjectSpec, VipRule } from "../../state/objects.js";
 import type { EndpointCheck } from "../../state/regions/global-endpoint.js";
-import { formatProblem } from "./schema-messages.js";
+import { formatProblem, type Problem } from "./schema-messages.js";
 import { API_VERSION, validateDocument } from "./schema.js";
 
 export type WireObject = ananta.v1.Object.$Properties;
@@ -21,8 +21,18 @@ export type WireSpec = Pick<
 >;
 type Fields = Record<string, unknown>;
 
-/** Maximum number of problems in an answer, which is sent in trailers of limited size. The count includes all. */
+/** Maximum number of problems in an answer, which is sent in trailers of limited size. */
 const PROBLEMS_LISTED_MAX = 20;
+
+/**
+ * Two bytes of a request can be an empty item with several problems, and each problem takes time and memory. So the
+ * validation ends after this many, and objects far beyond every limit of the schema are not validated at all.
+ */
+const PROBLEMS_MAX = 10_000;
+const ITEMS_MAX = 20_000;
+const TOO_MANY_ITEMS = {
+  problems: [{ path: "spec", message: `more than ${ITEMS_MAX} items in lists; divide the object` }],
+};
 
 const RULE_PROTOCOLS: Readonly<Record<VipRule["protocol"], number>> = { tcp: 6, udp: 17, tcp_udp: 256, all: 257 };
 
@@ -37,11 +47,15 @@ export function protocolName(protocol: number | null | undefined): string | numb
 
 /** Throws INVALID_ARGUMENT with the problems of all objects, as JSON in the fact "problems". */
 export function objectsFromWire(objects: readonly WireObject[]): readonly ApplyObject[] {
-  const checked = objects.map((object) => validateDocument(documentFromWire(object)));
-  const problems = checked.flatMap((result, object) =>
-    "problems" in result ? result.problems.map((problem) => ({ object, ...problem })) : [],
-  );
-  if (problems.length === 0) return checked.flatMap((result) => ("ok" in result ? [result.ok] : []));
+  const valid: ApplyObject[] = [];
+  const problems: (Problem & { readonly object: number })[] = [];
+  for (const [object, message] of objects.entries()) {
+    if (problems.length >= PROBLEMS_MAX) break;
+    const result = hasTooManyItems(message) ? TOO_MANY_ITEMS : validateDocument(documentFromWire(message));
+    if ("ok" in result) valid.push(result.ok);
+    else for (const problem of result.problems) problems.push({ object, ...problem });
+  }
+  if (problems.length === 0) return valid;
   const listed = problems.slice(0, PROBLEMS_LISTED_MAX);
   const more = problems.length - listed.length;
   const sentences = listed.map(({ object, ...problem }) => `objects[${object}] ${formatProblem(problem)}`);
@@ -49,6 +63,15 @@ export function objectsFromWire(objects: readonly WireObject[]): readonly ApplyO
     problems: JSON.stringify(listed.map((problem) => ({ ...problem, code: "INVALID_ARGUMENT" }))),
     problemCount: problems.length,
   });
+}
+
+function hasTooManyItems(object: WireObject): boolean {
+  let count = Object.keys(object.metadata?.labels ?? {}).length;
+  const exceeds = (value: unknown): boolean => {
+    if (Array.isArray(value)) return (count += value.length) > ITEMS_MAX || value.some(exceeds);
+    return isFields(value) && Object.values(value).some(exceeds);
+  };
+  return count > ITEMS_MAX || exceeds({ ...object, status: null });
 }
 
 export function wireKind(object: WireSpec): ObjectKind | undefined {

@@ -1,6 +1,7 @@
-/** Metrics of certificates and connections, the same in all processes. Without TLS they have no samples. */
+/** Metrics of certificates and connections, the same in all processes. Without TLS most have no samples. */
 import type { Clock } from "../../env.js";
 import type { Metric } from "../../metrics.js";
+import { connectionLimit } from "../connection-limit.js";
 import type { TlsOptions } from "./certificate-store.js";
 
 export interface TlsState {
@@ -21,6 +22,16 @@ export const tlsMetrics = ({ clock, tls }: TlsState): readonly Metric[] => [
 /** Metrics of processes that accept connections. */
 export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
   ...tlsMetrics(state),
+  {
+    name: "ananta_evicted_connections_total",
+    help: "Connections that were closed at the limit of connections, by kind: stranger, caller.",
+    type: "counter",
+    labels: ["kind"],
+    read: () => [
+      { labels: { kind: "stranger" }, value: connectionLimit.closed.strangers },
+      { labels: { kind: "caller" }, value: connectionLimit.closed.callers },
+    ],
+  },
   {
     name: "ananta_accepted_connections",
     help: "Open gRPC connections to this process by encryption: tls, none. Set tls to required when all are tls.",

@@ -10,11 +10,13 @@ import { statusOf } from "../grpc-status.js";
 
 /** Time in ms for other calls that the caller made at the same time. Then it must connect again. */
 const CLOSE_AFTER_MS = 100;
-/** Time in ms after which a connection without calls is closed. */
-const IDLE_MS = 10_000;
+/** Time in ms after which a connection is closed, whatever its caller does. */
+const LIFETIME_MS = 10_000;
+/** What a stranger may hold: calls at a time, and megabytes of HTTP/2's own state. */
+const LIMITS = { settings: { maxConcurrentStreams: 100 }, maxSessionMemory: 1 };
 
 export class Refusals {
-  readonly #server = createServer();
+  readonly #server = createServer(LIMITS);
   readonly #reasons = new WeakMap<Http2Session, AnantaError>();
   readonly #sessions = new Set<Http2Session>();
   #arriving: AnantaError | null = null;
@@ -23,8 +25,12 @@ export class Refusals {
     this.#server.on("session", (session) => {
       this.#reasons.set(session, this.#arriving!); // set by `refuse`, which emits "connection"
       this.#sessions.add(session);
-      session.on("close", () => this.#sessions.delete(session));
-      session.setTimeout(IDLE_MS, () => session.destroy());
+      const timer = setTimeout(() => session.destroy(), LIFETIME_MS).unref();
+      session.on("close", () => {
+        clearTimeout(timer);
+        this.#sessions.delete(session);
+      });
+      session.once("stream", () => setTimeout(() => session.close(), CLOSE_AFTER_MS).unref());
     });
     this.#server.on("stream", (stream) => this.#answer(stream));
   }
@@ -42,7 +48,7 @@ export class Refusals {
     stream.on("error", () => undefined); // the caller has gone
     const { session } = stream;
     const reason = session === undefined ? undefined : this.#reasons.get(session);
-    if (session === undefined || reason === undefined) return;
+    if (session === undefined || reason === undefined || stream.closed || stream.destroyed) return;
     const { code, details, metadata } = statusOf(reason);
     stream.respond(
       {
@@ -54,6 +60,5 @@ export class Refusals {
       },
       { endStream: true },
     );
-    setTimeout(() => session.close(), CLOSE_AFTER_MS).unref();
   }
 }

@@ -11,7 +11,8 @@ import { constants } from "node:crypto";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
 import type { Clock, Log } from "../../env.js";
-import { type HostPort, bindError, formatHostPort } from "../address.js";
+import type { HostPort } from "../address.js";
+import { listen } from "../listen.js";
 import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";
@@ -54,20 +55,16 @@ export class TlsListener {
     });
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
-      if (error.code?.startsWith("ERR_SSL_") !== true) return; // the client has gone
-      this.#note(socket.remoteAddress ?? "", `no TLS connection: ${error.message.trim()}`);
+      const machine = socket.remoteAddress ?? "";
+      socket.destroy(); // Node.js leaves it open after a time-out
+      if (error.code?.startsWith("ERR_SSL_") === true)
+        this.#note(machine, `no TLS connection: ${error.message.trim()}`);
     });
   }
 
   /** Resolves with the port. */
-  listen({ host, port }: HostPort): Promise<number> {
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", (error) => reject(bindError(formatHostPort(host, port), error)));
-      this.#server.listen(port, host, () => {
-        const address = this.#server.address();
-        resolve(typeof address === "object" && address !== null ? address.port : port);
-      });
-    });
+  listen(address: HostPort): Promise<number> {
+    return listen(this.#server, address);
   }
 
   /** Accepts no more connections. Those that were accepted go on. */

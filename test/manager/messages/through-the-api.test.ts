@@ -92,6 +92,8 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   'ref.kind: "Pool" is not a kind; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession': ({
     service,
   }) => service.get({ ref: { kind: "Pool", name: "web" } }, CALL),
+  "objects[0] spec: more than 20000 items in lists; divide the object": ({ service }) =>
+    service.apply({ objects: [{ backendPool: { members: Array.from({ length: 20_001 }, () => ({})) } }] }, CALL),
   "ref.name: missing": ({ service }) => service.get({ ref: { kind: "Vip" } }, CALL),
   'Vip "nope" does not exist in tenant "default"': ({ service }) =>
     service.get({ ref: { kind: "Vip", name: "nope" }, stale: true }, CALL),

@@ -1,6 +1,7 @@
 /** Status messages between MUXes: each is accepted once, only from its real sender, and only by its addressee. */
 import { describe, expect, it } from "vitest";
 import type { IpAddress, LogIndex, MuxId } from "../../../core/brands.js";
+import { createRandom } from "../../../core/random.js";
 import type { DropReason } from "../../../dataplane/drop-reasons.js";
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import type { MuxItem } from "../../../dataplane/mux-items.js";
@@ -8,6 +9,7 @@ import { createMuxDataplane, type MuxDataplane } from "../../../mux/dataplane/mu
 import { processMark, PEER_MESSAGE_BYTES, peerChannelKey, writePeerMessage } from "../../../mux/peers/peer-message.js";
 import { PEER_PORT } from "../../../mux/peers/peer-message.js";
 import type { OwnStatus } from "../../../mux/peers/peer-channel.js";
+import { testSeed } from "../../kit/virtual-world.js";
 import { batchOf, packetsOf, udp } from "../../packet/packet-kit.js";
 import { SITE, SMALL_LAYOUT } from "../dataplane/mux-kit.js";
 
@@ -241,6 +243,20 @@ describe("an invalid message is refused, and counted by reason", () => {
     const { pool: other, message: old } = good();
     other.change(2, muxItem(1, { incarnation: 2 }));
     expect(other.takes(2, old)).toBe("peer_stale");
+  });
+
+  it("odd: with extreme numbers or any length it is counted once, and other peers are still heard", () => {
+    const { pool, message } = good();
+    const random = createRandom(testSeed("odd peer messages"));
+    const odd = (): number => [0, 1, 2, 2 ** 31, 2 ** 32, 2 ** 53, 2 ** 63][random.below(7)]!;
+    for (let count = 0; count < 2_000; count++, pool.nowMs++) {
+      const bytes = new Uint8Array(2 * PEER_MESSAGE_BYTES);
+      const numbers = { incarnation: odd(), sequence: odd(), clusterEpoch: odd(), index: odd() };
+      writePeerMessage(bytes, { ...STATUS, from: 3, to: 2, ...numbers }, processMark("boot-2"), peerChannelKey(MASTER));
+      const length = random.below(4) === 0 ? random.below(bytes.length) : PEER_MESSAGE_BYTES;
+      pool.takes(2, udp(`192.0.2.3:${PEER_PORT}`, `192.0.2.2:${PEER_PORT}`, bytes.subarray(0, length)));
+    }
+    expect(pool.takes(2, message)).toBe("accepted");
   });
 
   it("too many: signatures are checked at most a thousand times a second", () => {

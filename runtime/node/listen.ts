@@ -1,0 +1,36 @@
+/** TCP and HTTP listeners with the limits that every port of a process has. */
+import { createServer, type RequestListener, type Server as HttpServer } from "node:http";
+import type { Server, Socket } from "node:net";
+import { type HostPort, bindError, formatHostPort } from "./address.js";
+import { connectionLimit } from "./connection-limit.js";
+
+/** Time limit in ms for receiving a request. */
+const REQUEST_MS = 5_000;
+/** Time in ms after which a connection is closed on which nothing moves, as when the client reads no answers. */
+const SILENT_MS = 60_000;
+/** A client can send thousands of requests in one segment without reading an answer. Those beyond this get 503. */
+const REQUESTS_PER_CONNECTION = 100;
+
+/**
+ * Starts listening, within the process's limit of connections, and resolves with the port. Rejects with
+ * FAILED_PRECONDITION when the port is taken.
+ */
+export function listen(server: Server, { host, port }: HostPort): Promise<number> {
+  server.prependListener("connection", (socket: Socket) => connectionLimit.admit(socket));
+  return new Promise((resolve, reject) => {
+    // The listener stays: a later error is that of one connection that could not be accepted.
+    server.on("error", (error) => reject(bindError(formatHostPort(host, port), error)));
+    server.listen(port, host, () => {
+      const address = server.address();
+      resolve(typeof address === "object" && address !== null ? address.port : port);
+    });
+  });
+}
+
+/** HTTP server for short requests, which disconnects slow clients. */
+export function createHttpServer(answer: RequestListener): HttpServer {
+  const limits = { requestTimeout: REQUEST_MS, headersTimeout: REQUEST_MS, connectionsCheckingInterval: REQUEST_MS };
+  const server = createServer(limits, answer).setTimeout(SILENT_MS);
+  server.maxRequestsPerSocket = REQUESTS_PER_CONNECTION;
+  return server;
+}
