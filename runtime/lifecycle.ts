@@ -13,6 +13,7 @@
  */
 import { spawn } from "node:child_process";
 import { readFileSync, writeSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { isatty } from "node:tty";
 import { AnantaError } from "../core/errors.js";
 import { type Metric, Metrics } from "./metrics.js";
@@ -46,22 +47,25 @@ const STOP_MAX_MS = 10_000;
 const EXIT_FAILED = 1;
 /** Time limit in seconds for the last file operations of a process that exits. */
 const EXIT_MAX_SECONDS = 2;
+/** Time in ms that an orderly stop waits for its last log lines. */
+const LAST_LINES_MS = 500;
 
 /** Ends the process at once and logs one line with the reason. */
 export function fail(error: unknown): never {
+  limitExit(); // first, because the line waits if nobody reads the log
   try {
     writeSync(2, `ananta: ${describe(error)}\n`);
   } catch {
     // The log's disk is full or its pipe is closed. The process must still end.
   }
-  exitFailed();
+  process.exit(EXIT_FAILED);
 }
 
 /**
- * Ends the process with exit code 1. `process.exit` waits for file operations in progress: with a disk that does not
- * answer, the process would stay and keep its ports. A shell therefore kills it after `EXIT_MAX_SECONDS`.
+ * `process.exit` waits for file operations in progress: with a disk that does not answer or a log that nobody reads, the
+ * process would stay and keep its ports. A shell therefore kills it after `EXIT_MAX_SECONDS`.
  */
-function exitFailed(): never {
+function limitExit(): void {
   try {
     const startedAt = startTimeOf(readFileSync("/proc/self/stat", "latin1"));
     const script = `sleep ${EXIT_MAX_SECONDS}; read -r stat </proc/$0/stat && case $stat in *" $1 "*) kill -9 $0;; esac`;
@@ -71,7 +75,15 @@ function exitFailed(): never {
   } catch {
     // Without /proc no shell watches the exit.
   }
-  process.exit(EXIT_FAILED);
+}
+
+/** Ends the process when its last log lines are written, or after `LAST_LINES_MS`. */
+async function exitInOrder(): Promise<never> {
+  const isWriting = (): boolean => process.getActiveResourcesInfo().some((name) => name.startsWith("FSReq"));
+  const untilMs = performance.now() + LAST_LINES_MS;
+  while (isWriting() && performance.now() < untilMs) await sleep(1);
+  if (isWriting()) limitExit();
+  process.exit(0);
 }
 
 /** Start time of the process in clock ticks since boot. It tells the process from a later one with the same id. */
@@ -109,8 +121,10 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
   const asked = new Promise<void>((resolve) => {
     let count = 0;
     const stop = (): void => {
-      if (++count > 1) exitFailed();
       resolve();
+      if (++count === 1) return;
+      limitExit();
+      process.exit(EXIT_FAILED);
     };
     process.on("SIGTERM", stop);
     process.on("SIGINT", stop);
@@ -130,7 +144,7 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
   supervisor?.stopping();
   setTimeout(() => fail(new Error(`the stop took longer than ${STOP_MAX_MS} ms`)), STOP_MAX_MS).unref();
   await running.stop().catch(fail);
-  process.exit(0);
+  await exitInOrder();
 }
 
 function describe(error: unknown): string {

@@ -2,7 +2,7 @@
  * Writes log lines to a file descriptor without blocking the process. A full disk, a closed pipe or a disk that does
  * not answer loses log lines and has no other effect. Lines wait in a bounded buffer while one write is in progress.
  */
-import { write, writeSync } from "node:fs";
+import { constants, fstatSync, openSync, write, writeSync } from "node:fs";
 
 /** Maximum length of the waiting text, in characters. */
 const WAITING_MAX = 1_048_576;
@@ -11,6 +11,19 @@ const WAITING_MAX = 1_048_576;
 const PIPE_FULL_MS = 20;
 
 type Write = (fd: number, bytes: Uint8Array, done: (error: Error | null, written: number) => void) => void;
+
+/**
+ * Opens a pipe a second time, so that writes to it fail instead of waiting: a write that waits keeps a thread, and the
+ * process cannot exit. Setting the flag on `fd` itself would change it for all processes that share the pipe. Returns
+ * `fd` for other kinds of files.
+ */
+export function withoutBlocking(fd: number): number {
+  try {
+    return fstatSync(fd).isFIFO() ? openSync(`/proc/self/fd/${fd}`, constants.O_WRONLY | constants.O_NONBLOCK) : fd;
+  } catch {
+    return fd; // not Linux, or the pipe of another user
+  }
+}
 
 export class LogSink {
   readonly #fd: number;

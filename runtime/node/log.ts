@@ -1,7 +1,7 @@
 /** JSON log lines through pino: one event per line, with its fields. */
 import { type DestinationStream, type Logger, destination, pino, stdTimeFunctions } from "pino";
 import type { Log } from "../env.js";
-import { LogSink } from "./log-sink.js";
+import { LogSink, withoutBlocking } from "./log-sink.js";
 
 export type LogLevel = "debug" | "info" | "warn" | "error" | "silent";
 
@@ -24,7 +24,7 @@ let standardOutput: LogSink | undefined;
 /** Returns the process's only sink for stdout: lines of two logs stay in order. */
 function toStandardOutput(): DestinationStream {
   if (standardOutput === undefined) {
-    const sink = new LogSink(STDOUT);
+    const sink = new LogSink(withoutBlocking(STDOUT));
     process.once("exit", () => sink.flushSync());
     standardOutput = sink;
   }
