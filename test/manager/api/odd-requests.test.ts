@@ -1,6 +1,9 @@
 /**
  * Every method of a Manager, Raft's among them, gets messages that are made from its definition with odd values, and
  * the same with damaged bytes. No replica may end or log a defect.
+ *
+ * Raft trusts its peers: a replica stops on purpose when a message contradicts what it knows, as a second leader of its
+ * term does. Raft messages after the hello therefore have an outdated term here, and are cut off but not altered.
  */
 import protobuf from "protobufjs";
 import { expect, test } from "vitest";
@@ -69,7 +72,8 @@ const FITTING: Readonly<Record<string, () => unknown>> = {
   protocol: () => 6,
 };
 
-function valueOf({ name, type, resolvedType }: protobuf.Field, depth: number): unknown {
+function valueOf({ name, fullName, type, resolvedType }: protobuf.Field, depth: number): unknown {
+  if (name === "term" && fullName.startsWith(".ananta.raft.")) return 0;
   const fitting = random.below(8) > 0 ? FITTING[name]?.() : undefined;
   if (resolvedType instanceof protobuf.Type)
     return typeof fitting === "object" ? fitting : messageOf(resolvedType, depth + 1);
@@ -123,12 +127,14 @@ test.each(served.map((method) => [method.path, method] as const))("%s", async (p
 
   const [, service = "", name = ""] = path.split("/");
   const type = root.lookupService(service).methods[name]!.resolvedRequestType!;
+  const isRaft = service.startsWith("ananta.raft.");
   const request = (only?: string): Uint8Array => {
     const bytes = type.encode(messageOf(type, 0, only)).finish();
-    return random.below(5) === 0 ? damaged(bytes) : bytes;
+    if (random.below(5) > 0) return bytes;
+    return isRaft && only !== "hello" ? bytes.subarray(0, random.below(bytes.length + 1)) : damaged(bytes);
   };
   const raw = { ...method, request: { encode: (bytes: Uint8Array) => bytes, decode: (bytes: Uint8Array) => bytes } };
-  const channel = world.env("client").network.connect(`manager-1:${path.includes("raft") ? 7100 : 7400}`);
+  const channel = world.env("client").network.connect(`manager-1:${isRaft ? 7100 : 7400}`);
   const defects: string[] = [];
   const welcomed = new Set<number>();
   const ended = (error: unknown): void => {
