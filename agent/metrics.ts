@@ -41,6 +41,13 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       read: () => Object.entries(status().counters.drops).map(([reason, value]) => ({ labels: { reason }, value })),
     },
     {
+      name: "ananta_agent_io_lost_total",
+      help: "Packets lost between the pipeline and real interfaces, or dropped by the kernel programs, by reason.",
+      type: "counter",
+      labels: ["reason"],
+      read: () => Object.entries(status().lost).map(([reason, value]) => ({ labels: { reason }, value })),
+    },
+    {
       name: "ananta_agent_bad_frames_total",
       help: "Datagrams that did not contain a valid packet.",
       type: "counter",

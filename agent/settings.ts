@@ -51,7 +51,7 @@ export type AgentSettings = z.infer<typeof agentSettings>;
 
 /** Source of the values that the settings omit. */
 export interface AgentSurroundings {
-  /** Throws FAILED_PRECONDITION if the interface does not exist or lacks an address or a router. */
+  /** Throws FAILED_PRECONDITION if the interface does not exist or lacks an address. */
   uplink(io: Exclude<AgentSettings["io"], { kind: "fabric" }>): Uplink;
 }
 
@@ -77,10 +77,12 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
     return agentConfig({ ...common, dips: dips.map(optionsOf), io });
   }
   const uplink = system.uplink(io);
+  const { router, routerIpv6, mtu } = io;
   return agentConfig({
     ...common,
     dips: dips?.map(optionsOf) ?? [{ address: uplink.ownAddress }],
-    io: { ...uplink, kind: "linux", gateways: io.gateways, fast: io.fast },
+    followsAddress: dips === undefined,
+    io: { ...uplink, kind: "linux", given: { router, routerIpv6, mtu }, gateways: io.gateways, fast: io.fast },
   });
 }
 

@@ -60,7 +60,7 @@ export class PathMtus {
   readonly #learnedAt: Int32Array;
   readonly #notes: Int32Array;
   readonly #noteMask: number;
-  readonly #fabricMtu: number;
+  #fabricMtu: number;
   #hand = 0;
   #expiredAt = 0;
   /** Number of accepted reports since the start. */
@@ -82,6 +82,11 @@ export class PathMtus {
     this.#notes = new Int32Array(2 * capacity * NOTE_WORDS);
     this.#noteMask = 2 * capacity - 1;
     this.#fabricMtu = fabricMtuBytes;
+  }
+
+  /** Sets the MTU of all paths without a learned one. */
+  setFabricMtu(bytes: number): void {
+    this.#fabricMtu = bytes;
   }
 
   /** Number of destinations with a learned MTU. */

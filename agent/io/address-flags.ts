@@ -6,12 +6,12 @@ import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 
 /**
  * Returns the addresses of machines, and those addresses of this server that machines may reach, with the flags of
- * host.h. `own`: addresses of this server by interface.
+ * host.h. `addressesOf`: returns the addresses of this server at an interface.
  */
 export function addressFlags(
   dips: readonly DipConfig[],
   gateways: readonly IpAddress[],
-  own: ReadonlyMap<string, readonly IpAddress[]>,
+  addressesOf: (interfaceName: string) => readonly IpAddress[],
 ): ReadonlyMap<IpAddress, number> {
   const flags = new Map<IpAddress, number>();
   const add = (address: IpAddress, flag: number): unknown => flags.set(address, (flags.get(address) ?? 0) | flag);
@@ -19,8 +19,8 @@ export function addressFlags(
   for (const { address, locator, nic } of dips) {
     add(locator, nic === null ? SERVER : LOCATOR);
     add(address, MACHINE);
-    const near = nic === null ? [] : (own.get(nic) ?? []);
-    for (const gateway of near) if (!RESERVED_ADDRESSES.includes(gateway)) add(gateway, GATEWAY);
   }
+  for (const nic of new Set(dips.flatMap((dip) => dip.nic ?? [])))
+    for (const gateway of addressesOf(nic)) if (!RESERVED_ADDRESSES.includes(gateway)) add(gateway, GATEWAY);
   return flags;
 }

@@ -1,15 +1,15 @@
 /**
- * Selects the rules that the kernel needs if the server itself is a DIP. They show which of its packets concern VIPs.
- * Ananta does not touch the others.
+ * Selects the rules that the kernel needs for machines that have a way past the agent. They show which of their
+ * packets concern VIPs. Ananta does not touch the others.
  */
 import type { DipId, IpAddress } from "../../core/brands.js";
 import { familyOf } from "../../core/address.js";
 import type { HostItem } from "../../dataplane/host-items.js";
-import type { LocalRules } from "../../linux/ports/local-port.js";
+import type { LocalRules } from "../../linux/bpf/host-ways.js";
 
 /**
- * `dips`: the server's own addresses, as "tenant/address". `inside`: further prefixes that it reaches with its own
- * address.
+ * `dips`: the machines that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with
+ * their own address.
  */
 export function localRules(items: Iterable<HostItem>, dips: ReadonlySet<string>, inside: Iterable<string>): LocalRules {
   const addressOf = new Map<DipId, IpAddress>();

@@ -11,20 +11,17 @@ export interface PacketLog {
   read(): LoggedPacket | null;
 }
 
-interface LoggingInterface {
-  readonly side: "wire" | "cable" | "bridge";
-  readonly dips: Pick<DipsOfPort, "link">;
-}
+/** Returns the DIPs behind the interface with this index. Null: it leads to the wire. Undefined: it is gone. */
+export type DipsAt = (interfaceIndex: number) => Pick<DipsOfPort, "link"> | null | undefined;
 
 export class LoggedPackets {
   readonly #log: PacketLog;
-  /** Open interfaces by index. */
-  readonly #interfaces: ReadonlyMap<number, LoggingInterface>;
+  readonly #dipsAt: DipsAt;
   readonly #batch = new PacketBatch(TRACKED);
 
-  constructor(log: PacketLog, interfaces: ReadonlyMap<number, LoggingInterface>) {
+  constructor(log: PacketLog, dipsAt: DipsAt) {
     this.#log = log;
-    this.#interfaces = interfaces;
+    this.#dipsAt = dipsAt;
   }
 
   /**
@@ -46,12 +43,12 @@ export class LoggedPackets {
       const isFull = batch.freePackets === 0 || batch.usedBytes + length > TRACKED.bytes;
       if (packet.seen !== seen || isFull) flush();
       seen = packet.seen;
-      const from = this.#interfaces.get(packet.interface);
-      if (from === undefined) continue; // the interface is gone
+      const dips = packet.interface === 0 ? null : this.#dipsAt(packet.interface);
+      if (dips === undefined) continue;
       const at = batch.reserve(length, WIRE_LINK); // there is room for a longest packet
       const bytes = Math.min(length, head.length);
       for (let byte = 0; byte < bytes; byte++) batch.arena[at + byte] = head[byte]!;
-      if (from.side !== "wire") from.dips.link(batch, batch.count - 1);
+      dips?.link(batch, batch.count - 1);
     }
     flush();
   }

@@ -28,7 +28,6 @@ export class MachineTaps {
       } catch {
         continue; // the next call tries again
       }
-      port.isVisible = true;
     }
     return new Map([...this.#taps].map(([dipId, { tap }]) => [dipId, tap]));
   }
@@ -39,9 +38,8 @@ export class MachineTaps {
   }
 
   #close(dipId: DipId): void {
-    const { port, tap } = this.#taps.get(dipId)!; // the callers take the id from the map
+    const { tap } = this.#taps.get(dipId)!; // the callers take the id from the map
     this.#taps.delete(dipId);
     tap.close();
-    port.isVisible = [...this.#taps.values()].some((other) => other.port === port);
   }
 }

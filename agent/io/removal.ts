@@ -1,4 +1,5 @@
 /** Implements `--remove`: undoes the changes that agents made to interfaces, also those of killed agents. */
+import { removeBridgePrograms } from "../../linux/bpf/host-bridges.js";
 import { removeHostPrograms } from "../../linux/bpf/host-programs.js";
 import { removeLocalPrograms } from "../../linux/ports/local-port.js";
 import { interfaceNames } from "../../linux/network/interfaces.js";
@@ -9,8 +10,9 @@ import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 export function removeFromInterfaces(): readonly string[] {
   const programs = removeHostPrograms(() => true).map((name) => `tc programs at ${name}`);
   const own = removeLocalPrograms(RESERVED_ADDRESSES).map((name) => `tc programs for this server itself at ${name}`);
+  const ports = removeBridgePrograms().map((name) => `tc programs for a bridge at ${name}`);
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
     .map((name) => `addresses for probes at ${name}`);
-  return [...programs, ...own, ...addresses];
+  return [...programs, ...own, ...ports, ...addresses];
 }

@@ -27,7 +27,7 @@ struct connection { struct endpoint_key endpoint; __u32 epoch, begun; };
 // The agent changes `epoch` to end all connections here; 0: the kernel begins none. `read`: number of packets that the
 // agent has read. `alive`: when it last looked. Without it the kernel begins no connections.
 struct log_state { __u32 epoch, written, read, alive; };
-// `number` is set last: the packet's number, starting with 1. `seen`: as in `struct record`.
+// `number` is set last: the packet's number, starting with 1. `interface` 0: the wire. `seen`: as in `struct record`.
 struct logged { __u32 number, interface, length, seen; __u8 head[HEAD_BYTES]; };
 
 struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct endpoint_key); __type(value, struct endpoint); } endpoints SEC(".maps");
@@ -105,14 +105,14 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
 }
 
 // Logs the headers of a packet, before it is changed.
-static __always_inline void log_packet(struct __sk_buff *skb) {
+static __always_inline void log_packet(struct __sk_buff *skb, enum side side) {
   __u32 zero = 0, bytes = skb->len - ETH_HLEN;
   struct log_state *state = bpf_map_lookup_elem(&log_state, &zero);
   if (!state) return;
   __u32 number = __sync_fetch_and_add(&state->written, 1), at = number & (LOG_SIZE - 1);
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
-  logged->interface = ((volatile struct __sk_buff *)skb)->ifindex;
+  logged->interface = side == WIRE ? 0 : interface_of(skb);
   logged->length = bytes;
   logged->seen = bpf_ktime_get_ns() >> 20;
   if (bytes > HEAD_BYTES) bytes = HEAD_BYTES;

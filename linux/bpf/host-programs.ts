@@ -7,17 +7,24 @@ import { addressWords } from "../../packet/address-words.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import { type BpfMap, BpfObject, programFile } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
-import { interfaceIndex, interfaceNames } from "../network/interfaces.js";
-import { HOOK_KINDS, type HookKind, hookKind, type PlaceAtHook, TcHook } from "./tc-hook.js";
+import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { type HookKind, hookKind, type PlaceAtHook, TcHook } from "./tc-hook.js";
 import { kernelFeatures } from "./features.js";
 
 /**
- * Kind of an interface by what it leads to: the router ("wire"), one machine ("cable"), or a bridge with machines and
- * others behind it.
+ * Kind of an interface by what it leads to: the router ("wire"), one machine ("cable"), a bridge with machines and
+ * others behind it, or a bridge that leads to machines and to the router ("shared").
  */
-export type Side = "wire" | "cable" | "bridge";
-export const SIDES: readonly Side[] = ["wire", "cable", "bridge"];
-const programName = (side: Side): string => `ananta_${side}`;
+export type Side = "wire" | "cable" | "bridge" | "shared";
+export const SIDES: readonly Side[] = ["wire", "cable", "bridge", "shared"];
+const SENDING = "ananta_sending";
+const FAMILY: ProgramFamily = {
+  handle: 0xa17a,
+  directions: Object.fromEntries(SIDES.map((side) => [`ananta_${side}`, "ingress"])),
+};
+
+/** Packets that a socket gets: those from the wire and from machines at a shared bridge have a socket each. */
+export type Filter = Exclude<Side, "shared"> | "unlifted" | "lifted";
 
 // Flags of an address, as in host.h.
 export const LOCATOR = 1;
@@ -25,10 +32,17 @@ export const SERVER = 2;
 export const GATEWAY = 4;
 export const MACHINE = 8;
 
-const SHARED_MAPS = ["flows", "records", "addresses", "muxes"] as const;
+/** Value of `skb->mark` of packets that the agent delivers to a bridge, as in host.h. */
+export const DELIVERED = 0x41;
+
+const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
+/** Maps of host-routes.h. Each process has its own. */
+const ROUTE_MAPS = ["routes", "hops", "routing"] as const;
+/** Maps that other objects share. */
+export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS] as const;
 /** Maps of connections.h. Programs of older agents lack them. */
 const CONNECTION_MAPS = ["endpoints", "connections", "log_state", "log_packets"] as const;
-const MAPS: ReadonlySet<string> = new Set([...SHARED_MAPS, ...CONNECTION_MAPS]);
+const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...CONNECTION_MAPS]);
 
 const BPF_F_IPV6 = 1 << 7;
 const OBJECT = programFile("host.bpf.o");
@@ -42,52 +56,41 @@ export class HostPrograms {
   readonly tookOver: boolean;
   readonly #addresses: BpfMap;
   readonly #hooks: HookKind;
-  /** Stays open, because `maps` has its descriptors. */
-  readonly #first: BpfObject;
-  #object: BpfObject;
+  readonly #keeper: HookKeeper;
 
   /** `uplink`: index of the interface at which an earlier agent may have left its programs. */
   constructor(uplink: number, hooks: HookKind = hookKind()) {
     this.#hooks = hooks;
-    const before = ingressHooks(uplink).flatMap((hook) => [...hook.mapsOf(programName("wire"))]);
-    const shared = new Map(before.filter(([name]) => MAPS.has(name)));
-    this.tookOver = SHARED_MAPS.every((name) => shared.has(name));
-    this.#first = loadHostObject(this.tookOver ? shared : new Map());
-    this.#object = this.#first;
-    this.maps = mapsOf(this.#first, SHARED_MAPS);
-    this.connectionMaps = mapsOf(this.#first, CONNECTION_MAPS);
-    this.#addresses = this.#object.map("addresses");
+    const kept = new Map([...attachedMaps(FAMILY, [uplink])].filter(([name]) => KEPT_MAPS.has(name)));
+    this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
+    const object = loadHostObject(this.tookOver ? kept : new Map());
+    this.maps = mapsOf(object, SHARED_MAPS);
+    this.connectionMaps = mapsOf(object, CONNECTION_MAPS);
+    this.#addresses = object.map("addresses");
+    const reload = (): BpfObject => loadHostObject(new Map([...this.maps, ...this.connectionMaps]));
+    this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
   }
 
-  /** Descriptor of the program that selects the agent's packets for a packet socket at such an interface. */
-  filter(side: Side): number {
-    return this.#object.program(`hears_${side}`);
+  /** Descriptor of the program that selects the agent's packets for a packet socket. */
+  filter(filter: Filter): number {
+    return this.#keeper.program(`hears_${filter}`);
   }
 
   /**
-   * Attaches the program to an interface. The kernel then translates known flows there, and drops its own copies of
-   * packets that only the agent handles.
+   * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and drops
+   * its own copies of packets that only the agent handles.
    */
-  attach(interfaceIndex: number, side: Side): void {
-    const own = new TcHook(interfaceIndex, "ingress", this.#hooks);
-    own.attach(this.#object.program(programName(side)), programName(side));
-    for (const hook of ingressHooks(interfaceIndex))
-      for (const other of SIDES) if (other !== side || hook.kind !== own.kind) hook.detach(programName(other));
+  keep(interfaceIndex: number, side: Side): PlaceAtHook {
+    return this.#keeper.keep(interfaceIndex, `ananta_${side}`);
   }
 
   detach(interfaceIndex: number): void {
-    for (const hook of ingressHooks(interfaceIndex)) for (const side of SIDES) hook.detach(programName(side));
+    this.#keeper.detach(interfaceIndex);
   }
 
-  placeOf(interfaceIndex: number, side: Side): PlaceAtHook {
-    return new TcHook(interfaceIndex, "ingress", this.#hooks).placeOf(programName(side));
-  }
-
-  /** Loads new programs with the same maps, because an attached program cannot be moved in front of others. */
-  reload(): void {
-    const before = this.#object;
-    this.#object = loadHostObject(new Map([...this.maps, ...this.connectionMaps]));
-    if (before !== this.#first) before.close();
+  /** Makes the kernel route the packets that this process writes to a new tap device. */
+  routeFrom(tapIndex: number): void {
+    new TcHook(tapIndex, "ingress", this.#hooks).attach(this.#keeper.program(SENDING), SENDING);
   }
 
   /**
@@ -110,7 +113,7 @@ export class HostPrograms {
 }
 
 /** Descriptors of an object's maps by name. */
-const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap<string, number> =>
+export const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap<string, number> =>
   new Map(names.map((name) => [name, object.map(name).fd]));
 
 /** Value of the programs' constant `ipv6_flag`. */
@@ -124,6 +127,15 @@ export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()):
 export function addressKey(words: AddressWords): DataView {
   const key = new DataView(new ArrayBuffer(16));
   writeAddress(key, 0, words);
+  return key;
+}
+
+/** Key of a prefix such as "10.0.0.0/8" in a trie (`struct prefix`). IPv4 prefixes lie within ::ffff:0:0/96. */
+export function prefixKey(prefix: string): DataView {
+  const [address = "", bits = "0"] = prefix.split("/");
+  const key = new DataView(new ArrayBuffer(20));
+  key.setUint32(0, Number(bits) + (address.includes(":") ? 0 : 96), true);
+  writeAddress(key, 4, addressWords(address)!); // the caller passes valid prefixes
   return key;
 }
 
@@ -142,11 +154,5 @@ export const nameOfKey = (key: DataView): string =>
  * Removes all programs that agents attached at matching interfaces of this network namespace. Returns the names of
  * these interfaces.
  */
-export function removeHostPrograms(isMeant: (interfaceName: string) => boolean): readonly string[] {
-  return interfaceNames().filter((name) => {
-    const hooks = isMeant(name) ? ingressHooks(interfaceIndex(name)) : [];
-    return hooks.flatMap((hook) => SIDES.filter((side) => hook.detach(programName(side)))).length > 0;
-  });
-}
-
-const ingressHooks = (index: number): readonly TcHook[] => HOOK_KINDS.map((kind) => new TcHook(index, "ingress", kind));
+export const removeHostPrograms = (isMeant: (interfaceName: string) => boolean): readonly string[] =>
+  removeFamily(FAMILY, isMeant);

@@ -35,9 +35,11 @@ struct flow_key {
 };
 struct flow {
   struct address address; // new source for packets from a machine, new destination for packets from the wire
-  // neighbour on `interface`; zero: the routing table decides. With `has_far_end` the Ethernet addresses of frames
-  struct address next_hop;
-  __u32 interface; // interface by which packets leave; 0: this server is the machine
+  union {
+    struct address next_hop; // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
+    __u64 chosen_hop;        // from a machine: epoch and place of its hop, see host-routes.h
+  };
+  __u32 interface; // from the wire: interface that leads to the machine; 0: this server is the machine
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
@@ -63,6 +65,10 @@ struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 16384); __uint(map
 // Outer source addresses that may send encapsulated packets.
 struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1024); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } muxes SEC(".maps");
 
+// Values of skb->mark. The program that reads one clears it.
+#define DELIVERED 0x41 // the agent, or a program in its place, sends the packet to a machine
+#define LIFTED 0x42    // a machine on a bridge has sent the packet, and it concerns a VIP (host-bridge.bpf.c)
+
 enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
 enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
@@ -83,6 +89,10 @@ struct hit {
   __u16 checksum; // of an inner IPv4 header
   __u8 outer_bytes, outer_is_ipv6, is_ipv6, is_congested, has_key, tcp_flags, tcp_bytes;
 };
+
+// Index of the interface at which the program runs. Without `volatile`, clang would create a pointer into the context,
+// which the verifier rejects.
+static __always_inline __u32 interface_of(struct __sk_buff *skb) { return ((volatile struct __sk_buff *)skb)->ifindex; }
 
 // Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Only tc programs can read
 // a packet in place, which needs no function call. Its first bytes are usually contiguous.
@@ -142,10 +152,16 @@ static __always_inline int is_tunnel_error(struct __sk_buff *skb, const struct i
 #define TCP_RST 4
 #define TCP_ACK 16
 
+static __always_inline bool has_flag(const struct address *address, __u32 flag) {
+  __u32 *what = bpf_map_lookup_elem(&addresses, address);
+  return what && *what & flag;
+}
+
 // Returns 0 if the packet is for the kernel, by its addresses.
 static __always_inline int is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
   __u32 *what = bpf_map_lookup_elem(&addresses, &ip->destination);
   if (side == WIRE) return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
+  if (side == BRIDGE && skb->mark == LIFTED) return 1;
   if (what && *what & GATEWAY) return 0;
   if (side == CABLE) return 1;
   what = bpf_map_lookup_elem(&addresses, &ip->source);
@@ -153,7 +169,8 @@ static __always_inline int is_for_agent(struct __sk_buff *skb, enum side side, c
 }
 
 // Looks up the flow of a packet. Returns 0 if the kernel cannot handle it.
-static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum access access, const struct ip *outer, struct hit *hit) {
+static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
+                                     const struct ip *outer, struct hit *hit) {
   struct ip inner = *outer;
   __u32 at = ETH_HLEN;
   if (!outer->is_whole) return 0;
@@ -166,8 +183,7 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
     if (outer->ecn == 3 && !inner.ecn) return 0; // RFC 6040: the agent drops it
     hit->outer_is_ipv6 = outer->is_ipv6, hit->is_congested = outer->ecn == 3;
     hit->key.at = outer->destination;
-  // volatile, because clang would otherwise create a pointer into the context, which the verifier rejects
-  } else if (side != WIRE) hit->key.at.word[3] = ((volatile struct __sk_buff *)skb)->ifindex;
+  } else if (side != WIRE) hit->key.at.word[3] = from;
   at += inner.bytes;
   hit->is_ipv6 = inner.is_ipv6, hit->checksum = inner.checksum;
   if (inner.protocol == IPPROTO_TCP) {
@@ -193,8 +209,9 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
   return hit->record && hit->record->version == hit->flow->version;
 }
 
-// Decides who handles a packet. Sets `hit` if the result is KNOWN.
-static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side, enum access access, struct hit *hit) {
+// Decides who handles a packet. Sets `hit` if the result is KNOWN. `from`: interface index in a machine's flows.
+static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
+                                          struct hit *hit) {
   struct ip ip;
   hit->has_key = 0;
   // a packet of a VLAN interface, or for another network card
@@ -211,7 +228,7 @@ static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side,
   ip.inner_family = side == WIRE ? read_tunnel(skb, access, &ip) : 0;
   int is_mostly_known = side == CABLE || ip.inner_family;
   if (!is_mostly_known && !is_for_agent(skb, side, &ip)) return NOT_OURS;
-  if (find_flow(skb, side, access, &ip, hit)) return KNOWN;
+  if (find_flow(skb, side, access, from, &ip, hit)) return KNOWN;
   return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;
 }
 
@@ -251,19 +268,4 @@ static __always_inline int translate(struct __sk_buff *skb, const struct hit *hi
   folded = (folded & 0xffff) + (folded >> 16);
   ends.checksum = ~(folded + (folded >> 16));
   return bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, check), &ends.checksum, sizeof ends - 2, 0);
-}
-
-static __always_inline int leave(struct __sk_buff *skb, const struct hit *hit) {
-  struct flow *flow = hit->flow;
-  if (!flow->interface) return TC_ACT_OK; // to this server's own network stack, without running further programs
-  if (flow->has_far_end)
-    return bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0) ? TC_ACT_SHOT : bpf_redirect_peer(flow->interface, 0);
-  if (!flow->next_hop.word[3]) return bpf_redirect_neigh(flow->interface, 0, 0, 0);
-  struct bpf_redir_neigh next = {};
-  next.nh_family = 2; // AF_INET
-  if (hit->is_ipv6) {
-    next.nh_family = 10; // AF_INET6
-    __builtin_memcpy(next.ipv6_nh, &flow->next_hop, 16);
-  } else next.ipv4_nh = flow->next_hop.word[3];
-  return bpf_redirect_neigh(flow->interface, &next, sizeof next, 0);
 }

@@ -52,23 +52,17 @@ export interface MachineInterfaces {
   readonly frame: FrameAddresses | null;
 }
 
-export interface NextHops {
-  readonly interface: number;
-  /** Next hops by family of the packet; null: the kernel's routing table decides. */
-  readonly ipv4: AddressWords | null;
-  readonly ipv6: AddressWords | null;
-}
-
 const NOWHERE: AddressWords = [0, 0, 0, 0];
+/** Way of a machine's packets. The programs choose their hop themselves (`host-routes.h`). */
+const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
 export class KnownFlows implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
   readonly #muxes: BpfMap;
-  #router: NextHops;
   readonly tookOver: boolean;
   readonly #machines = new Map<number, MachineInterfaces>();
-  /** Machines whose known flows the kernel still sends on their former way, to the machine or to the router. */
+  /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
   readonly #key = new DataView(new ArrayBuffer(KEY_BYTES));
   readonly #flow = new DataView(new ArrayBuffer(FLOW_BYTES));
@@ -84,26 +78,13 @@ export class KnownFlows implements KernelFlows {
   #hasNewMachines = false;
 
   /** `connections`: null if the kernel translates known flows only. */
-  constructor(
-    { maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">,
-    router: NextHops,
-    connections: NewConnections | null = null,
-  ) {
+  constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null) {
     this.#connections = connections;
     this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all four
     this.#muxes = new BpfMap(maps.get("muxes")!);
-    this.#router = router;
     this.tookOver = tookOver;
     this.records = new Uint32Array(mapMemory(RECORDS * RECORD_WORDS * 4, maps.get("records")).bytes);
     if (tookOver) readMap(this.#muxes.fd, { keyBytes: 16, valueBytes: 4 }, (key) => this.#noteMux(key));
-  }
-
-  /** Sets the next hops for packets to the outside. */
-  setRouter(router: NextHops): void {
-    const before = this.#router.interface;
-    this.#router = router;
-    if (before !== router.interface) this.#forgetInterface(before);
-    this.#updateEndpoints();
   }
 
   /**
@@ -151,7 +132,7 @@ export class KnownFlows implements KernelFlows {
     key.setUint16(ENDPOINT_KEY.port, vipPort);
     const value = new DataView(new ArrayBuffer(ENDPOINT_BYTES));
     writeTranslation(value, ENDPOINT.in, dip, dipPort, hopTo(machine));
-    writeTranslation(value, ENDPOINT.out, vip, vipPort, this.#hopOut(vip));
+    writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
     value.setUint32(ENDPOINT.mss, mssBytes, true);
     return { key, value };
@@ -163,7 +144,7 @@ export class KnownFlows implements KernelFlows {
     const value = this.#flow;
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
-    this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, this.#hopOut(flow.remote));
+    this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED);
     this.#put(this.#fromWire(flow), flow.dip, flow.dipPort, hopTo(machine));
     return true;
   }
@@ -188,27 +169,14 @@ export class KnownFlows implements KernelFlows {
     this.#rerouted = [];
     const changed: (readonly [key: DataView, value: DataView])[] = [];
     this.#walk((key, value) => {
+      if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0) return;
       const address = readAddress(value, FLOW.address);
-      let hop: Hop;
-      if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0) {
-        hop = this.#hopOut(readAddress(key, KEY.destination));
-        if (String(readAddress(value, FLOW.nextHop)) === String(hop.neighbour)) return;
-      } else {
-        const machine = machines.get(nameOf(value.getUint32(FLOW.interface, true), address));
-        if (machine === undefined) return;
-        hop = hopTo(machine);
-      }
-      writeTranslation(value, 0, address, value.getUint16(FLOW.port), hop);
+      const machine = machines.get(nameOf(value.getUint32(FLOW.interface, true), address));
+      if (machine === undefined) return;
+      writeTranslation(value, 0, address, value.getUint16(FLOW.port), hopTo(machine));
       changed.push([copyOf(key), copyOf(value)]);
     });
     for (const [key, value] of changed) this.#append(key, value);
-  }
-
-  /** Way to the outside for packets to this address, or from it. */
-  #hopOut(address: AddressWords): Hop {
-    const { interface: index, ipv4, ipv6 } = this.#router;
-    const isIpv4 = isIpv4Words(address[0], address[1], address[2]);
-    return { interface: index, neighbour: (isIpv4 ? ipv4 : ipv6) ?? NOWHERE };
   }
 
   forget(dipId: number, flow: KnownFlow): void {

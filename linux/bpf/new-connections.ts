@@ -37,7 +37,7 @@ export interface EndpointRecord {
 }
 
 export interface LoggedPacket {
-  /** Index of the interface that received the packet. */
+  /** Index of the interface that received a machine's packet; 0: it came from the wire. */
   interface: number;
   /** Length of the IP packet, of which the log has only the headers. */
   length: number;

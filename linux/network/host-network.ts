@@ -78,6 +78,7 @@ export class HostNetwork {
   /** True if something has changed since the last round of look-ups began. */
   #isOutdated = false;
   #haveRoutesChanged = false;
+  #routeChanges = 0;
   #isClosed = false;
 
   constructor(clock: Clock) {
@@ -92,6 +93,7 @@ export class HostNetwork {
     this.#routeEvents.listen(() => {
       this.#routeEvents.takeNotifications();
       this.#haveRoutesChanged = true;
+      this.#routeChanges++;
       this.#reviewSoon();
     });
   }
@@ -99,6 +101,16 @@ export class HostNetwork {
   /** Do not keep the view: it is replaced after lost notifications. */
   get view(): NetworkView {
     return this.#view;
+  }
+
+  /** Number of times that notifications have announced other routes. */
+  get routeChanges(): number {
+    return this.#routeChanges;
+  }
+
+  /** Brings the view up to date at once, without waiting for the event loop. */
+  refresh(): void {
+    this.#takeEvents();
   }
 
   /** Calls `changed` after every change, relevant or not. Returns a function that ends this. */

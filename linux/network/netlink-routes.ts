@@ -31,10 +31,10 @@ export interface Route {
 
 type Kernel = Pick<NetlinkSocket, "tryAsk">;
 
-const RTM_GETROUTE = 26;
+export const RTM_GETROUTE = 26;
 const RTM_GETNEXTHOP = 106;
 const RTM_F_FIB_MATCH = 0x2000;
-const RTMSG_BYTES = 12;
+export const RTMSG_BYTES = 12;
 const NHMSG_BYTES = 8;
 const RTN_UNICAST = 1;
 const RTN_LOCAL = 2;
@@ -55,7 +55,11 @@ const NHA = { id: 1, group: 2, link: 5, gateway: 6 } as const;
 /** Returns null if there is no route, or one that discards packets. */
 export function askRoute(kernel: Kernel, query: RouteQuery): Route | null {
   const body = kernel.tryAsk(routeRequest(query))?.[0]?.body;
-  if (body === undefined) return null;
+  return body === undefined ? null : routeIn(kernel, body);
+}
+
+/** Reads the body of a message about a route. Returns null for a route that discards packets. */
+export function routeIn(kernel: Kernel, body: DataView): Route | null {
   const type = body.getUint8(7);
   if (type === RTN_LOCAL) return { isLocal: true, hops: [], mtuBytes: null };
   if (type !== RTN_UNICAST) return null;

@@ -43,6 +43,8 @@ export interface NetlinkRequest {
   readonly type: number;
   readonly flags?: number;
   readonly body: Uint8Array;
+  /** Number of answers after which the rest of a dump stays unread. The socket must then be closed. */
+  readonly answersMax?: number;
 }
 
 export class NetlinkError extends Error {
@@ -78,6 +80,7 @@ export class NetlinkSocket {
   ask(request: NetlinkRequest): readonly NetlinkMessage[] {
     for (let attempt = 1; ; attempt++) {
       const answers = this.#askOnce(request);
+      if (answers.length === request.answersMax) return answers;
       if (attempt === DUMP_ATTEMPTS || answers.every(({ flags = 0 }) => (flags & NLM_F_DUMP_INTR) === 0))
         return answers;
     }
@@ -93,7 +96,7 @@ export class NetlinkSocket {
     }
   }
 
-  #askOnce({ type, flags = 0, body }: NetlinkRequest): readonly NetlinkMessage[] {
+  #askOnce({ type, flags = 0, body, answersMax = Infinity }: NetlinkRequest): readonly NetlinkMessage[] {
     const isDump = (flags & NLM_F_DUMP) === NLM_F_DUMP;
     const message = new Uint8Array(NETLINK_HEADER_BYTES + body.length);
     const view = new DataView(message.buffer);
@@ -112,7 +115,7 @@ export class NetlinkSocket {
           if (errno === 0) return answers;
           throw new NetlinkError(type, errno);
         }
-        answers.push(answer);
+        if (answers.push(answer) === answersMax) return answers;
       }
     }
   }

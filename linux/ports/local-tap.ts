@@ -4,8 +4,10 @@
  * however it ends.
  */
 import { execFileSync } from "node:child_process";
-import { constants, openSync, writeFileSync } from "node:fs";
+import { constants, openSync } from "node:fs";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import { unsentPacketsOf } from "../network/interfaces.js";
+import { ipBatch } from "../network/own-addresses.js";
 import type { Segmentation } from "./port.js";
 import { checked, close, ifNameToIndex, ioctl, read, write } from "../system.js";
 import { finishChecksum, isSuperPacket, VNET_BYTES, writeSegmentation } from "./vnet-header.js";
@@ -34,11 +36,13 @@ export class LocalTap {
   readonly #outView = new DataView(this.#out.buffer);
   /** Length of a received packet in `#in` that had no room in the last batch; 0: none. */
   #kept = 0;
-  /** Number of packets that the kernel refused. */
-  unsent = 0;
+  #unsent = 0;
+  #dropped = 0;
+  readonly #name: string;
 
   /** Throws if another process has a device of this name, or if the kernel supports none. */
   constructor(name: string) {
+    this.#name = name;
     this.fd = openSync("/dev/net/tun", constants.O_RDWR | constants.O_NONBLOCK);
     try {
       const request = new DataView(new ArrayBuffer(40)); // struct ifreq
@@ -47,8 +51,7 @@ export class LocalTap {
       checked(`tap device ${name}`, ioctl(this.fd, TUNSETIFF, request));
       // The argument is the value itself, not a pointer.
       checked("TUNSETOFFLOAD", ioctl(this.fd, TUNSETOFFLOAD, BigInt(TAKES_SEGMENTS)));
-      // the kernel has nothing of its own to say there
-      writeFileSync(`/proc/sys/net/ipv6/conf/${name}/disable_ipv6`, "1");
+      ipBatch([`link set ${name} addrgenmode none`]); // the kernel then sends no IPv6 packets of its own there
       execFileSync("ip", ["link", "set", name, "arp", "off", "txqueuelen", `${QUEUE_PACKETS}`, "up"]);
       this.index = ifNameToIndex(name);
     } catch (caught) {
@@ -94,7 +97,26 @@ export class LocalTap {
     if (isSuperPacket(batch.view, offset, how)) writeSegmentation(view, 0, batch.view, offset, how);
     view.setUint16(VNET_BYTES + 12, batch.view.getUint8(offset) >>> 4 === 4 ? 0x0800 : 0x86dd);
     this.#out.set(batch.arena.subarray(offset, offset + length), HEAD_BYTES);
-    if (write(this.fd, this.#out, HEAD_BYTES + length) < 0) this.unsent++;
+    if (write(this.fd, this.#out, HEAD_BYTES + length) < 0) this.#unsent++;
+  }
+
+  /** First four bytes of the Ethernet header of the last packet that was read. */
+  get firstWord(): number {
+    return this.#inView.getUint32(VNET_BYTES);
+  }
+
+  /** Number of packets that the kernel refused since the last call. */
+  takeUnsent(): number {
+    const unsent = this.#unsent;
+    this.#unsent = 0;
+    return unsent;
+  }
+
+  /** Number of packets that found the device's queue full since the last call. */
+  takeDropped(): number {
+    const before = this.#dropped;
+    this.#dropped = Math.max(before, unsentPacketsOf(this.#name));
+    return this.#dropped - before;
   }
 
   close(): void {

@@ -2,12 +2,11 @@
  * Port for one interface with a packet socket. This process receives and sends IP packets, and writes their Ethernet
  * headers.
  */
-import { readFileSync } from "node:fs";
 import type { IpAddress } from "../../core/brands.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { MAC_BYTES, macOf, Neighbour } from "../network/neighbour.js";
 import { PacketSocket } from "./packet-socket.js";
-import type { Port, Segmentation } from "./port.js";
+import type { Port, PortLosses, Segmentation } from "./port.js";
 import { onReadable } from "../system.js";
 
 const FRAMES = 2_048;
@@ -20,6 +19,8 @@ export interface PacketPortOptions {
   readonly index: number;
   /** Descriptor of a BPF program that selects the packets to receive. */
   readonly filter: number;
+  /** See `PacketSocketOptions`. */
+  readonly mark?: number | undefined;
 }
 
 export class PacketPort implements Port {
@@ -30,12 +31,16 @@ export class PacketPort implements Port {
   readonly #header = new Uint8Array(14);
   #stopWaiting: (() => void) | null = null;
   /** Number of packets to a neighbour with an unknown hardware address. */
-  unresolved = 0;
+  #unresolved = 0;
 
-  constructor({ interface: name, index, filter }: PacketPortOptions) {
+  constructor({ interface: name, index, filter, mark }: PacketPortOptions) {
     this.#interface = name;
-    this.#header.set(macOf(readFileSync(`/sys/class/net/${name}/address`, "latin1")), MAC_BYTES);
-    this.#socket = new PacketSocket({ interface: index, frames: FRAMES, filter });
+    this.#socket = new PacketSocket({ interface: index, frames: FRAMES, filter, mark });
+  }
+
+  /** Sets the interface's own hardware address, as text. */
+  setMac(mac: string): void {
+    this.#header.set(macOf(mac).subarray(0, MAC_BYTES), MAC_BYTES);
   }
 
   /** Sets the neighbour for packets with this link and family. Null: they are dropped. */
@@ -67,7 +72,7 @@ export class PacketPort implements Port {
     const isIpv6 = batch.view.getUint8(batch.offsets[index]!) >>> 4 === 6; // index < count, also below
     const mac = this.#neighbours.get(placeOf(batch.links[index]!, isIpv6))?.mac ?? null;
     if (mac === null) {
-      this.unresolved++;
+      this.#unresolved++;
       return;
     }
     const header = this.#header;
@@ -81,19 +86,14 @@ export class PacketPort implements Port {
     this.#socket.flush();
   }
 
-  /** True: taps of the interface see packets that this port sends. */
-  set isVisible(isVisible: boolean) {
-    this.#socket.isVisible = isVisible;
-  }
-
-  /** Number of packets that were lost here in both directions since the last call. */
-  takeLost(): number {
-    const { unsent, truncated } = this.#socket;
-    const lost = this.#socket.statistics().drops + unsent + truncated + this.unresolved;
-    this.#socket.unsent = 0;
-    this.#socket.truncated = 0;
-    this.unresolved = 0;
-    return lost;
+  takeLost(losses: PortLosses): void {
+    const socket = this.#socket;
+    losses.queue_full += socket.statistics().drops + socket.truncated;
+    losses.not_sent += socket.unsent;
+    losses.no_neighbour += this.#unresolved;
+    socket.unsent = 0;
+    socket.truncated = 0;
+    this.#unresolved = 0;
   }
 
   close(): void {

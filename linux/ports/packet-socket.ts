@@ -6,7 +6,8 @@
  *     up to 2 KiB    by the rings: no system call to read, one to send a batch
  *     longer         ring entry marked "copied", and the packet itself by one system call
  *
- * The kernel sees every packet too: a tc program drops what is not its business (`host.bpf.c`).
+ * Packets leave through the interface's qdisc. Only on that way does the kernel do the work of offloads that the card
+ * lacks. The kernel sees every packet too: a tc program drops what is not its business (`host.bpf.c`).
  */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import {
@@ -31,6 +32,7 @@ const SOCK_RAW = 3;
 const ETH_P_ALL = 0x0003;
 const SOL_SOCKET = 1;
 const SO_RCVBUFFORCE = 33;
+const SO_MARK = 36;
 const SO_ATTACH_BPF = 50;
 const SOL_PACKET = 263;
 const PACKET_RX_RING = 5;
@@ -40,7 +42,6 @@ const PACKET_VERSION = 10;
 const PACKET_TX_RING = 13;
 const PACKET_LOSS = 14;
 const PACKET_VNET_HDR = 15;
-const PACKET_QDISC_BYPASS = 20;
 const PACKET_IGNORE_OUTGOING = 23;
 const TPACKET_V2 = 1;
 const TP_STATUS_USER = 1 << 0;
@@ -68,6 +69,8 @@ export interface PacketSocketOptions {
   readonly roomBytes?: number;
   /** Descriptor of a BPF program that says which packets come, or a function that sets a filter of the socket. */
   readonly filter: number | ((fd: number) => void);
+  /** Value of `skb->mark` of the packets that are sent. Default: none. */
+  readonly mark?: number | undefined;
 }
 
 export const NOT_CUT: Segmentation = { kind: 0, segmentBytes: 0 };
@@ -94,7 +97,7 @@ export class PacketSocket {
   /** True if the packet that was received last left by the interface. Most filters accept only packets that arrive. */
   isOutgoing = false;
 
-  constructor({ interface: index, frames, filter, roomBytes = 16 << 20 }: PacketSocketOptions) {
+  constructor({ interface: index, frames, filter, mark, roomBytes = 16 << 20 }: PacketSocketOptions) {
     this.#count = frames;
     const address = new DataView(new ArrayBuffer(20)); // struct sockaddr_ll
     address.setUint16(0, AF_PACKET, true);
@@ -105,7 +108,6 @@ export class PacketSocket {
     try {
       checked("socket AF_PACKET", this.fd);
       option(this.#longFd, "PACKET_VNET_HDR", PACKET_VNET_HDR, one);
-      option(this.#longFd, "PACKET_QDISC_BYPASS", PACKET_QDISC_BYPASS, one);
       checked(`bind AF_PACKET to interface ${index}`, bind(this.#longFd, address, 20));
 
       option(this.fd, "PACKET_VERSION", PACKET_VERSION, new Int32Array([TPACKET_V2]));
@@ -118,7 +120,8 @@ export class PacketSocket {
       const request = new Uint32Array([BLOCK_BYTES, (frames * FRAME_BYTES) / BLOCK_BYTES, FRAME_BYTES, frames]);
       option(this.fd, "PACKET_RX_RING", PACKET_RX_RING, request);
       option(this.fd, "PACKET_TX_RING", PACKET_TX_RING, request);
-      option(this.fd, "PACKET_QDISC_BYPASS", PACKET_QDISC_BYPASS, one);
+      for (const fd of mark === undefined ? [] : [this.fd, this.#longFd])
+        checked("SO_MARK", setsockopt(fd, SOL_SOCKET, SO_MARK, Int32Array.of(mark ?? 0), 4));
       const room = new Int32Array([roomBytes]);
       checked("SO_RCVBUFFORCE", setsockopt(this.fd, SOL_SOCKET, SO_RCVBUFFORCE, room, 4));
       if (typeof filter === "function") filter(this.fd);
@@ -227,15 +230,6 @@ export class PacketSocket {
       this.#retry = null;
       this.flush();
     }, RETRY_MS);
-  }
-
-  /**
-   * Sends packets in the usual way of the kernel, so that other packet sockets of the interface see them, too. By
-   * default they go straight to the driver, which is faster.
-   */
-  set isVisible(isVisible: boolean) {
-    const bypass = new Int32Array([isVisible ? 0 : 1]);
-    for (const fd of [this.fd, this.#longFd]) option(fd, "PACKET_QDISC_BYPASS", PACKET_QDISC_BYPASS, bypass);
   }
 
   /** Packets of the kernel, and those of them that found the ring full, since the last call. */

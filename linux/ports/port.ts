@@ -11,6 +11,12 @@ export const DATAGRAMS = 5;
 
 export const isOfTcp = ({ kind }: Segmentation): boolean => kind !== 0 && kind !== DATAGRAMS;
 
+/** Numbers of packets that a host has lost outside its pipeline, by reason. */
+export type PortLosses = Record<
+  "queue_full" | "not_sent" | "no_neighbour" | "no_route" | "too_long" | "not_rewritten",
+  number
+>;
+
 /** Input and output of IP packets: the uplink, a machine's interface, or this server's own network stack. */
 export interface Port {
   /** Begins to call `arrived` from the event loop whenever there are packets to receive. */

@@ -29,7 +29,7 @@ async function idleAgent(world: VirtualWorld, io: Partial<PacketIo>): Promise<Ag
       setDips: () => undefined,
       send: () => undefined,
       stop: () => undefined,
-      counters: { badFrames: 0, unknownNic: 0, lost: 0 },
+      counters: { badFrames: 0, unknownNic: 0, lost: {} },
       ...io,
     },
     layout: SMALL_LAYOUT,

@@ -122,6 +122,7 @@ export class BareAgent {
     this.#catchUp();
     const nowMs = this.#clock.nowMs();
     this.io.cutsSegments = this.dataplane.encapsulates(nowMs);
+    this.dataplane.setFabricMtu(this.io.mtuBytes);
     this.dataplane.tick(nowMs, this.#out);
     this.health.tick(nowMs, this.#out);
     this.#send();

@@ -7,7 +7,8 @@ import type { DipId, VipId } from "../../core/brands.js";
 import { createRandom, type Random } from "../../core/random.js";
 import type { HostChange, HostItem } from "../../dataplane/host-items.js";
 import type { BpfObject } from "../../linux/bpf/bpf.js";
-import { addressKey, loadHostObject, LOCATOR, MACHINE } from "../../linux/bpf/host-programs.js";
+import { addressKey, loadHostObject, LOCATOR, MACHINE, mapsOf, SHARED_MAPS } from "../../linux/bpf/host-programs.js";
+import { HostRouteMaps } from "../../linux/bpf/host-route-maps.js";
 import { KnownFlows } from "../../linux/bpf/known-flows.js";
 import { NewConnections } from "../../linux/bpf/new-connections.js";
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
@@ -88,14 +89,15 @@ class HostKernel {
   translated = 0;
 
   constructor() {
-    const maps = new Map(["flows", "records", "addresses", "muxes"].map((name) => [name, this.#object.map(name).fd]));
+    const maps = mapsOf(this.#object, SHARED_MAPS);
+    const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
+    new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     const addresses = this.#object.map("addresses");
     for (const address of [DIP, wide(DIP), FAMILIES.ipv6.locator])
       addresses.set(addressKey(addressWords(address)!), Uint32Array.of(LOCATOR | MACHINE));
-    const router = { interface: INTERFACE, ipv4: addressWords("10.9.0.1")!, ipv6: null };
     const names = ["endpoints", "connections", "log_state", "log_packets"];
     this.#connections = new NewConnections(new Map(names.map((name) => [name, this.#object.map(name).fd])));
-    this.flows = new KnownFlows({ maps, tookOver: false }, router, this.#connections);
+    this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
     for (const [dipId, address] of [
       [1, DIP],
       [2, wide(DIP)],

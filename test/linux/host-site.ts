@@ -54,6 +54,7 @@ export const CONFIG: LinuxIoConfig = {
   router: "10.9.0.1" as IpAddress,
   routerIpv6: "fd00:9::1" as IpAddress,
   mtuBytes: 1_500,
+  given: { mtu: 1_500 },
   gateways: [],
   fast: true,
 };

@@ -11,7 +11,6 @@ import type { AddressWords } from "../../packet/ipv6.js";
 import { isRoot } from "./namespace.js";
 
 const words = (address: string): AddressWords => addressWords(address)!;
-const ROUTER = { interface: 2, ipv4: words("10.9.0.1"), ipv6: null };
 const MACHINE: MachineInterfaces = { from: 7, to: 7, address: words("10.1.0.1"), frame: null };
 const FLOW = {
   ...{ protocol: 6, locator: words("10.1.0.1"), dip: words("10.1.0.1"), dipPort: 8_080 },
@@ -26,9 +25,9 @@ afterAll(() => {
   if (isRoot) host.close();
 });
 
-const processOf = (tookOver: boolean, object = host, router = ROUTER): KnownFlows => {
+const processOf = (tookOver: boolean, object = host): KnownFlows => {
   const maps = new Map(["flows", "records", "muxes"].map((name) => [name, object.map(name).fd]));
-  return new KnownFlows({ maps, tookOver }, router);
+  return new KnownFlows({ maps, tookOver });
 };
 
 /** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
@@ -63,29 +62,6 @@ it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (
   expect(directWays(), "another interface").toEqual([]);
 });
 
-it.skipIf(!isRoot)("go to the new router if it changes with a restart (needs root)", () => {
-  const routers = (): readonly number[] => {
-    const found: number[] = [];
-    readMap(host.map("flows").fd, { keyBytes: 56, valueBytes: 48 }, (key, value) => {
-      if (key.getUint32(52, true) === 6) found.push(value.getInt32(28));
-    });
-    return found;
-  };
-  const first = processOf(false);
-  first.connect(1, MACHINE);
-  first.add(7, first.records[7 * RECORD_WORDS]!, 1, FLOW);
-  first.flush();
-  expect(routers()).toEqual([ROUTER.ipv4[3]]);
-
-  const router = { ...ROUTER, ipv4: words("10.9.0.9") };
-  const second = processOf(true, host, router);
-  second.connect(1, MACHINE);
-  second.flush();
-  expect(routers()).toEqual([router.ipv4[3]]);
-  expect(second.inherited()).toMatchObject([{ record: 7 }]);
-  second.disconnect(1);
-});
-
 it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which can be tried again (needs root)", () => {
   const object = new BpfObject(programFile("host.bpf.o"), Uint32Array.of(0, 0), new Map(), { flows: 3 });
   try {
@@ -113,7 +89,7 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
   const mapsOf = (...names: readonly string[]): ReadonlyMap<string, number> =>
     new Map(names.map((name) => [name, host.map(name).fd]));
   const connections = new NewConnections(mapsOf("endpoints", "connections", "log_state", "log_packets"));
-  const flows = new KnownFlows({ maps: mapsOf("flows", "records", "muxes"), tookOver: false }, ROUTER, connections);
+  const flows = new KnownFlows({ maps: mapsOf("flows", "records", "muxes"), tookOver: false }, connections);
   const dipIds = [1, 2, 3];
   const { locator, vip, vipPort, dip, dipPort } = FLOW;
   flows.setEndpoints(

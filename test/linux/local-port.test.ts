@@ -11,6 +11,7 @@ import { addressKey, loadHostObject, SERVER } from "../../linux/bpf/host-program
 import { HostNetwork } from "../../linux/network/host-network.js";
 import { LocalPort } from "../../linux/ports/local-port.js";
 import type { Segmentation } from "../../linux/ports/port.js";
+import { ifNameToIndex } from "../../linux/system.js";
 import { addressWords } from "../../packet/address-words.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import { createPacketHeader } from "../../packet/ipv4.js";
@@ -36,7 +37,8 @@ function server(address: string, addressIpv6: string, router: string, routerIpv6
   const maps = new Map(["flows", "records", "addresses", "muxes"].map((name) => [name, host.map(name).fd]));
   const own = [address, addressIpv6];
   for (const text of own) host.map("addresses").set(addressKey(addressWords(text)!), Uint32Array.of(SERVER));
-  const port = new LocalPort({ uplink: "up0", maps, reserved: RESERVED_ADDRESSES, network: HostNetwork.shared });
+  const port = new LocalPort({ maps, reserved: RESERVED_ADDRESSES, network: HostNetwork.shared });
+  port.keep(ifNameToIndex("up0"), []);
   port.setRules({ outbound: new Set(own as IpAddress[]), vips: new Set(), inside: new Set() });
   return port;
 }

@@ -7,16 +7,17 @@ import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";
 import type { IpAddress } from "../../core/brands.js";
 import { BpfObject } from "../../linux/bpf/bpf.js";
 import { addressKey, loadHostObject, SERVER } from "../../linux/bpf/host-programs.js";
-import { LOCAL_OBJECT, LocalMaps } from "../../linux/ports/local-port.js";
+import { LOCAL_OBJECT } from "../../linux/ports/local-port.js";
+import { LocalMaps } from "../../linux/bpf/host-ways.js";
 import { addressWords } from "../../packet/address-words.js";
 import { buildIpv6Packet } from "../../packet/build.js";
 import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../packet/ipv4.js";
-import { TCP_ACK, TCP_SYN } from "../../packet/tcp.js";
+import { TCP_ACK, TCP_RST, TCP_SYN } from "../../packet/tcp.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { runTc } from "./run-program.js";
 
 const FROM_AGENT = 0x41;
-const FLAGS = { SYN: TCP_SYN, "SYN-ACK": TCP_SYN | TCP_ACK, ACK: TCP_ACK } as const;
+const FLAGS = { SYN: TCP_SYN, "SYN-ACK": TCP_SYN | TCP_ACK, ACK: TCP_ACK, "RST-ACK": TCP_RST | TCP_ACK } as const;
 
 interface Family {
   readonly server: string;
@@ -96,7 +97,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
   const byVip = (packet: Uint8Array): void => {
     const { action, mark } = runTc(local.program("ananta_arriving"), packet);
     expect([action, mark]).toEqual(["redirect", FROM_AGENT]);
-    expect(runTc(local.program("ananta_calling"), packet, FROM_AGENT)).toMatchObject({ action: "next", mark: 0 });
+    expect(runTc(local.program("ananta_calling"), packet, FROM_AGENT)).toMatchObject({ action: "pass", mark: 0 });
   };
   const directly = (packet: Uint8Array): void => {
     expect(runTc(local.program("ananta_calling"), packet).action).toBe("next");
@@ -125,6 +126,42 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       expect(sends(udp(server, 53, client, port))).toBe("agent");
       directly(udp(client, port, server, 53));
       expect(sends(udp(server, 53, client, port))).toBe("next");
+    });
+
+    it("stay on the path of an open connection when its client calls the other address from the same port", () => {
+      rules(false);
+      byVip(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("agent");
+      directly(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "ACK"))).toBe("agent");
+      port++;
+      directly(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("next");
+      byVip(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "ACK"))).toBe("next");
+    });
+
+    it("stay on the direct path when a late segment of an earlier connection comes through the VIP", () => {
+      rules(false);
+      byVip(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("agent");
+      directly(tcp(client, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("next");
+      byVip(tcp(client, port, server, 80, "ACK"));
+      expect(sends(tcp(server, 80, client, port, "ACK"))).toBe("next");
+    });
+
+    it("refuse a connection to a closed port on the path that it came", () => {
+      rules(false);
+      byVip(tcp(client, port, server, 81, "SYN"));
+      expect(sends(tcp(server, 81, client, port, "RST-ACK"))).toBe("agent");
+      directly(tcp(client, port, server, 81, "SYN"));
+      expect(sends(tcp(server, 81, client, port, "RST-ACK"))).toBe("next");
+    });
+
+    it("are not changed with outbound NAT if a MUX on the server sends them", () => {
+      rules(true);
+      for (const to of [4_754, 46_802]) expect(sends(udp(server, port, client, to))).toBe("next");
     });
 
     it("leave with the server's own address without outbound NAT, also to a VIP", () => {

@@ -59,7 +59,7 @@ export interface KnownParts {
   readonly direct: DirectFlows;
   readonly reserved: ReservedAddresses;
   /** See `AgentDataplaneOptions`. */
-  readonly fabricMtuBytes: number;
+  fabricMtuBytes: number;
 }
 
 export class KnownFlows {
@@ -207,6 +207,11 @@ export class KnownFlows {
     this.#updateEndpoints();
     if (this.#kernel === null || scopes.length === 0) return;
     for (const entry of this.#entryOf) if (entry !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
+  }
+
+  setFabricMtu(bytes: number): void {
+    this.#parts.fabricMtuBytes = bytes;
+    this.#updateEndpoints();
   }
 
   /** Adds all suitable flows, also young ones. Call it before the process ends. */

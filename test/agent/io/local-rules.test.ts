@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest";
-import { LocalServer } from "../../../agent/io/local-server.js";
+import { RuleKeeper } from "../../../agent/io/rule-keeper.js";
 import { localRules } from "../../../agent/io/local-rules.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../core/brands.js";
 import type { HostItem } from "../../../dataplane/host-items.js";
-import type { LocalRules } from "../../../linux/ports/local-port.js";
+import type { LocalRules } from "../../../linux/bpf/host-ways.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;
@@ -63,10 +63,10 @@ describe("rules of a server that is a DIP itself", () => {
     const { time, clock } = virtualTime();
     const set: LocalRules[] = [];
     let subnet = "10.9.0.0/24";
-    const port = { setRules: (rules: LocalRules) => void set.push(rules) };
-    const server = new LocalServer({
+    const programs = { setRules: (rules: LocalRules) => void set.push(rules) };
+    const server = new RuleKeeper({
       clock,
-      port,
+      programs,
       destinations: { known: () => new Set(), find: () => Promise.resolve(new Set([subnet])) },
     });
     server.setDips([{ tenant: "default", address: ip("10.9.0.2"), locator: ip("10.9.0.2"), nic: null }]);

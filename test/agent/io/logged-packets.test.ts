@@ -17,7 +17,7 @@ it("ends although the kernel adds packets as fast as it reads them", () => {
       return { interface: read === 1 ? UPLINK + 1 : UPLINK, length: head.length, seen, head };
     },
   };
-  const logged = new LoggedPackets(log, new Map([[UPLINK, { side: "wire", dips: { link: () => 0 } }]]));
+  const logged = new LoggedPackets(log, (index) => (index === UPLINK ? null : undefined));
   const passed: Uint8Array[] = [];
   logged.pass((batch) => passed.push(...packetsOf(batch)));
   expect(read).toBe(1_000);

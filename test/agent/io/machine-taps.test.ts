@@ -8,11 +8,10 @@ const NO_INTERFACE = 0x7fff_ffff;
 
 it("a machine whose interface has just gone has no tap, and costs no file descriptors", () => {
   const taps = new MachineTaps();
-  const port = { isVisible: false } as unknown as PacketPort;
+  const port = {} as unknown as PacketPort;
   const places = new Map([[1 as DipId, { index: NO_INTERFACE, port, machine: null }]]);
   const open = (): number => readdirSync("/proc/self/fd").length;
   const before = open();
   for (let tick = 0; tick < 10; tick++) expect(taps.update(places).size).toBe(0);
   expect(open()).toBe(before);
-  expect(port.isVisible).toBe(false);
 });

@@ -1,14 +1,12 @@
 /**
- * This server itself as a machine behind VIPs: the port to its own network stack, and the rules by which the kernel
- * recognizes the server's other traffic. The rules change with the tables, and with the addresses of subnets, name
- * servers and Managers.
+ * Keeps the rules by which the kernel recognizes a machine's own traffic: that of this server itself, or of machines on
+ * a bridge. The rules change with the tables, and with the addresses of subnets, name servers and Managers.
  */
 import type { HostItem } from "../../dataplane/host-items.js";
+import type { WayPrograms } from "../../linux/bpf/host-ways.js";
 import type { OwnDestinations } from "../../linux/network/local-destinations.js";
-import type { LocalPort } from "../../linux/ports/local-port.js";
 import type { Clock, Timer } from "../../runtime/env.js";
 import type { DipConfig } from "../config.js";
-import { DipsOfPort } from "./dips-of-port.js";
 import { localRules } from "./local-rules.js";
 
 /**
@@ -17,28 +15,27 @@ import { localRules } from "./local-rules.js";
  */
 const LOOK_AGAIN_MS = 10_000;
 
-export interface LocalServerOptions<Port> {
+export interface RuleKeeperOptions {
   readonly clock: Clock;
-  readonly port: Port;
-  /** Destinations that the server always reaches with its own address. */
+  readonly programs: Pick<WayPrograms, "setRules">;
+  /** Destinations that the machines always reach with their own address. */
   readonly destinations: Pick<OwnDestinations, "find" | "known">;
 }
 
-export class LocalServer<Port extends Pick<LocalPort, "setRules"> = LocalPort> {
-  readonly port: Port;
-  readonly dips = new DipsOfPort();
+export class RuleKeeper {
+  readonly #programs: Pick<WayPrograms, "setRules">;
   readonly #clock: Clock;
   readonly #destinations: Pick<OwnDestinations, "find" | "known">;
-  /** The server's own DIPs, as "tenant/address". */
+  /** The machines, as "tenant/address". */
   #own: ReadonlySet<string> = new Set();
   #inside: ReadonlySet<string>;
   #items: readonly HostItem[] = [];
   #timer: Timer | null = null;
   #isStopped = false;
 
-  constructor({ clock, port, destinations }: LocalServerOptions<Port>) {
+  constructor({ clock, programs, destinations }: RuleKeeperOptions) {
     this.#clock = clock;
-    this.port = port;
+    this.#programs = programs;
     this.#destinations = destinations;
     this.#inside = destinations.known();
   }
@@ -51,7 +48,7 @@ export class LocalServer<Port extends Pick<LocalPort, "setRules"> = LocalPort> {
     this.#timer = this.#clock.setTimer(LOOK_AGAIN_MS, () => void this.start());
   }
 
-  /** Sets this server's own DIPs. */
+  /** Sets the machines whose flows to the outside get outbound NAT, if the tables say so. */
   setDips(dips: readonly DipConfig[]): void {
     this.#own = new Set(dips.map(({ tenant, address }) => `${tenant}/${address}`));
     this.#apply();
@@ -59,6 +56,12 @@ export class LocalServer<Port extends Pick<LocalPort, "setRules"> = LocalPort> {
 
   setItems(items: Iterable<HostItem>): void {
     this.#items = [...items];
+    this.#apply();
+  }
+
+  /** Reads the server's subnets again. */
+  subnetsChanged(): void {
+    this.#inside = this.#destinations.known();
     this.#apply();
   }
 
@@ -73,6 +76,6 @@ export class LocalServer<Port extends Pick<LocalPort, "setRules"> = LocalPort> {
    */
   #apply(): void {
     if (this.#items.length === 0 || this.#isStopped) return;
-    this.port.setRules(localRules(this.#items, this.#own, this.#inside));
+    this.#programs.setRules(localRules(this.#items, this.#own, this.#inside));
   }
 }

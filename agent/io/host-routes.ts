@@ -1,0 +1,252 @@
+/**
+ * Derives the routes of a host's packets from the kernel's view, for `linux/bpf/host-routes.h`. From the most specific:
+ *
+ *     this server's addresses, and its machines' locators    back into this server
+ *     routes and subnets of the main table                   as the kernel has them
+ *     everything else                                        the uplink's default route; without one, that of any card
+ *
+ * A router in the settings replaces all other routers of its family.
+ *
+ * (R1) Only interfaces that lead to a router or a MUX count. A machine therefore reaches neither another machine nor
+ *      an unrelated container of this server past the agent and the server's firewall.
+ * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
+ */
+import { familyOf } from "../../core/address.js";
+import type { IpAddress } from "../../core/brands.js";
+import { type Hop, ROUTES_MAX, type RouteTable } from "../../linux/bpf/host-route-maps.js";
+import type { FollowedPath, HostNetwork } from "../../linux/network/host-network.js";
+import { networkOf } from "../../linux/network/local-destinations.js";
+import { readMainTable, type TableRoute } from "../../linux/network/main-table.js";
+import { macOf } from "../../linux/network/neighbour.js";
+import type { Link } from "../../linux/network/netlink-messages.js";
+import { ELSEWHERE } from "../../linux/network/network-view.js";
+import { type Candidate, candidatesOf, type PathQuery } from "../../linux/network/path.js";
+import { addressWords } from "../../packet/address-words.js";
+import type { AddressWords } from "../../packet/ipv6.js";
+import type { Clock, Log } from "../../runtime/env.js";
+import type { LinuxIoConfig } from "../config.js";
+
+/** Maximum number of the kernel's routes that are read. The rest of the map is for addresses and locators. */
+const TABLE_MAX = ROUTES_MAX - 4_096;
+/** The table is read again at the earliest after this multiple of the time that reading it took. */
+const PAUSE_FACTOR = 20;
+/** Time in ms after which the table is read although no change was announced: the kernel does not announce all. */
+const REREAD_MS = 10_000;
+const NOWHERE: AddressWords = [0, 0, 0, 0];
+const DEFAULTS = { ipv4: "0.0.0.0/0", ipv6: "::/0" } as const;
+
+type Family = keyof typeof DEFAULTS;
+
+export interface RouteInput {
+  readonly uplink: Link;
+  /** Indexes of the interfaces that lead only to machines. */
+  readonly machineInterfaces: ReadonlySet<number>;
+  /** Locators of the machines that only the agent reaches. */
+  readonly locators: readonly IpAddress[];
+  readonly muxes: readonly IpAddress[];
+}
+
+export interface RoutePlan extends RouteTable {
+  /** Further cards that lead to a MUX, and on which tunnel packets may therefore arrive. */
+  readonly otherWires: readonly Link[];
+  /** Why the default route leads nowhere; null: it works, or there is none. */
+  readonly problem: string | null;
+}
+
+/** A next hop, with the hardware address of its router if that is known. */
+type Way = Omit<Candidate, "address"> & { readonly address: IpAddress | null; readonly mac?: string };
+
+export interface HostRoutesOptions {
+  readonly config: Pick<LinuxIoConfig, "given">;
+  readonly network: HostNetwork;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Called when a router has begun or ceased to answer. */
+  readonly changed: () => void;
+}
+
+/** True for an interface with Ethernet frames that no process of this product has created. */
+export const isCard = ({ name, mac }: Link): boolean => mac.length === 17 && name !== "lo" && !isOurs(name);
+
+const isOurs = (interfaceName: string): boolean => interfaceName.startsWith("ananta-");
+
+export class HostRoutes {
+  readonly #options: HostRoutesOptions;
+  /** Paths whose routers are watched, by their query. */
+  #followed = new Map<string, FollowedPath>();
+  #followedBefore = new Map<string, FollowedPath>();
+  /** Null: the table is too large. */
+  #table: readonly TableRoute[] | null = [];
+  #read = { version: "", atMs: -Infinity, pauseMs: 0 };
+
+  constructor(options: HostRoutesOptions) {
+    this.#options = options;
+  }
+
+  /** Returns the routes of this moment. */
+  plan(input: RouteInput): RoutePlan {
+    const { uplink, locators, muxes, machineInterfaces } = input;
+    const { view } = this.#options.network;
+    this.#followedBefore = this.#followed;
+    this.#followed = new Map();
+    const otherWires = [
+      ...new Set(muxes.flatMap((destination) => view.route({ destination })?.hops ?? []).map((hop) => hop.link)),
+    ]
+      .flatMap((index) => view.linkAt(index) ?? [])
+      .filter((link) => link.index !== uplink.index && isCard(link) && !machineInterfaces.has(link.index));
+    const ipv4 = this.#defaultWays("ipv4", input);
+    const ipv6 = this.#defaultWays("ipv6", input);
+    const routes = new Map<string, readonly Hop[]>([
+      [DEFAULTS.ipv4, hopsOf(ipv4.ways, "ipv4")],
+      [DEFAULTS.ipv6, hopsOf(ipv6.ways.length > 0 ? ipv6.ways : ipv4.ways.filter((way) => way.isRouter), "ipv6")],
+    ]);
+    const links = [uplink, ...otherWires, ...[...ipv4.ways, ...ipv6.ways].map((way) => way.link)];
+    const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff };
+    const outer = this.#addTable(routes, new Set(links.map((link) => link.index)), input, intoServer);
+    const own = view.addresses
+      .filter(({ link, isGlobal }) => isGlobal && outer.has(link))
+      .map(({ address }) => address);
+    for (const address of [...own, ...locators]) routes.set(hostPrefix(address), [intoServer]);
+    for (const path of this.#followedBefore.values()) path.stop();
+    this.#followedBefore.clear();
+    return { routes, intoServer, otherWires, problem: ipv4.problem };
+  }
+
+  stop(): void {
+    for (const path of this.#followed.values()) path.stop();
+    this.#followed.clear();
+  }
+
+  #routerOf(family: Family): IpAddress | undefined {
+    const { given } = this.#options.config;
+    return family === "ipv4" ? given?.router : given?.routerIpv6;
+  }
+
+  #defaultWays(
+    family: Family,
+    { uplink, machineInterfaces }: RouteInput,
+  ): { ways: readonly Way[]; problem: string | null } {
+    const { view } = this.#options.network;
+    const facts = view.facts(uplink.index);
+    const router = this.#routerOf(family);
+    const anywhere: PathQuery = { destination: ELSEWHERE[family], source: facts?.[family][0] };
+    const byUplink: PathQuery = { ...anywhere, interface: uplink.name, router };
+    const isShared = candidatesOf(anywhere, view).hops.some(({ link }) => link.index === uplink.index);
+    const queries = router !== undefined ? [byUplink] : isShared ? [anywhere] : [byUplink, anywhere];
+    const options = queries
+      .map((query) => ({
+        query,
+        hops: candidatesOf(query, view).hops.filter(({ link }) => !machineInterfaces.has(link.index)),
+      }))
+      .filter(({ hops }) => hops.length > 0)
+      .map(({ query, hops }) => {
+        if (!hops.every((hop) => hop.isRouter))
+          return { ways: hops.map((hop) => (hop.isRouter ? hop : { ...hop, address: null })), problem: null };
+        const path = this.#follow(query).current;
+        const live = path.hops.filter(({ link }) => !machineInterfaces.has(link.index));
+        return {
+          ways: live.length > 0 ? live.map((hop) => ({ ...hop, isRouter: true })) : hops,
+          problem: path.problem,
+        }; // (R2)
+      });
+    return options.find(({ problem }) => problem === null) ?? options[0] ?? { ways: [], problem: null };
+  }
+
+  /** Adds the routes of the main table. Returns `outer` and the further interfaces that lead to a router (R1). */
+  #addTable(
+    routes: Map<string, readonly Hop[]>,
+    outer: Set<number>,
+    input: RouteInput,
+    intoServer: Hop,
+  ): ReadonlySet<number> {
+    const { view } = this.#options.network;
+    const table = (this.#mainTable(input.uplink) ?? this.#subnets()).filter(
+      ({ prefix, route }) =>
+        !prefix.startsWith("fe80:") &&
+        (this.#routerOf(familyOfPrefix(prefix)) === undefined ||
+          route?.hops.every((hop) => hop.gateway === null) === true),
+    );
+    for (const { link, gateway } of table.flatMap(({ route }) => route?.hops ?? []))
+      if (gateway !== null && !input.machineInterfaces.has(link)) outer.add(link);
+    for (const { prefix, route } of table) {
+      if (routes.has(prefix)) continue; // it has a lower metric
+      const ways = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): Way[] => {
+        const link = view.linkAt(index);
+        if (link === null || isDead || !link.isUp || !link.hasCarrier) return [];
+        const mtuBytes = Math.min(link.mtuBytes, route?.mtuBytes ?? Infinity);
+        return [{ link, address: gateway, isRouter: gateway !== null, weight, mtuBytes }];
+      });
+      const usable = ways.filter(({ link }) => outer.has(link.index));
+      if (ways.some(({ link }) => isOurs(link.name))) routes.set(prefix, [intoServer]); // a VIP of this server's MUX
+      else if (route === null) routes.set(prefix, []);
+      else if (usable.length > 0) routes.set(prefix, hopsOf(this.#answering(usable), familyOfPrefix(prefix)));
+    }
+    return outer;
+  }
+
+  /** (R2) */
+  #answering(ways: readonly Way[]): readonly Way[] {
+    if (ways.length < 2) return ways;
+    const live = ways.filter(
+      ({ address, link }) =>
+        address === null || this.#follow({ destination: address, interface: link.name }).current.problem === null,
+    );
+    return live.length > 0 ? live : ways;
+  }
+
+  #follow(query: PathQuery): FollowedPath {
+    const { network, changed } = this.#options;
+    const key = JSON.stringify(query);
+    const path = this.#followed.get(key) ?? this.#followedBefore.get(key) ?? network.follow(query, changed);
+    this.#followedBefore.delete(key);
+    this.#followed.set(key, path);
+    return path;
+  }
+
+  #mainTable(uplink: Link): readonly TableRoute[] | null {
+    const { network, clock, log } = this.#options;
+    const version = `${network.routeChanges} ${uplink.index} ${network.view.addresses.length}`;
+    const startMs = clock.nowMs();
+    const ageMs = startMs - this.#read.atMs;
+    if (ageMs < this.#read.pauseMs || (version === this.#read.version && ageMs < REREAD_MS)) return this.#table;
+    const table = readMainTable(TABLE_MAX);
+    if (table === null && this.#table !== null)
+      log.warn("the server has too many routes; machines use only its subnets and default routes", {
+        routesMax: TABLE_MAX,
+      });
+    this.#table = table;
+    // A small table is slow only while the server is busy, and must still be followed at once.
+    const isLarge = table === null || table.length > TABLE_MAX / 16;
+    this.#read = { version, atMs: startMs, pauseMs: isLarge ? (clock.nowMs() - startMs) * PAUSE_FACTOR : 0 };
+    return table;
+  }
+
+  #subnets(): readonly TableRoute[] {
+    return this.#options.network.view.addresses.map(({ link, address, prefixLength }) => ({
+      prefix: networkOf(`${address}/${prefixLength}`)!, // the kernel has valid addresses
+      metric: 0,
+      route: { isLocal: false, mtuBytes: null, hops: [{ link, gateway: null, weight: 1, isDead: false }] },
+    }));
+  }
+}
+
+const familyOfPrefix = (prefix: string): Family => (prefix.includes(":") ? "ipv6" : "ipv4");
+
+const hostPrefix = (address: IpAddress): string => `${address}/${familyOf(address) === "ipv6" ? 128 : 32}`;
+
+/** Returns the hops for packets of this family. */
+function hopsOf(ways: readonly Way[], family: Family): readonly Hop[] {
+  return ways.flatMap(({ link, address, mac = "", mtuBytes, weight }): Hop[] => {
+    const hop = { interface: link.index, mtuBytes, weight };
+    if (address === null) return [{ ...hop, kind: "on-link", to: NOWHERE }];
+    // The kernel cannot send an IPv6 packet to an IPv4 neighbour.
+    if (family === "ipv6" && familyOf(address) === "ipv4") return mac === "" ? [] : [{ ...byFrame(link, mac), ...hop }];
+    return [{ ...hop, kind: `router-${familyOf(address)}`, to: addressWords(address)! }]; // the kernel's are valid
+  });
+}
+
+function byFrame(link: Link, mac: string): Hop {
+  const frame = new DataView(Uint8Array.of(...macOf(mac), ...macOf(link.mac), ...new Uint8Array(12)).buffer);
+  const to: AddressWords = [frame.getInt32(0), frame.getInt32(4), frame.getInt32(8), 0];
+  return { kind: "by-frame", interface: link.index, to, mtuBytes: link.mtuBytes, weight: 1 };
+}

@@ -1,0 +1,55 @@
+/** What can be wrong with the interfaces of a host, in words for operators. */
+import type { Link } from "../../linux/network/netlink-messages.js";
+import type { NetworkView } from "../../linux/network/network-view.js";
+import type { Log } from "../../runtime/env.js";
+import type { DipConfig } from "../config.js";
+
+/** Returns why no machine can be served through the uplink, or why the server's own DIP cannot. Null: all is well. */
+export function uplinkProblem(
+  name: string,
+  link: Link | null,
+  view: NetworkView,
+  dips: readonly DipConfig[],
+): string | null {
+  if (link === null) return `there is no interface ${name}`;
+  if (!link.isUp) return `${name} is down; run: ip link set ${name} up`;
+  if (!link.hasCarrier) return `${name} has no carrier`;
+  if (link.kind !== "bridge" && dips.some(({ nic }) => nic === name))
+    return `${name} is the uplink and no bridge, so it cannot be the nic of a machine`;
+  const own = new Set(view.addresses.map(({ address }) => address));
+  const missing = dips.find(({ nic, address }) => nic === null && !own.has(address));
+  return missing === undefined ? null : `this server does not have the address of its DIP ${missing.address}`;
+}
+
+/** Returns what is wrong with an interface that the settings name. The other interfaces are served nevertheless. */
+export function machineProblem(name: string, link: Link | null, mtuBytes: number): string | null {
+  if (link === null) return `there is no interface ${name}: its machines get no packets until there is`;
+  if (link.name !== name)
+    return `${name} was renamed to ${link.name}: change the settings before the agent's next start`;
+  if (!link.isUp || !link.hasCarrier) return `${name} is down`;
+  if (link.mtuBytes <= mtuBytes) return null;
+  return (
+    `${name} takes packets of ${link.mtuBytes} bytes, the uplink only ${mtuBytes}: its machines must ` +
+    `learn that for each destination; ip link set ${name} mtu ${mtuBytes}`
+  );
+}
+
+/** Logs each problem once when it begins, and once when it ends. */
+export class InterfaceProblems {
+  readonly #log: Log;
+  #before: ReadonlyMap<string, string | null> = new Map();
+
+  constructor(log: Log) {
+    this.#log = log;
+  }
+
+  /** `problems`: by the name of the interface. */
+  report(problems: ReadonlyMap<string, string | null>): void {
+    for (const [name, problem] of problems) {
+      if (problem === (this.#before.get(name) ?? null)) continue;
+      if (problem === null) this.#log.info("interface works again", { interface: name });
+      else this.#log.warn(problem, { interface: name });
+    }
+    this.#before = problems;
+  }
+}

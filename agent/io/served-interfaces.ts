@@ -1,0 +1,150 @@
+/** The interfaces whose packets the agent reads: their programs and sockets, while the interfaces come and go. */
+import type { IpAddress } from "../../core/brands.js";
+import { AnantaError } from "../../core/errors.js";
+import { DELIVERED, type Filter, type HostPrograms, type Side } from "../../linux/bpf/host-programs.js";
+import type { HostNetwork } from "../../linux/network/host-network.js";
+import type { Link } from "../../linux/network/netlink-messages.js";
+import { InterfaceSetup, withAddresses } from "../../linux/network/own-addresses.js";
+import { PacketPort } from "../../linux/ports/packet-port.js";
+import type { Log } from "../../runtime/env.js";
+import { DipsOfPort } from "./dips-of-port.js";
+
+export interface ServedInterface {
+  /** Name in the settings. The interface may have been renamed since. */
+  readonly name: string;
+  readonly index: number;
+  readonly side: Side;
+  /** Receives the packets from the wire; null: none arrive here. */
+  readonly wire: PacketPort | null;
+  /** Exchanges packets with the machines; null: the interface leads to none. */
+  readonly machines: PacketPort | null;
+  readonly dips: DipsOfPort;
+  readonly setup: InterfaceSetup;
+}
+
+export interface WantedInterface {
+  readonly isWire: boolean;
+  readonly hasMachines: boolean;
+  /** Addresses that the kernel must answer for there. */
+  readonly reserved: readonly IpAddress[];
+}
+
+export interface ServedInterfacesOptions {
+  readonly programs: Pick<HostPrograms, "keep" | "detach" | "filter">;
+  readonly network: HostNetwork;
+  readonly log: Log;
+  readonly opened: (served: ServedInterface) => void;
+  /** Called before the ports are closed. */
+  readonly closing: (served: ServedInterface) => void;
+}
+
+export class ServedInterfaces {
+  readonly #options: ServedInterfacesOptions;
+  readonly #named = new Map<string, ServedInterface>();
+  readonly #atIndex = new Map<number, ServedInterface>();
+
+  constructor(options: ServedInterfacesOptions) {
+    this.#options = options;
+  }
+
+  get all(): readonly ServedInterface[] {
+    return [...this.#named.values()];
+  }
+
+  named(name: string): ServedInterface | undefined {
+    return this.#named.get(name);
+  }
+
+  atIndex(index: number): ServedInterface | undefined {
+    return this.#atIndex.get(index);
+  }
+
+  /** Returns the interface of this name, or the served one that had it before it was renamed. Null: there is none. */
+  linkOf(name: string): Link | null {
+    const { view } = this.#options.network;
+    return view.linkNamed(name) ?? view.linkAt(this.#named.get(name)?.index ?? 0);
+  }
+
+  /** Serves exactly these interfaces, as far as they exist. Returns the errors of those that refuse, by name. */
+  keep(wanted: ReadonlyMap<string, WantedInterface>): ReadonlyMap<string, string> {
+    const links = new Map([...wanted.keys()].map((name) => [name, this.linkOf(name)]));
+    const indexes = new Set([...links.values()].map((link) => link?.index));
+    for (const served of this.all) {
+      const [link, how] = [links.get(served.name), wanted.get(served.name)];
+      if (link?.index === served.index && how !== undefined && sideOf(link, how) === served.side) continue;
+      this.#close(served);
+      // An interface that is served under another name or side keeps its program until the next one replaces it.
+      if (!indexes.has(served.index)) this.#options.programs.detach(served.index);
+      this.#options.log.info("interface closed", { interface: served.name });
+    }
+    const errors = new Map<string, string>();
+    for (const [name, how] of wanted) {
+      const link = links.get(name);
+      try {
+        if (link) this.#keepOne(name, link, how);
+      } catch (caught) {
+        errors.set(name, `${name} cannot be served: ${AnantaError.from(caught).message}`);
+      }
+    }
+    return errors;
+  }
+
+  /** Closes the sockets. The programs stay. */
+  stop(): void {
+    for (const served of this.all) this.#close(served);
+  }
+
+  #keepOne(name: string, link: Link, how: WantedInterface): void {
+    const { programs, log } = this.#options;
+    const side = sideOf(link, how);
+    // The program comes first, and stays if the sockets fail: no packet may leave with a machine's own address.
+    const place = programs.keep(link.index, side);
+    if (place === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
+    if (place === "behind") log.warn("another tc program was in front of ours", { interface: name });
+    const served = this.#named.get(name) ?? this.#open(name, link, side);
+    served.machines?.setMac(link.mac);
+    served.setup.restore(link.index, withAddresses(how.reserved));
+  }
+
+  #open(name: string, { index, name: actualName }: Link, side: Side): ServedInterface {
+    const { programs, network, log, opened } = this.#options;
+    const portFor = (filter: Filter | null, mark?: number): PacketPort | null =>
+      filter && new PacketPort({ interface: actualName, index, filter: programs.filter(filter), mark });
+    const filters = FILTERS[side];
+    const wire = portFor(filters.wire);
+    let machines: PacketPort | null;
+    try {
+      machines = portFor(filters.machines, side === "cable" ? undefined : DELIVERED);
+    } catch (caught) {
+      wire?.close();
+      throw caught;
+    }
+    const served = { name, index, side, wire, machines, dips: new DipsOfPort(), setup: new InterfaceSetup(network) };
+    this.#named.set(name, served);
+    this.#atIndex.set(index, served);
+    log.info("interface opened", { interface: name, as: side });
+    opened(served);
+    return served;
+  }
+
+  #close(served: ServedInterface): void {
+    this.#options.closing(served);
+    this.#named.delete(served.name);
+    this.#atIndex.delete(served.index);
+    served.wire?.close();
+    served.machines?.close();
+  }
+}
+
+/** Filters of the sockets at each kind of interface. */
+export const FILTERS: Readonly<Record<Side, { readonly wire: Filter | null; readonly machines: Filter | null }>> = {
+  wire: { wire: "wire", machines: null },
+  cable: { wire: null, machines: "cable" },
+  bridge: { wire: null, machines: "bridge" },
+  shared: { wire: "unlifted", machines: "lifted" },
+};
+
+export function sideOf({ kind }: Pick<Link, "kind">, { isWire, hasMachines }: WantedInterface): Side {
+  if (kind !== "bridge" || !hasMachines) return isWire ? "wire" : "cable";
+  return isWire ? "shared" : "bridge";
+}

@@ -1,0 +1,173 @@
+/**
+ * The machines that also have a way past the agent: this server itself, and machines on a bridge. Each kind has its
+ * programs and rules while the host has such a machine (`linux/bpf/host-ways.h`).
+ */
+import { familyOf } from "../../core/address.js";
+import type { HostItem } from "../../dataplane/host-items.js";
+import { HostBridges, removeBridgePrograms } from "../../linux/bpf/host-bridges.js";
+import type { HookKind } from "../../linux/bpf/tc-hook.js";
+import type { HostNetwork } from "../../linux/network/host-network.js";
+import { OwnDestinations } from "../../linux/network/local-destinations.js";
+import type { Link } from "../../linux/network/netlink-messages.js";
+import { removeAddresses } from "../../linux/network/own-addresses.js";
+import { LocalPort, removeLocalPrograms } from "../../linux/ports/local-port.js";
+import type { Clock, Log } from "../../runtime/env.js";
+import type { DipConfig } from "../config.js";
+import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
+import { DipsOfPort } from "./dips-of-port.js";
+import { isCard } from "./host-routes.js";
+import { RuleKeeper, type RuleKeeperOptions } from "./rule-keeper.js";
+import type { ServedInterface } from "./served-interfaces.js";
+
+/** This server as a machine. */
+export interface OwnStack {
+  readonly port: LocalPort;
+  readonly dips: DipsOfPort;
+}
+
+export interface SideWaysOptions {
+  /** Descriptors of `SHARED_MAPS`. */
+  readonly maps: ReadonlyMap<string, number>;
+  readonly hooks: HookKind;
+  readonly network: HostNetwork;
+  /** Names or addresses of the Managers. This server always reaches them with its own address. */
+  readonly managers: readonly string[];
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly opened: (server: OwnStack) => void;
+  /** Called before the port is closed. */
+  readonly closing: (server: OwnStack) => void;
+}
+
+/** Null: there are no such machines. Undefined: not known yet, and an earlier agent may have left programs. */
+type Kept<Part> = (Part & { readonly rules: RuleKeeper }) | null | undefined;
+
+export class SideWays {
+  readonly #options: SideWaysOptions;
+  #server: Kept<OwnStack>;
+  #bridges: Kept<{ readonly programs: HostBridges }>;
+  #items: readonly HostItem[] = [];
+  /** Inputs of the rules as text, so that they are computed only after a change. */
+  readonly #inputs = new WeakMap<RuleKeeper, string>();
+
+  constructor(options: SideWaysOptions) {
+    this.#options = options;
+  }
+
+  /** Null: no DIP is this server itself. */
+  get server(): OwnStack | null {
+    return this.#server ?? null;
+  }
+
+  setItems(items: readonly HostItem[]): void {
+    this.#items = items;
+    this.#server?.rules.setItems(items);
+    this.#bridges?.rules.setItems(items);
+  }
+
+  /** Attaches to this server's own network stack while it has DIPs. Without `uplink`, programs stay as they are. */
+  keepServer(dips: readonly DipConfig[], uplink: Link | null): void {
+    const { network, log } = this.#options;
+    if (dips.length === 0) {
+      if (this.#server === null) return;
+      this.#closeServer();
+      removeLocalPrograms(RESERVED_ADDRESSES);
+      return;
+    }
+    if (uplink === null) return;
+    const { port, rules } = this.#server ?? this.#openServer(dips);
+    this.#update(rules, dips);
+    // A card without an address may be a port of a bond or a bridge, which sends only what has passed the program.
+    const withAddress = new Set(network.view.addresses.filter(({ isGlobal }) => isGlobal).map(({ link }) => link));
+    const cards = network.view.links.filter(
+      (link) => isCard(link) && (withAddress.has(link.index) || isPlainCard(link)),
+    );
+    if (
+      port.keep(
+        uplink.index,
+        cards.map(({ index }) => index),
+      )
+    )
+      log.warn("programs for this server itself were changed, and are attached again");
+  }
+
+  /** Attaches to the ports of those of these interfaces that are bridges with machines. */
+  keepBridges(interfaces: readonly ServedInterface[], dips: readonly DipConfig[]): void {
+    const { network, maps, hooks, log } = this.#options;
+    const served = interfaces.filter(({ side }) => side === "bridge" || side === "shared");
+    if (served.length === 0 && !this.#bridges) {
+      if (this.#bridges === undefined) removeBridgePrograms();
+      this.#bridges = null;
+      return;
+    }
+    if (!this.#bridges) {
+      const programs = new HostBridges(maps, hooks);
+      this.#bridges = { programs, rules: this.#rulesFor(programs) };
+    }
+    // Machines on other bridges send everything for the outside to the agent.
+    const shared = served.filter(({ side }) => side === "shared").map(({ name }) => name);
+    this.#update(
+      this.#bridges.rules,
+      dips.filter(({ nic }) => nic !== null && shared.includes(nic)),
+    );
+    const own = new Set(interfaces.map(({ index }) => index));
+    const ports = network.view.links.filter((link) => link.master !== 0 && !own.has(link.index));
+    const bridges = served.flatMap(({ index, side }) => {
+      const link = network.view.linkAt(index);
+      const indexes = ports.filter(({ master }) => master === index).map((port) => port.index);
+      return link === null ? [] : [{ link, isUplink: side === "shared", ports: indexes }];
+    });
+    if (this.#bridges.programs.keep(bridges)) log.warn("programs at a bridge were changed, and are attached again");
+  }
+
+  /** The programs stay attached. */
+  stop(): void {
+    this.#closeServer();
+    this.#bridges?.rules.stop();
+    this.#bridges?.programs.close();
+    this.#bridges = null;
+  }
+
+  #openServer(dips: readonly DipConfig[]): NonNullable<Kept<OwnStack>> {
+    const { network, maps, hooks, log, opened } = this.#options;
+    // The kernel would treat packets from and to these addresses as its own.
+    const ipv4 = RESERVED_ADDRESSES.filter((address) => familyOf(address) === "ipv4");
+    for (const { link } of network.view.addresses.filter(({ address }) => ipv4.includes(address)))
+      removeAddresses(network.view.linkAt(link)?.name ?? "", ipv4);
+    const port = new LocalPort({ maps, reserved: RESERVED_ADDRESSES, network, hooks });
+    const server = { port, dips: new DipsOfPort(), rules: this.#rulesFor(port) };
+    this.#server = server;
+    opened(server);
+    log.info("this server itself is served", { addresses: dips.map(({ address }) => address).join() });
+    return server;
+  }
+
+  #closeServer(): void {
+    if (this.#server) {
+      this.#options.closing(this.#server);
+      this.#server.rules.stop();
+      this.#server.port.close();
+    }
+    this.#server = null;
+  }
+
+  #rulesFor(programs: RuleKeeperOptions["programs"]): RuleKeeper {
+    const { clock, managers } = this.#options;
+    const rules = new RuleKeeper({ clock, programs, destinations: new OwnDestinations(managers) });
+    void rules.start();
+    return rules;
+  }
+
+  #update(rules: RuleKeeper, dips: readonly DipConfig[]): void {
+    const before = this.#inputs.get(rules);
+    const inputs = JSON.stringify([dips, this.#options.network.view.addresses]);
+    if (inputs === before) return;
+    this.#inputs.set(rules, inputs);
+    rules.setDips(dips);
+    if (before === undefined) rules.setItems(this.#items);
+    else rules.subnetsChanged();
+  }
+}
+
+/** True for a physical card that belongs to no bond or bridge. Routes may use it although it has no address. */
+const isPlainCard = ({ kind, master }: Link): boolean => kind === "" && master === 0;

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// Machines on a bridge. A bridge passes frames from port to port, and the programs at the bridge's own interface
+// (host.bpf.c) see only those that are addressed to it. These programs lift the other frames that concern a VIP up to
+// that interface, before the bridge and its firewall (br_netfilter) see them.
+//
+//   ananta_port     each port, ingress   answer to a neighbour that called a VIP             -> bridge's ingress
+//                                        if the bridge is the uplink, also: answer to any client, new flow with
+//                                        outbound NAT, tunnel packet for a machine           -> bridge's ingress
+//   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
+//
+// All other frames pass unchanged.
+#include "host-ways.h"
+
+struct bridge {
+  __u32 interface;
+  __u8 mac[ETH_ALEN];
+  __u16 is_uplink;
+};
+
+// Bridges by the interface index of their ports.
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 16384);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, __u32);
+  __type(value, struct bridge);
+} bridges SEC(".maps");
+
+static __always_inline int lift(struct __sk_buff *skb, const struct bridge *bridge, __u32 mark) {
+  if (bpf_skb_store_bytes(skb, 0, bridge->mac, ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
+  skb->mark = mark;
+  return bpf_redirect(bridge->interface, BPF_F_INGRESS);
+}
+
+static __always_inline bool is_addressed_to(struct __sk_buff *skb, const struct bridge *bridge) {
+  __u16 copy[3];
+  const __u16 *to = header_at(skb, IN_PLACE, 0, copy, sizeof copy);
+  const __u16 *mac = (const __u16 *)bridge->mac;
+  return to && to[0] == mac[0] && to[1] == mac[1] && to[2] == mac[2];
+}
+
+enum route_of_frame { BY_PORTS, BRIDGED, UP_FROM_WIRE, UP_FROM_MACHINE };
+
+// Decides by the IP header if that is enough.
+static __noinline enum route_of_frame classify(struct __sk_buff *skb, const struct bridge *bridge) {
+  struct ip ip;
+  bool is_ipv6 = skb->protocol == bpf_htons(ETH_P_IPV6);
+  if (skb->vlan_present || (!is_ipv6 && skb->protocol != bpf_htons(ETH_P_IP))) return BRIDGED;
+  if (!read_ip(skb, IN_PLACE, ETH_HLEN, is_ipv6, &ip)) return BRIDGED;
+  if (bridge->is_uplink) {
+    bool is_of_tunnel = read_tunnel(skb, IN_PLACE, &ip) || is_tunnel_error(skb, &ip);
+    return is_of_tunnel && has_flag(&ip.destination, LOCATOR) ? UP_FROM_WIRE : BY_PORTS;
+  }
+  if (!is_addressed_to(skb, bridge)) return BY_PORTS;
+  // The bridge itself passes the frame up. With br_netfilter it would join fragments to a packet that is too long.
+  if (ip.is_whole && ip.protocol != IPV6_FRAGMENT) return BRIDGED;
+  return has_flag(&ip.source, MACHINE) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_MACHINE : BRIDGED;
+}
+
+static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, const struct bridge *bridge) {
+  struct packet packet;
+  if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
+  if (has_flag(&packet.source, MACHINE) && owner_of(skb, &packet) == OF_VIP) return UP_FROM_MACHINE;
+  if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
+  return BRIDGED;
+}
+
+SEC("tc") int ananta_port(struct __sk_buff *skb) {
+  __u32 port = interface_of(skb);
+  const struct bridge *bridge = bpf_map_lookup_elem(&bridges, &port);
+  if (!bridge) return TC_ACT_UNSPEC;
+  enum route_of_frame route = classify(skb, bridge);
+  if (route == BY_PORTS) route = classify_by_ports(skb, bridge);
+  if (route == BRIDGED) return TC_ACT_UNSPEC;
+  return lift(skb, bridge, route == UP_FROM_MACHINE ? LIFTED : 0);
+}
+
+SEC("tc") int ananta_noting(struct __sk_buff *skb) {
+  if (skb->mark != DELIVERED) return TC_ACT_UNSPEC;
+  skb->mark = 0;
+  struct packet packet;
+  if (parse(skb, ETH_HLEN, &packet)) note_delivered(&packet);
+  return TC_ACT_UNSPEC;
+}
+
+char _license[] SEC("license") = "Dual MIT/GPL";

@@ -1,0 +1,137 @@
+/** The routes of a host in the maps of `host-routes.h`. */
+import { randomInt } from "node:crypto";
+import type { AddressWords } from "../../packet/ipv6.js";
+import type { PortLosses } from "../ports/port.js";
+import { mapMemory } from "../system.js";
+import { BpfMap } from "./bpf.js";
+import { prefixKey, writeAddress } from "./host-programs.js";
+
+// As in host-routes.h.
+export const ROUTES_MAX = 16_384;
+const HOPS_MAX = 4_096;
+const HOPS_PER_ROUTE = 32;
+const HOP_TO_SERVER = 0;
+const HOP_KINDS = ["on-link", "router-ipv4", "router-ipv6", "by-frame", "into-server"] as const;
+const LOSSES = ["no_route", "too_long", "not_rewritten"] as const;
+const HOP = { to: 0, interface: 16, kind: 20, mtu: 24, bytes: 28 };
+const ROUTE_BYTES = 4 + 2 * HOPS_PER_ROUTE;
+// Words in `struct routing`.
+const EPOCH = 0;
+const TAP = 1;
+const LOST = 2;
+
+export interface Hop {
+  readonly kind: (typeof HOP_KINDS)[number];
+  readonly interface: number;
+  /** The router's address, or the first 12 bytes of frames. */
+  readonly to: AddressWords;
+  readonly mtuBytes: number;
+  /** Share in a multipath route, from 1. */
+  readonly weight: number;
+}
+
+export interface RouteTable {
+  /** Hops by prefix. A prefix without hops discards packets. */
+  readonly routes: ReadonlyMap<string, readonly Hop[]>;
+  /** Way back into this server. */
+  readonly intoServer: Hop;
+}
+
+export class HostRouteMaps {
+  readonly #routes: BpfMap;
+  readonly #hops: BpfMap;
+  readonly #state: Uint32Array;
+  /** Places of the stored routes' hops, as text, by prefix. */
+  #stored = new Map<string, string>();
+  /** Places in `hops` by the name of the hop. */
+  readonly #places = new Map<string, number>();
+  /** Unused places. The one that has been free longest is taken first, since programs may still read a recent one. */
+  readonly #free = Array.from({ length: HOPS_MAX - 1 }, (_, at) => at + 1);
+  readonly #counted = LOSSES.map(() => 0);
+  #intoServer = "";
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>) {
+    this.#routes = new BpfMap(maps.get("routes")!); // all three are there
+    this.#hops = new BpfMap(maps.get("hops")!);
+    this.#state = new Uint32Array(mapMemory(4 * LOST + 8 * LOSSES.length, maps.get("routing")).bytes);
+    // Known flows have stored the epochs of earlier processes.
+    this.#state[EPOCH] = randomInt(1, 2 ** 31);
+  }
+
+  /** Sets the index of the device that gets packets which are too long for their hop. */
+  setTap(index: number): void {
+    this.#state[TAP] = index;
+  }
+
+  /** Puts these routes in force, also for known flows. Writes only what has changed. */
+  replace({ routes, intoServer }: RouteTable): void {
+    if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
+    this.#intoServer = nameOf(intoServer);
+    const before = this.#stored;
+    const stored = new Map<string, string>();
+    const used = new Set<number>();
+    let hasChanged = false;
+    for (const [prefix, hops] of routes) {
+      const places = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
+      for (const place of places) used.add(place);
+      stored.set(prefix, places.join());
+      if (before.get(prefix) === places.join()) continue;
+      this.#writeRoute(prefix, places);
+      hasChanged = true;
+    }
+    const gone = [...before.keys()].filter((prefix) => !stored.has(prefix));
+    for (const prefix of gone) this.#routes.delete(prefixKey(prefix));
+    this.#stored = stored;
+    if (hasChanged || gone.length > 0) Atomics.add(this.#state, EPOCH, 1);
+    for (const [name, place] of this.#places) if (!used.has(place) && this.#places.delete(name)) this.#free.push(place);
+  }
+
+  /** Adds the packets that the programs have dropped since the last call. */
+  takeLost(losses: PortLosses): void {
+    LOSSES.forEach((reason, at) => {
+      const count = this.#state[LOST + 2 * at]!; // the low word
+      losses[reason] += (count - this.#counted[at]!) >>> 0;
+      this.#counted[at] = count;
+    });
+  }
+
+  /** Returns undefined if the map is full. */
+  #placeOf(hop: Hop): number | undefined {
+    if (hop.kind === "into-server") return HOP_TO_SERVER;
+    const name = nameOf(hop);
+    const place = this.#places.get(name) ?? this.#free.shift();
+    if (place === undefined || this.#places.has(name)) return place;
+    this.#writeHop(place, hop);
+    this.#places.set(name, place);
+    return place;
+  }
+
+  #writeHop(place: number, hop: Hop): void {
+    const value = new DataView(new ArrayBuffer(HOP.bytes));
+    writeAddress(value, HOP.to, hop.to);
+    value.setUint32(HOP.interface, hop.interface, true);
+    value.setUint32(HOP.kind, HOP_KINDS.indexOf(hop.kind), true);
+    value.setUint32(HOP.mtu, hop.mtuBytes, true);
+    this.#hops.set(Uint32Array.of(place), value);
+  }
+
+  #writeRoute(prefix: string, places: readonly number[]): void {
+    const value = new DataView(new ArrayBuffer(ROUTE_BYTES));
+    value.setUint32(0, places.length, true);
+    places.forEach((place, at) => value.setUint16(4 + 2 * at, place, true));
+    this.#routes.set(prefixKey(prefix), value);
+  }
+}
+
+const nameOf = ({ kind, interface: index, to, mtuBytes }: Hop): string => `${kind} ${index} ${to.join()} ${mtuBytes}`;
+
+/** Repeats each hop in proportion to its weight, and at least once, as far as a route has places. */
+function byWeight(all: readonly Hop[]): readonly Hop[] {
+  const hops = all.slice(0, HOPS_PER_ROUTE);
+  const total = hops.reduce((sum, { weight }) => sum + weight, 0);
+  const spare = HOPS_PER_ROUTE - hops.length;
+  const countOf = (weight: number): number =>
+    total <= HOPS_PER_ROUTE ? weight : 1 + Math.floor((weight * spare) / total);
+  return hops.flatMap((hop) => Array.from({ length: countOf(hop.weight) }, () => hop));
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// The way of packets that leave a host: answers to clients, outbound flows, and tunnel packets of the agent.
+//
+//   destination -> `routes` (longest prefix) -> one of its hops, by the flow's hash -> the kernel finds the neighbour
+//
+// The agent copies the kernel's routes into these maps. `bpf_fib_lookup` cannot be used: it fails on a server that does
+// not forward packets. A known flow stores its hop until the routes change, so its packets need no look-up.
+#pragma once
+#include "host.h"
+
+#define ROUTES_MAX 16384
+#define HOPS_MAX 4096
+#define HOPS_PER_ROUTE 32 // a hop with a higher weight has several places
+#define HOP_TO_SERVER 0   // place in `hops` of the way back into this server
+#define NO_HOP HOPS_MAX
+
+#define AF_INET 2
+#define AF_INET6 10
+#define UDP_HEADER_BYTES 8
+
+enum hop_kind {
+  ON_LINK,     // the destination is the neighbour
+  ROUTER_IPV4, // `to` is the router's address
+  ROUTER_IPV6,
+  BY_FRAME,    // `to` begins with the Ethernet addresses of frames
+  INTO_SERVER, // the same, and packets arrive at the interface: for another machine, the server itself, or its MUX
+};
+struct hop {
+  struct address to;
+  __u32 interface, kind, mtu;
+};
+struct prefix {
+  __u32 bits;
+  struct address address;
+};
+// `count` 0: there is no way.
+struct route {
+  __u32 count;
+  __u16 hops[HOPS_PER_ROUTE];
+};
+
+// Reasons for which the programs drop a packet that they have accepted.
+enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, LOSSES };
+
+// `epoch` changes with the routes. `tap`: index of the agent's device, which gets packets that are too long.
+struct routing {
+  __u32 epoch, tap;
+  __u64 lost[LOSSES];
+};
+
+struct {
+  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
+  __uint(max_entries, ROUTES_MAX);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct prefix);
+  __type(value, struct route);
+} routes SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_ARRAY);
+  __uint(max_entries, HOPS_MAX);
+  __type(key, __u32);
+  __type(value, struct hop);
+} hops SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_ARRAY);
+  __uint(max_entries, 1);
+  __uint(map_flags, BPF_F_MMAPABLE);
+  __type(key, __u32);
+  __type(value, struct routing);
+} routing SEC(".maps");
+
+static __always_inline struct routing *routing_state(void) {
+  __u32 zero = 0;
+  return bpf_map_lookup_elem(&routing, &zero);
+}
+
+// Counts a packet as lost, and returns the action that drops it.
+static __always_inline int lose(enum loss loss) {
+  struct routing *state = routing_state();
+  if (state) __sync_fetch_and_add(&state->lost[loss], 1);
+  return TC_ACT_SHOT;
+}
+
+// Returns the place in `hops` for the packet with this key, or `NO_HOP`.
+static __always_inline __u32 choose_hop(const struct flow_key *key) {
+  struct prefix prefix = { 128, key->destination };
+  struct route *route = bpf_map_lookup_elem(&routes, &prefix);
+  if (!route || !route->count) return NO_HOP;
+  // Multiplicative hashing (Knuth). The source is left out: it differs before and after the translation.
+  __u32 hash = (key->destination.word[3] ^ key->destination.word[1]) * 0x9e3779b1;
+  hash = (hash ^ bpf_ntohs(key->destination_port)) * 0x9e3779b1;
+  hash = (hash ^ bpf_ntohs(key->source_port)) * 0x9e3779b1;
+  return route->hops[(hash >> 16) % route->count % HOPS_PER_ROUTE];
+}
+
+static __always_inline const struct hop *hop_at(__u32 place) { return bpf_map_lookup_elem(&hops, &place); }
+
+// Returns the hop of a machine's packet that has been translated; 0: there is none.
+static __always_inline const struct hop *hop_of(const struct hit *hit) {
+  struct routing *state = routing_state();
+  if (!state) return 0;
+  __u32 epoch = *(volatile __u32 *)&state->epoch;
+  volatile __u64 *stored = &hit->flow->chosen_hop; // one word, so that other processors never see half of it
+  __u64 chosen = *stored;
+  if (hit->record && chosen >> 32 == epoch) return hop_at(chosen);
+  struct flow_key key = hit->key;
+  key.source_port = hit->flow->port;
+  __u32 place = choose_hop(&key);
+  if (hit->record) *stored = (__u64)epoch << 32 | place; // new connections share their endpoint's `flow`
+  return hop_at(place);
+}
+
+// Sends the packet to a neighbour, whose hardware address the kernel finds. `is_ipv6`: family of the neighbour.
+static __always_inline int to_neighbour(__u32 interface, const struct address *neighbour, bool is_ipv6) {
+  struct bpf_redir_neigh next = { .nh_family = is_ipv6 ? AF_INET6 : AF_INET };
+  if (is_ipv6) __builtin_memcpy(next.ipv6_nh, neighbour, sizeof *neighbour);
+  else next.ipv4_nh = neighbour->word[3];
+  return bpf_redirect_neigh(interface, &next, sizeof next, 0);
+}
+
+// Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.
+static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop, const struct hit *hit) {
+  if (!hop) return lose(NO_ROUTE);
+  __u32 header_bytes = hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
+  header_bytes += hit->tcp_bytes ? hit->tcp_bytes : UDP_HEADER_BYTES;
+  __u32 longest = skb->gso_size ? header_bytes + skb->gso_size : skb->len - ETH_HLEN;
+  if (longest > hop->mtu) {
+    // The agent does what a router would. It reads the MTU from the place of the Ethernet addresses.
+    struct routing *state = routing_state();
+    __u32 mtu = bpf_htonl(hop->mtu);
+    if (!state || bpf_skb_store_bytes(skb, 0, &mtu, sizeof mtu, 0)) return lose(TOO_LONG);
+    return bpf_redirect(state->tap, 0);
+  }
+  if (hop->kind == ON_LINK) return to_neighbour(hop->interface, &hit->key.destination, hit->is_ipv6);
+  if (hop->kind < BY_FRAME) return to_neighbour(hop->interface, &hop->to, hop->kind == ROUTER_IPV6);
+  if (bpf_skb_store_bytes(skb, 0, &hop->to, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
+  return bpf_redirect(hop->interface, hop->kind == INTO_SERVER ? BPF_F_INGRESS : 0);
+}

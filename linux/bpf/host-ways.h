@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// Machines that also have a way past the agent: the server itself (local.bpf.c), and machines on a bridge
+// (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
+// connections have a VIP. All other packets are the machine's own traffic.
+//
+// A client may use one port for the VIP and for the DIP, and both connections then look the same to the machine.
+// (W1) A TCP connection changes its way only when the machine answers a SYN that came the other way. A machine does
+//      not do that while the first connection is open.
+// (W2) Datagrams are answered the way that the latest one came.
+#pragma once
+#include "host-routes.h"
+
+#define IPV6_FRAGMENT 44
+// Ports of a MUX on this server: messages to other MUXes, and tests of the path.
+#define PEER_PORT 46802
+#define PATH_TEST_PORT 46803
+
+// Addresses and ports in network order.
+struct connection { struct address dip, remote; __u16 dip_port, remote_port; __u32 protocol; };
+enum way {
+  BY_VIP = 1, // the other end called the VIP
+  DIRECT = 2, // the other end called the DIP
+  OWN = 3,    // the DIP called a VIP without outbound NAT
+  CALLED = 4, // the DIP called the other end through outbound NAT
+};
+// `asked`: way of the latest SYN, if it differs from `way`; else 0.
+struct ways { __u8 way, asked; __u16 unused; };
+struct fragment { struct address remote; __u32 id; };
+
+struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 2 * FLOWS_MAX); __type(key, struct connection); __type(value, struct ways); } connections SEC(".maps");
+// Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
+// connections of a VIP.
+struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 65536); __type(key, struct connection); __type(value, __u32); } callers SEC(".maps");
+// Packets whose first fragment was sent to the agent.
+struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 4096); __type(key, struct fragment); __type(value, __u32); } fragments SEC(".maps");
+// DIPs whose flows to the outside use a VIP as source.
+struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1024); __type(key, struct address); __type(value, __u32); } outbound SEC(".maps");
+// Destinations to which the server nevertheless sends with its own address.
+struct { __uint(type, BPF_MAP_TYPE_LPM_TRIE); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct prefix); __type(value, __u32); } inside SEC(".maps");
+struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 65536); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } vips SEC(".maps");
+
+struct packet {
+  struct address source, destination;
+  __u32 transport, fragment_id; // offset; identification of the fragmented packet
+  __u16 source_port, destination_port;
+  __u8 is_ipv6, protocol, icmp_type, is_syn; // SYN without ACK
+  __u8 answers_syn;                          // SYN with ACK, or the reset of a closed port
+  __u8 is_fragment, is_later_fragment;       // later fragments have no ports
+};
+
+// Returns 0 if there is no IP packet, or an incomplete one.
+static __always_inline int parse(struct __sk_buff *skb, __u32 at, struct packet *packet) {
+  struct ip ip;
+  __u8 first;
+  __builtin_memset(packet, 0, sizeof *packet);
+  if (bpf_skb_load_bytes(skb, at, &first, 1) || !read_ip(skb, BY_COPY, at, first >> 4 == 6, &ip)) return 0;
+  packet->source = ip.source, packet->destination = ip.destination;
+  packet->is_ipv6 = ip.is_ipv6, packet->protocol = ip.protocol;
+  packet->transport = at + (ip.is_ipv6 ? sizeof(struct ipv6hdr) : (first & 15) * 4);
+  if (!ip.is_ipv6) {
+    struct { __u16 id, offset; } part;
+    if (bpf_skb_load_bytes(skb, at + offsetof(struct iphdr, id), &part, sizeof part)) return 0;
+    packet->fragment_id = part.id;
+    packet->is_fragment = (part.offset & bpf_htons(0x3fff)) != 0;
+    packet->is_later_fragment = (part.offset & bpf_htons(0x1fff)) != 0;
+  } else if (ip.protocol == IPV6_FRAGMENT) {
+    struct { __u8 next, unused; __u16 offset; __u32 id; } part;
+    if (bpf_skb_load_bytes(skb, packet->transport, &part, sizeof part)) return 0;
+    packet->protocol = part.next, packet->fragment_id = part.id, packet->transport += sizeof part;
+    packet->is_fragment = 1, packet->is_later_fragment = (part.offset & bpf_htons(0xfff8)) != 0;
+  }
+  if (packet->is_later_fragment) return 1;
+  if (packet->protocol == (packet->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP))
+    return !bpf_skb_load_bytes(skb, packet->transport, &packet->icmp_type, 1);
+  if (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP) return 1;
+  if (bpf_skb_load_bytes(skb, packet->transport, &packet->source_port, 4)) return 0; // both ports
+  if (packet->protocol == IPPROTO_UDP) return 1;
+  struct { __u32 sequence, acknowledged; __u8 length, flags; __u16 window; } tcp;
+  if (bpf_skb_load_bytes(skb, packet->transport + offsetof(struct tcphdr, seq), &tcp, sizeof tcp)) return 0;
+  __u8 flags = tcp.flags & (TCP_SYN | TCP_ACK | TCP_RST);
+  packet->is_syn = flags == TCP_SYN;
+  packet->answers_syn = flags == (TCP_SYN | TCP_ACK) || (flags == (TCP_RST | TCP_ACK) && !tcp.sequence);
+  return 1;
+}
+
+static __always_inline int has_ports(const struct packet *packet) {
+  return !packet->is_later_fragment && (packet->protocol == IPPROTO_TCP || packet->protocol == IPPROTO_UDP);
+}
+static __always_inline int is_icmp(const struct packet *packet) {
+  return !packet->is_later_fragment && packet->protocol == (packet->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
+}
+static __always_inline int is_echo(const struct packet *packet) {
+  return is_icmp(packet) && packet->icmp_type == (packet->is_ipv6 ? 128 : 8);
+}
+static __always_inline int is_icmp_error(const struct packet *packet) {
+  __u8 type = packet->icmp_type;
+  return is_icmp(packet) && (packet->is_ipv6 ? type > 0 && type < 5 : type == 3 || type == 11 || type == 12);
+}
+
+// Connection of a packet that a machine sends, and of one that it receives.
+static __always_inline struct connection sent(const struct packet *packet) {
+  return (struct connection){ packet->source, packet->destination, packet->source_port, packet->destination_port, packet->protocol };
+}
+static __always_inline struct connection received(const struct packet *packet) {
+  return (struct connection){ packet->destination, packet->source, packet->destination_port, packet->source_port, packet->protocol };
+}
+
+// True for addresses used only between the agent and the server: sources of health probes, and of the server's
+// connections to itself (agent/dataplane/reserved.ts).
+static __always_inline int is_reserved(const struct address *address) {
+  const __u32 *word = address->word;
+  if (word[3] != bpf_htonl(0xa9fe6401) && word[3] != bpf_htonl(0xa9fe6402)) return 0;
+  return !word[1] && (word[0] ? word[0] == bpf_htonl(0xfe800000) && !word[2] : word[2] == bpf_htonl(0xffff));
+}
+
+static __always_inline bool is_inside(const struct address *address) {
+  struct prefix prefix = { 128, *address };
+  return bpf_map_lookup_elem(&inside, &prefix) != 0;
+}
+
+static __always_inline void note(void *map, const struct connection *connection, enum way way, enum way asked) {
+  struct ways ways = { way, asked };
+  bpf_map_update_elem(map, connection, &ways, BPF_ANY);
+}
+
+// True if the machine's packets of the connection have a VIP as source.
+static __always_inline bool has_vip(const struct ways *ways) { return ways->way == BY_VIP || ways->way == CALLED; }
+
+// ---- packets to a machine ----
+
+// Records a packet that the agent, or a program in its place, delivers.
+static __always_inline void note_delivered(const struct packet *packet) {
+  if (!has_ports(packet) || is_reserved(&packet->source)) return;
+  struct connection connection = received(packet);
+  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  if (!ways && packet->is_syn) note(&connections, &connection, DIRECT, BY_VIP); // (W1)
+  else if (!ways) note(&connections, &connection, BY_VIP, 0);
+  else if (packet->is_syn) ways->asked = BY_VIP;
+  else if (packet->protocol == IPPROTO_UDP && ways->way == DIRECT) ways->way = BY_VIP; // (W2)
+}
+
+// Ends the known flow of a connection. Its next packet to the VIP then goes to the agent, and is recorded.
+static __always_inline void forget(const struct connection *connection, __u32 interface) {
+  struct flow_key key = { connection->dip, connection->remote, { { 0, 0, 0, interface } },
+                          connection->dip_port, connection->remote_port, connection->protocol };
+  struct flow *flow = bpf_map_lookup_elem(&flows, &key);
+  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
+  if (record && record->version == flow->version) record->version++;
+}
+
+// True for packets that may begin a connection.
+static __always_inline bool may_call(const struct packet *packet) {
+  return has_ports(packet) && (packet->is_syn || packet->protocol == IPPROTO_UDP);
+}
+
+// Records such a packet that reaches the machine directly. `interface`: index in the keys of its known flows.
+static __always_inline void note_direct(const struct packet *packet, __u32 interface) {
+  struct connection connection = received(packet);
+  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  if (packet->is_syn) {
+    if (ways) ways->asked = DIRECT; // (W1)
+  } else if (ways) {
+    if (!has_vip(ways)) return;
+    forget(&connection, interface);
+    ways->way = DIRECT; // (W2)
+  } else if (bpf_map_lookup_elem(&outbound, &packet->destination) && !bpf_map_lookup_elem(&callers, &connection))
+    note(&callers, &connection, DIRECT, 0);
+}
+
+// ---- packets of a machine ----
+
+enum owner {
+  OF_MACHINE,    // the packet passes unchanged
+  OF_VIP,        // a known flow or the agent translates it
+  OF_ENDED_CALL, // outbound NAT has ended since the flow began: only a known flow translates it
+};
+
+// True if the packet that the error quotes belongs to a VIP's connection.
+static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct packet *error) {
+  struct packet quoted;
+  if (!parse(skb, error->transport + 8, &quoted)) return false;
+  struct connection connection = received(&quoted);
+  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  return ways && has_vip(ways);
+}
+
+// True for datagrams of a MUX that shares the machine's address.
+static __always_inline bool is_of_mux(const struct packet *packet) {
+  __u16 port = bpf_ntohs(packet->destination_port);
+  return packet->protocol == IPPROTO_UDP && (port == TUNNEL_PORT || port == PEER_PORT || port == PATH_TEST_PORT);
+}
+
+// True if the packet begins a flow of the machine that must use a VIP as source.
+static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
+  if ((!may_call(packet) && !is_echo(packet)) || is_of_mux(packet)) return false;
+  if (packet->protocol == IPPROTO_UDP && bpf_map_lookup_elem(&callers, connection)) return false; // an answer
+  bool leaves = bpf_map_lookup_elem(&outbound, &packet->source) && !is_inside(&packet->destination) &&
+                !has_flag(&packet->destination, MACHINE);
+  if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
+    note(&connections, connection, leaves ? CALLED : OWN, 0);
+  else if (packet->is_syn) bpf_map_delete_elem(&connections, connection); // an earlier one had these ports
+  return leaves;
+}
+
+// Decides about a packet that is no later fragment.
+static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet) {
+  if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_MACHINE;
+  struct connection connection = sent(packet);
+  // A SYN begins a new connection, whatever had its ports before.
+  struct ways *ways = has_ports(packet) && !packet->is_syn ? bpf_map_lookup_elem(&connections, &connection) : 0;
+  if (!ways) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;
+  if (packet->answers_syn && ways->asked) { // (W1)
+    ways->way = ways->asked;
+    ways->asked = 0;
+  }
+  if (!has_vip(ways)) return OF_MACHINE;
+  bool is_call = ways->way == CALLED && packet->protocol == IPPROTO_UDP;
+  return is_call && !bpf_map_lookup_elem(&outbound, &packet->source) ? OF_ENDED_CALL : OF_VIP;
+}
+
+// Decides about a packet of a machine. Later fragments follow their first one.
+static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct packet *packet) {
+  if (is_reserved(&packet->destination)) return OF_VIP;
+  enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet);
+  if (!packet->is_fragment) return owner;
+  struct fragment fragment = { packet->destination, packet->fragment_id };
+  if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;
+  __u32 yes = 1;
+  if (owner == OF_VIP) bpf_map_update_elem(&fragments, &fragment, &yes, BPF_ANY);
+  else bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
+  return owner;
+}

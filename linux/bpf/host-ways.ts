@@ -1,0 +1,146 @@
+/**
+ * Programs for machines that also have a way past the agent (`host-ways.h`): those for the server itself, or those for
+ * bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
+ */
+import type { IpAddress } from "../../core/brands.js";
+import { addressWords } from "../../packet/address-words.js";
+import { interfaceIndex, interfaceNames } from "../network/interfaces.js";
+import { close } from "../system.js";
+import { type BpfMap, BpfObject } from "./bpf.js";
+import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { addressKey, mapsOf, prefixKey } from "./host-programs.js";
+import type { HookKind } from "./tc-hook.js";
+
+/** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
+const KEPT_MAPS = ["connections", "callers", "fragments"];
+const RULE_MAPS = ["outbound", "vips", "inside"];
+
+/** Rules for a machine's packets that belong to no VIP's connection. */
+export interface LocalRules {
+  /** DIPs whose flows to the outside leave with a VIP as source. */
+  readonly outbound: ReadonlySet<IpAddress>;
+  readonly vips: ReadonlySet<IpAddress>;
+  /** Prefixes, such as "10.0.0.0/8", that the machine reaches with its own address. */
+  readonly inside: ReadonlySet<string>;
+}
+
+export interface WayProgramsOptions {
+  readonly file: string;
+  readonly family: ProgramFamily;
+  readonly hooks: HookKind;
+  readonly constants?: Uint32Array;
+  /** Descriptors of `SHARED_MAPS`, by name. */
+  readonly maps: ReadonlyMap<string, number>;
+  /** Names of the object's maps beyond those of `host-ways.h`. */
+  readonly ownMaps?: readonly string[];
+  /** Programs whose connections these continue. Default: those that are attached. */
+  readonly before?: WayPrograms | undefined;
+}
+
+/** A program at an interface. */
+export type Attachment = readonly [index: number, program: string];
+
+export class WayPrograms {
+  /** Has the maps. Its programs may have been replaced. */
+  readonly object: BpfObject;
+  readonly #family: ProgramFamily;
+  readonly #keeper: HookKeeper;
+  readonly #rules: LocalMaps;
+  #wanted: readonly Attachment[] = [];
+  #state: "without-rules" | "new" | "attached" = "without-rules";
+
+  constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
+    const load = (more: Iterable<readonly [string, number]>): BpfObject =>
+      new BpfObject(file, constants, new Map([...maps, ...more]));
+    const found = before === undefined ? [...attachedMaps(family, interfaceNames().map(interfaceIndex))] : [];
+    try {
+      this.object = load(
+        before ? mapsOf(before.object, KEPT_MAPS) : found.filter(([name]) => KEPT_MAPS.includes(name)),
+      );
+    } finally {
+      for (const [, fd] of found) close(fd);
+    }
+    const reload = (): BpfObject => load(mapsOf(this.object, [...KEPT_MAPS, ...RULE_MAPS, ...ownMaps]));
+    this.#family = family;
+    this.#keeper = new HookKeeper({ family, hooks, object: this.object, reload });
+    this.#rules = new LocalMaps(this.object);
+  }
+
+  /** Puts rules in force. Until the first call, packets follow the programs and rules of an earlier agent. */
+  setRules(rules: LocalRules): void {
+    this.#rules.replace(rules);
+    if (this.#state !== "without-rules") return;
+    this.#state = "new";
+    try {
+      this.keep(this.#wanted);
+    } catch {
+      // The owner calls `keep` every second, and reports its errors.
+    }
+  }
+
+  /**
+   * Keeps exactly these programs attached. Returns true if other software had removed or preceded one. If an interface
+   * refuses, the others still get theirs, and the first error is thrown.
+   */
+  keep(wanted: readonly Attachment[]): boolean {
+    this.#wanted = wanted;
+    if (this.#state === "without-rules") return false;
+    const indexes = new Set(wanted.map(([index]) => index));
+    if (this.#state === "new") removeFamily(this.#family, (name) => !indexes.has(interfaceIndex(name)));
+    this.#state = "attached";
+    for (const index of this.#keeper.interfaces) if (!indexes.has(index)) this.#keeper.detach(index);
+    const errors: unknown[] = [];
+    let wasChanged = false;
+    for (const [index, program] of wanted) {
+      try {
+        if (this.#keeper.keep(index, program) !== "first") wasChanged = true;
+      } catch (caught) {
+        errors.push(caught);
+      }
+    }
+    if (errors.length > 0) throw errors[0];
+    return wasChanged;
+  }
+
+  close(): void {
+    this.#keeper.close();
+  }
+}
+
+/** Maps with the rules, as the programs of one object read them. */
+export class LocalMaps {
+  readonly #outbound: KeySet;
+  readonly #vips: KeySet;
+  readonly #inside: KeySet;
+
+  constructor(object: BpfObject) {
+    const keyOfAddress = (address: string): DataView => addressKey(addressWords(address)!); // the Managers checked it
+    this.#outbound = new KeySet(object.map("outbound"), keyOfAddress);
+    this.#vips = new KeySet(object.map("vips"), keyOfAddress);
+    this.#inside = new KeySet(object.map("inside"), prefixKey);
+  }
+
+  replace({ outbound, vips, inside }: LocalRules): void {
+    this.#inside.replace(inside); // first, so that no internal destination counts as external
+    this.#vips.replace(vips);
+    this.#outbound.replace(outbound);
+  }
+}
+
+/** Map whose keys are kept equal to a set. */
+class KeySet {
+  readonly #map: BpfMap;
+  readonly #keyOf: (text: string) => DataView;
+  #content: ReadonlySet<string> = new Set();
+
+  constructor(map: BpfMap, keyOf: (text: string) => DataView) {
+    this.#map = map;
+    this.#keyOf = keyOf;
+  }
+
+  replace(content: ReadonlySet<string>): void {
+    for (const text of content) if (!this.#content.has(text)) this.#map.set(this.#keyOf(text), Uint32Array.of(1));
+    for (const text of this.#content) if (!content.has(text)) this.#map.delete(this.#keyOf(text));
+    this.#content = content;
+  }
+}

@@ -1,0 +1,76 @@
+/**
+ * Port for the packets that a Host Agent sends to the wire. They take the same way as those of known flows
+ * (`host-routes.h`), so the kernel finds neighbours, and does the work of offloads that a card lacks.
+ *
+ *     send --> tap device --> `ananta_sending` --> a card, or back into this server
+ *                  ^-- too long for the hop --'        this port then does what a router would
+ */
+import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import { TokenBucket } from "../../dataplane/token-bucket.js";
+import { onReadable } from "../system.js";
+import { LocalTap } from "./local-tap.js";
+import { NOT_CUT } from "./packet-socket.js";
+import type { Port, PortLosses, Segmentation } from "./port.js";
+import { type ErrorSources, TooLongPackets } from "./too-long-packets.js";
+
+const TAP = "ananta-wire";
+/** Maximum number of ICMP errors per second, as Linux sends by default (`icmp_msgs_per_sec`). */
+const ERRORS_PER_SECOND = 1_000;
+/** Maximum number of long packets that one turn of the event loop handles. */
+const READS_MAX = 256;
+
+export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
+  /** Addresses of this server for ICMP errors. */
+  sources: ErrorSources = { ipv4: null, ipv6: null };
+  readonly #tap = new LocalTap(TAP);
+  readonly #nowMs: () => number;
+  readonly #stopWaiting: () => void;
+  readonly #long = new PacketBatch({ packets: 1 });
+  readonly #how: Segmentation = { ...NOT_CUT };
+  readonly #limit = new TokenBucket(ERRORS_PER_SECOND, ERRORS_PER_SECOND);
+  readonly #packets = new TooLongPackets();
+  #tooLong = 0;
+
+  /** Throws if another process has the device. */
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs;
+    this.#stopWaiting = onReadable(this.#tap.fd, () => this.#readLong());
+  }
+
+  /** Index of the tap device. */
+  get index(): number {
+    return this.#tap.index;
+  }
+
+  send(batch: PacketBatch, index: number, how: Segmentation): void {
+    this.#tap.send(batch, index, how);
+  }
+
+  /** Does nothing, because each packet is sent by its own system call. */
+  flush(): void {}
+
+  takeLost(losses: PortLosses): void {
+    losses.not_sent += this.#tap.takeUnsent();
+    losses.too_long += this.#tooLong + this.#tap.takeDropped();
+    this.#tooLong = 0;
+  }
+
+  close(): void {
+    this.#stopWaiting();
+    this.#tap.close();
+  }
+
+  #readLong(): void {
+    const long = this.#long;
+    for (let left = READS_MAX; left > 0 && this.#tap.receive(long, WIRE_LINK, this.#how) > 0; left--) {
+      const mtuBytes = this.#tap.firstWord;
+      let out = this.#how.kind === 0 ? this.#packets.fragments(long, mtuBytes) : null;
+      if (out === null) {
+        this.#tooLong++;
+        if (this.#limit.take(this.#nowMs())) out = this.#packets.error(long, mtuBytes, this.sources);
+      }
+      for (let index = 0; index < (out?.count ?? 0); index++) this.#tap.send(out!, index, NOT_CUT);
+      long.clear();
+    }
+  }
+}
