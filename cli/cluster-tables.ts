@@ -3,6 +3,7 @@ import { API_VERSION } from "../manager/api/objects/schema.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 import type { ClusterView } from "./cluster-view.js";
 import { listText } from "./objects/object-columns.js";
+import { hostFault } from "./host-problems.js";
 import { formatDuration } from "./terminal/durations.js";
 import type { Document } from "./terminal/output.js";
 import { stateCell } from "./terminal/style.js";
@@ -168,8 +169,10 @@ function muxListing({ mux, connectedTo }: MuxRow): Listing {
 const replicasText = (ids: readonly number[]): string =>
   ids.length === 0 ? "-" : ids.map((id) => `replica ${id}`).join(",");
 
-function hostNote({ silent, drain }: HostRow["host"], connectedTo: readonly number[]): Cell {
-  if (silent) return { text: silent, style: "bad" };
+function hostNote(host: HostRow["host"], connectedTo: readonly number[]): Cell {
+  const { drain } = host;
+  const fault = hostFault(host);
+  if (fault !== "") return { text: fault, style: "bad" };
   if (drain) return `drained: ${drain.reason ?? ""}`;
   return connectedTo.length === 0 ? "no agent is connected" : "";
 }
@@ -196,6 +199,8 @@ function hostListing({ host, connectedTo }: HostRow, isShort: boolean): Listing 
         connectedToReplicas: connectedTo,
         fenced: host.fenced ?? "",
         ...(host.silent ? { silent: host.silent } : {}),
+        ...(host.unreached ? { unreached: host.unreached } : {}),
+        ...(host.problem ? { problem: host.problem } : {}),
         ...(host.drain ? { drain: { reason: host.drain.reason ?? "", ageMs: host.drain.ageMs ?? 0 } } : {}),
       },
     },

@@ -7,6 +7,7 @@ import { FEATURE_LEVEL_FIRST } from "../core/feature-level.js";
 import type { ananta } from "../proto/gen/wire.js";
 import type { ReplicaStatus, Survey } from "../client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
+import { hostProblems } from "./host-problems.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 import { formatDuration } from "./terminal/durations.js";
 
@@ -129,13 +130,19 @@ function muxRows(
     const index = Math.max(mux.index ?? 0, ...same.map((seen) => seen.index ?? 0));
     const counters = [mux, ...same]
       .map((seen) => seen.counters)
-      .reduce((best, one) => ((one?.packets ?? -1) > (best?.packets ?? -1) ? one : best), null);
+      .reduce((best, one) => (isNewer(one, best) ? one : best), null);
     const connectedTo = nodesThat(replicas, ({ muxes: seen }) =>
       seen.some((one) => one.name === mux.name && one.connectedHere === true),
     );
     return { mux: { ...mux, index, ...(counters ? { counters } : {}) }, connectedTo };
   });
 }
+
+type Counters = ananta.v1.MuxCounters.$Properties | null | undefined;
+
+/** A replica that a MUX has left keeps its last counters. Builds without `readAtMs` are compared by their packets. */
+const isNewer = (one: Counters, other: Counters): boolean =>
+  ((one?.readAtMs ?? 0) - (other?.readAtMs ?? 0) || (one?.packets ?? -1) - (other?.packets ?? -1)) > 0;
 
 const nodesThat = (replicas: readonly ReplicaRow[], holds: (answer: ReplicaStatus) => boolean): readonly number[] =>
   replicas.flatMap(({ nodeId, answer }) => (answer !== null && nodeId !== null && holds(answer) ? [nodeId] : []));
@@ -174,9 +181,15 @@ function hostRows(
 ): readonly HostRow[] {
   const expiries = certificateExpiries(replicas);
   const counters = hostCounters(replicas);
+  const problems = new Map(
+    replicas
+      .flatMap(({ answer }) => answer?.hosts ?? [])
+      .flatMap(({ name, problem }) => (problem ? [[name, problem]] : [])),
+  );
   return sortedByName(hosts).map((host) => ({
     host: {
       ...host,
+      problem: problems.get(host.name) ?? "",
       withoutPorts: withoutPortsOf(host, replicas),
       certificateExpiresAtMs: expiries.get(host.name ?? "") ?? 0,
       counters: counters.get(host.name ?? "") ?? null,
@@ -210,8 +223,11 @@ function judge(
     severe.push("no MUX is live: no traffic is forwarded, and no SNAT ports are granted");
   else if (muxes.every(({ mux }) => mux.state !== "live" || mux.drain))
     severe.push("every live MUX is drained: no VIP is announced (ananta mux undrain)");
-  for (const { host } of hosts)
-    if (host.silent) severe.push(`${host.name ?? ""}: ${host.silent}; its DIPs get no new connections`);
+  severe.push(...hostProblems(hosts));
+  mild.push(...(leader?.answer?.idleVips ?? []));
+  for (const { mux } of muxes)
+    if (mux.state === "live")
+      mild.push(...(mux.counters?.warnings ?? []).map((text) => `MUX ${mux.name ?? ""}: ${text}`));
   const allAnswer = replicas.every(({ answer }) => answer !== null);
   mild.push(...muxes.flatMap((row) => muxProblem(row, allAnswer)));
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";

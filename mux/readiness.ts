@@ -8,8 +8,10 @@ export interface RouteStatus {
   readonly announced: readonly IpAddress[];
   /** Reason why no router has the VIPs, or some of them. Null: at least one has them. */
   readonly routeProblem: string | null;
-  /** Reason why packets to the VIPs may not arrive here. Null: a test packet has arrived. */
+  /** Reason why packets to the VIPs may not arrive here. Null: none is known. */
   readonly pathProblem: string | null;
+  /** True until the first test of the path has a result. The MUX is not ready then, but has no fault to report. */
+  readonly isPathPending?: boolean;
   readonly routers: readonly RouterSessionStatus[];
 }
 
@@ -27,6 +29,14 @@ export function readinessOf(status: ManagerClientStatus & RouteStatus): readonly
     { name: "tables", ok: inForce.index > 0, reason: "no view is in force yet" },
     { name: "announcing", ok: membership === "announcing", reason: `membership is ${membership}` },
     { name: "routes", ok: routeProblem === null, reason: routeProblem ?? "" },
-    { name: "path", ok: pathProblem === null, reason: pathProblem ?? "" },
+    {
+      name: "path",
+      ok: pathProblem === null && status.isPathPending !== true,
+      reason: pathProblem ?? "the first test packets are on their way",
+    },
   ];
 }
+
+/** Faults that do not keep the MUX from forwarding. `ananta status` shows them. */
+export const warningsOf = (routers: readonly RouterSessionStatus[]): string[] =>
+  routers.flatMap(({ router, bfdProblem }) => (bfdProblem === null ? [] : `BFD with ${router} is down: ${bfdProblem}`));

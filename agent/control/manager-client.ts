@@ -182,6 +182,11 @@ export class ManagerClient {
     this.#follower.streams.replaceAll("the machines of this host have changed");
   }
 
+  /** Sets the reason why this host cannot forward packets, for `ananta status`; null: it can. */
+  reportProblem(problem: string | null): void {
+    this.#portReports.setProblem(problem, this.#follower.streams);
+  }
+
   /** Sends a health report if possible. A later whole report replaces one that could not be sent. */
   reportHealth(members: readonly MemberHealth[], whole: boolean): void {
     const { active } = this.#follower.streams;

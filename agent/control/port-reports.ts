@@ -1,7 +1,7 @@
 /**
  * Reports the use of the host's SNAT ports to the Managers, for `ananta snat usage`. The agent sends a report with
  * every third heartbeat of a replica, on both streams, so that the leader gets those of all hosts. A lost report needs
- * no repetition, because the next one is complete.
+ * no repetition, because the next one is complete. The report also says whether the host can forward packets.
  */
 import type { VipId } from "../../core/brands.js";
 import type { ananta } from "../../proto/gen/wire.js";
@@ -32,6 +32,7 @@ export class PortReports {
   readonly #env: Pick<Env, "clock" | "certificateExpiresAtMs">;
   readonly #dataplane: ReportedPorts;
   readonly #sentAtMs = new WeakMap<Stream, number>();
+  #problem = "";
   #walked: { readonly atMs: number; readonly message: ananta.v1.PortsInUse.$Properties } | null = null;
 
   constructor(env: Pick<Env, "clock" | "certificateExpiresAtMs">, dataplane: ReportedPorts) {
@@ -49,6 +50,21 @@ export class PortReports {
     stream.send({ ports: this.#walked.message });
   }
 
+  /** Reports at once if the reason why the host cannot forward has changed. `problem` null: it can. */
+  setProblem(
+    problem: string | null,
+    streams: { readonly active: Stream | null; readonly standby: Stream | null },
+  ): void {
+    if ((problem ?? "") === this.#problem) return;
+    this.#problem = problem ?? "";
+    this.#walked = null;
+    for (const stream of [streams.active, streams.standby]) {
+      if (stream === null) continue;
+      this.#sentAtMs.delete(stream);
+      this.beat(stream);
+    }
+  }
+
   #message(nowMs: number): ananta.v1.PortsInUse.$Properties {
     const withoutPorts = this.#dataplane
       .withoutPorts(nowMs)
@@ -57,6 +73,7 @@ export class PortReports {
     return {
       ports: this.#dataplane.portsInUse().slice(0, LINES_MAX),
       withoutPorts,
+      problem: this.#problem,
       certificateExpiresAtMs: this.#env.certificateExpiresAtMs(),
       otherRegion: this.#dataplane.otherRegionBytes().slice(0, LINES_MAX),
     };

@@ -75,7 +75,7 @@ export const CAUSES = {
   ),
   "lost-before-host": cause(
     "network between MUX and host",
-    "the host has not seen the connection: check that IP-in-IP (protocol 4) passes between MUXes and hosts",
+    "the host has not seen the connection: check that the tunnel passes between MUXes and hosts (UDP port 4754, or IP-in-IP: protocols 4 and 41)",
   ),
   "answers-lost": cause(
     "network behind the host",

@@ -5,6 +5,7 @@ import type { ApiObject } from "../../client/object-client.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { clusterView, muxProblem } from "../cluster-view.js";
 import type { Flow } from "../five-tuple.js";
+import { hostFault } from "../host-problems.js";
 import { vipRefOf } from "../vip-address.js";
 
 /** A member of the pool, as the Managers and its host see it. */
@@ -63,6 +64,8 @@ export interface HostFacts {
   readonly name: string;
   /** Since when it does not answer, as a sentence; "": it answers. */
   readonly silent: string;
+  /** Present if the host answers the Managers, but packets do not get through it. */
+  readonly fault?: { readonly isOfTunnel: boolean; readonly text: string };
   /** `tenant` null: the replica's build is too old to name it. */
   readonly machines: readonly { readonly tenant: string | null; readonly dip: string }[];
 }
@@ -76,9 +79,10 @@ export async function readSite(client: Client): Promise<SiteFacts> {
     withoutPorts: hosts.flatMap(({ host }) =>
       (host.withoutPorts ?? []).map((text) => ({ host: host.name ?? "", text })),
     ),
-    hosts: hosts.map(({ host: { name, silent, dips, dipTenants } }) => ({
-      ...{ name: name ?? "", silent: silent ?? "" },
-      machines: (dips ?? []).map((dip, at) => ({ tenant: dipTenants?.[at] ?? null, dip })),
+    hosts: hosts.map(({ host }) => ({
+      ...{ name: host.name ?? "", silent: host.silent ?? "" },
+      ...(host.problem || host.unreached ? { fault: { isOfTunnel: !host.problem, text: hostFault(host) } } : {}),
+      machines: (host.dips ?? []).map((dip, at) => ({ tenant: host.dipTenants?.[at] ?? null, dip })),
     })),
   };
 }

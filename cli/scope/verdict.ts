@@ -40,7 +40,29 @@ export const finding = (cause: Cause, text: string, dips: readonly string[] = []
  * Adds faults of the site that clients may notice, such as a dead MUX. This is the last step: if no cause was found,
  * but something has a fault, that fault is named.
  */
-export function withSiteFaults(before: Verdict, { muxes }: SiteFacts): Verdict {
+export function withSiteFaults(before: Verdict, site: SiteFacts): Verdict {
+  return withMuxFaults(withHostFault(before, site), site);
+}
+
+/** Causes that only say where packets were last seen. The probes of the MUXes may know why. */
+const VAGUE: ReadonlySet<Cause> = new Set<Cause>(["host-silent", "lost-before-host", "answers-lost"]);
+
+function withHostFault(before: Verdict, { hosts }: SiteFacts): Verdict {
+  const { cause } = before;
+  if (cause === null || !VAGUE.has(cause.cause)) return before;
+  const host = hosts.find(
+    ({ fault, machines }) => fault !== undefined && machines.some(({ dip }) => cause.dips.includes(dip)),
+  );
+  if (host?.fault === undefined) return before;
+  const exact = finding(
+    host.fault.isOfTunnel ? "lost-before-host" : "host-silent",
+    `${host.name}: ${host.fault.text}`,
+    cause.dips,
+  );
+  return verdict(exact, before.others);
+}
+
+function withMuxFaults(before: Verdict, { muxes }: SiteFacts): Verdict {
   const lost = muxes.map((text) => finding("mux-lost", text));
   const others = [...before.others, ...lost];
   const cause = before.cause?.cause;

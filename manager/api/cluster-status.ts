@@ -12,6 +12,7 @@ import type { MuxStreams } from "../projection/mux-streams.js";
 import type { DipWithoutPorts } from "../projection/port-reports.js";
 import type { Acknowledgements } from "../projection/acknowledgements.js";
 import type { ReplicaView } from "../replica-view.js";
+import { idleVips } from "./idle-vips.js";
 import { OPERATOR_CLUSTER_STATUS } from "./methods.js";
 import { askOtherReplicas } from "./other-replicas.js";
 import { silentText } from "../stages/host-watch.js";
@@ -24,6 +25,7 @@ import type { StateMachine } from "../state/state-machine.js";
 
 const HOSTS_NAMED_MAX = 10;
 const DIPS_NAMED_MAX = 10;
+const VIPS_NAMED_MAX = 10;
 /** Time limit in ms for other replicas to report their checkpoints. */
 const OTHERS_DEADLINE_MS = 2_000;
 
@@ -105,7 +107,14 @@ export async function clusterStatus(
   const status = statusNow(options, tenant);
   const hosts: HostStatus[] = [];
   await inSlices(options.env.clock, hostsNow(options, tenant, hasTraffic), (host) => hosts.push(host));
-  return { ...status, hosts, digest: await digest };
+  const idle: string[] = [];
+  if (options.pipeline.isLeading)
+    await inSlices(
+      options.env.clock,
+      idleVips(options.replica.state, tenant),
+      (text) => text !== null && idle.push(text),
+    );
+  return { ...status, hosts, idleVips: idle.slice(0, VIPS_NAMED_MAX), digest: await digest };
 }
 
 /** Counters of the host's DIPs, in their order. The CPU time is not for operators of one tenant. */
@@ -226,6 +235,8 @@ function* hostsNow(
       connectedHere: connected.has(host.hostId),
       fenced: state.fence(host.hostId)?.reason ?? "",
       silent: silence(options, host),
+      unreached: options.pipeline.hostWatch.unreachedText(host.hostId),
+      problem: portReports.problem(host.hostId),
       ...given({
         drain: host.drain === undefined ? undefined : drainOf(host.drain, state),
         counters: hasTraffic ? hostCounters(options, host.hostId, shown, tenant) : null,

@@ -25,15 +25,22 @@ export function hostsFromWire(
     mux: mux.name,
     bootId: mux.bootId,
     hearsOthers: report.hearsOthers === true,
-    hosts: hosts.flatMap(({ hostId, verdict, marks }) => {
+    hosts: hosts.flatMap(({ hostId, verdict, marks, formats }) => {
       const known = VERDICTS[verdict ?? 0];
       if (known === undefined) return []; // value of a later build
-      return [{ hostId: (hostId ?? 0) as HostId, verdict: known, marks: (marks ?? []).slice(0, MARKS_MAX) }];
+      return [
+        {
+          hostId: (hostId ?? 0) as HostId,
+          verdict: known,
+          marks: (marks ?? []).slice(0, MARKS_MAX),
+          ...(formats ? { formats } : {}),
+        },
+      ];
     }),
   };
 }
 
 export const hostsToWire = ({ hearsOthers, hosts }: HostsReport): ananta.v1.HostsReport.$Properties => ({
   hearsOthers,
-  hosts: hosts.map(({ hostId, verdict, marks }) => ({ hostId, verdict: VERDICTS.indexOf(verdict), marks: [...marks] })),
+  hosts: hosts.map((host) => ({ ...host, verdict: VERDICTS.indexOf(host.verdict), marks: [...host.marks] })),
 });

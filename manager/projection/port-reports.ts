@@ -12,6 +12,7 @@ import { checkProtocol } from "./range-wire.js";
 import { checkCount } from "./snat-requests.js";
 
 const LINES_MAX = 4_096;
+const PROBLEM_CHARACTERS_MAX = 400;
 /** Age in ms at which a report expires. Hosts report every 9 s. */
 const FRESH_MS = 20_000;
 const PORTS_MAX = RANGES_PER_SPACE * PORTS_PER_RANGE;
@@ -38,6 +39,7 @@ interface Report {
   readonly lines: ReadonlyMap<string, { readonly inUse: number; readonly onHold: number }>;
   readonly withoutPorts: readonly DipWithoutPorts[];
   readonly certificateExpiresAtMs: number;
+  readonly problem: string;
   readonly otherRegion: readonly { readonly vipId: VipId; readonly bytes: number }[];
 }
 
@@ -82,6 +84,7 @@ export class PortReports {
         return { dipId: (dipId ?? 0) as DipId, connections: connections ?? 0, forMs: forMs ?? 0 };
       }),
       certificateExpiresAtMs: certificateExpiresAtMs ?? 0,
+      problem: (report.problem ?? "").slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " "),
       otherRegion: (otherRegion ?? []).map(({ vipId, bytes }) => ({ vipId: (vipId ?? 0) as VipId, bytes: bytes ?? 0 })),
     });
   }
@@ -95,6 +98,12 @@ export class PortReports {
   withoutPorts(host: HostId): readonly DipWithoutPorts[] {
     const report = this.#reports.get(host);
     return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.withoutPorts;
+  }
+
+  /** Returns the reason why the host cannot forward packets; empty if it can, or there is no recent report. */
+  problem(host: HostId): string {
+    const report = this.#reports.get(host);
+    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? "" : report.problem;
   }
 
   /** Returns the time in ms since 1970 when the certificate of the host's agent expires; 0: none, or no report. */

@@ -19,10 +19,12 @@ import type { HostId } from "../../core/brands.js";
 import { levelMessage } from "../../core/feature-level.js";
 import { answersProbes, PROCESS_MARK_BYTES } from "../../dataplane/host-probe.js";
 import { probingMuxes } from "../../dataplane/probing-muxes.js";
+import { IP_IN_IP } from "../../packet/tunnel.js";
 import type { Clock, Log, Timer } from "../../runtime/env.js";
 import type { ExpireHostsCommand, RenewHostsCommand, ReportHealthCommand } from "../state/commands/commands.js";
 import type { Host } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
+import { type Complaint, UnreachedHosts } from "./unreached-hosts.js";
 
 /** State of a host according to the probes of one MUX. "lossy": it answers too few of them. */
 export interface HostReport {
@@ -30,6 +32,8 @@ export interface HostReport {
   readonly verdict: "good" | "silent" | "lossy";
   /** Processes of the host's agent that have answered the MUX, newest first. Each is the beginning of a boot id. */
   readonly marks: readonly string[];
+  /** Sum of the formats of the tunnel that the MUX has tried. Default: IP-in-IP. */
+  readonly formats?: number;
 }
 
 export interface HostsReport {
@@ -88,6 +92,13 @@ type Facts = Pick<
 >;
 type HostCommand = ExpireHostsCommand | RenewHostsCommand | ReportHealthCommand;
 
+/** A report that counts (W2, W3). */
+interface CountedReport {
+  readonly mux: string;
+  readonly report: HostReport;
+  readonly hearsOthers: boolean;
+}
+
 interface Suspect {
   readonly sinceMs: number;
   readonly sinceWallMs: number;
@@ -118,6 +129,7 @@ export class HostWatch {
   readonly #reports = new Map<string, { readonly report: HostsReport; readonly atMs: number }>();
   readonly #hostReports = new Map<string, ReadonlyMap<HostId, HostReport>>();
   readonly #suspects = new Map<HostId, Suspect>();
+  readonly #unreached = new UnreachedHosts();
   readonly #renewing = new Set<HostId>();
   #checkedAtMs = 0;
   #isLeading = false;
@@ -140,6 +152,7 @@ export class HostWatch {
     this.#reports.clear();
     this.#hostReports.clear();
     this.#suspects.clear();
+    this.#unreached.clear();
     this.#renewing.clear();
   }
 
@@ -151,6 +164,11 @@ export class HostWatch {
       : suspect.sinceWallMs;
   }
 
+  /** Reason why MUXes do not reach the host, for operators; "": they do, or its silence says all. */
+  unreachedText(hostId: HostId): string {
+    return this.#unreached.textOf(hostId, this.silentSinceMs(hostId) !== null, this.#options.clock.nowMs());
+  }
+
   /** Processes the probe results of a MUX, from its stream here or from a follower. */
   report(report: HostsReport): void {
     if (!this.#isLeading) return;
@@ -158,13 +176,14 @@ export class HostWatch {
     this.#reports.set(report.mux, { report, atMs: nowMs });
     this.#hostReports.set(report.mux, new Map(report.hosts.map((host) => [host.hostId, host])));
     for (const { hostId, verdict } of report.hosts) {
-      const isOpen = verdict !== "good" || this.#suspects.has(hostId);
+      const isOpen = verdict !== "good" || this.#suspects.has(hostId) || this.#unreached.has(hostId);
       if (isOpen || this.#options.state.host(hostId)?.isExpired === true) this.#judge(hostId, nowMs);
     }
   }
 
   /** Notes that the host has answered a question. */
   answered(hostId: HostId): void {
+    this.#unreached.answered(hostId, this.#options.clock.nowMs());
     const suspect = this.#suspects.get(hostId);
     if (suspect !== undefined) suspect.askedAtMs = null;
   }
@@ -177,12 +196,9 @@ export class HostWatch {
     this.#checkedAtMs = nowMs;
     for (const hostId of [...this.#suspects.keys()]) this.#judge(hostId, nowMs);
     const answering = [...this.#suspects].filter(([, { askedAtMs }]) => askedAtMs === null);
-    if (answering.length === 0) return;
     for (const [, suspect] of answering) suspect.askedAtMs = nowMs;
-    this.#options.ask(
-      answering.map(([hostId]) => hostId),
-      false,
-    );
+    const asked = new Set([...answering.map(([hostId]) => hostId), ...this.#unreached.due(nowMs)]);
+    if (asked.size > 0) this.#options.ask([...asked], false);
   }
 
   #judge(hostId: HostId, nowMs: number): void {
@@ -192,6 +208,7 @@ export class HostWatch {
     const reports = isThere ? this.#reportsOn(host, nowMs) : [];
     if (isThere && reports.length === 0) return; // nothing is known now, perhaps because this process has stalled
     const bad = reports.filter(({ report }) => report.verdict !== "good");
+    this.#unreached.note(hostId, bad.length === 0 ? null : this.#complaintOf(bad), nowMs);
     let suspect = this.#suspects.get(hostId);
     if (host === null || bad.length === 0) {
       this.#suspects.delete(hostId);
@@ -214,19 +231,23 @@ export class HostWatch {
     // Replicas of build 0.1.0, which may run at level 1, do not pass questions on to their hosts.
     const isAsked = doMuxesHear || state.featureLevel >= 2;
     const isSilent = isAsked && suspect.askedAtMs !== null && nowMs - suspect.askedAtMs >= patience.answerMs;
-    const isMuxNew = bad.some(({ report }) => report.marks.length === 0);
-    const unreachedMs = isMuxNew ? UNREACHED_NEW_MUX_MS : patience.unreachedMs;
-    const isUnreached = nowMs - suspect.sinceMs >= unreachedMs && doMuxesHear;
+    const isUnreached = nowMs - suspect.sinceMs >= this.#complaintOf(bad).patienceMs && doMuxesHear;
     if (!isSilent && !isUnreached) return;
     this.#expire(host, suspect, isSilent ? "no answer to MUXes and Managers" : "no answer to MUXes");
     suspect.proposedAtMs = nowMs;
   }
 
-  /** Returns the MUXes' reports on the host that count (W2, W3). */
-  #reportsOn(
-    { hostId, bootId }: Host,
-    nowMs: number,
-  ): readonly { readonly report: HostReport; readonly hearsOthers: boolean }[] {
+  #complaintOf(bad: readonly CountedReport[]): Complaint {
+    const isMuxNew = bad.some(({ report }) => report.marks.length === 0);
+    return {
+      muxes: bad.map(({ mux }) => mux).sort(),
+      formats: bad.reduce((all, { report }) => all | (report.formats ?? IP_IN_IP), 0),
+      isLossy: bad.every(({ report }) => report.verdict === "lossy"),
+      patienceMs: isMuxNew ? UNREACHED_NEW_MUX_MS : this.#options.patience.unreachedMs,
+    };
+  }
+
+  #reportsOn({ hostId, bootId }: Host, nowMs: number): readonly CountedReport[] {
     const { state, muxHeardMsAgo } = this.#options;
     const live = state.muxes().filter((mux) => mux.state === "live");
     const chosen = probingMuxes(
@@ -240,7 +261,9 @@ export class HostWatch {
       if (known.report.bootId !== mux.bootId || nowMs - known.atMs > REPORT_MS) return [];
       if ((muxHeardMsAgo(mux) ?? Infinity) > MUX_SILENT_MS) return [];
       const isOfProcess = report.marks.includes(bootId.slice(0, 2 * PROCESS_MARK_BYTES));
-      return isOfProcess || answersProbes(bootId) ? [{ report, hearsOthers: known.report.hearsOthers }] : [];
+      return isOfProcess || answersProbes(bootId)
+        ? [{ mux: mux.name, report, hearsOthers: known.report.hearsOthers }]
+        : [];
     });
   }
 

@@ -51,7 +51,7 @@ export class HostsReporter {
     stream.send({
       hosts: {
         hearsOthers,
-        hosts: hosts.map(({ hostId, verdict, marks }) => ({ hostId, verdict: VERDICTS[verdict], marks: [...marks] })),
+        hosts: hosts.map((host) => ({ ...host, verdict: VERDICTS[host.verdict], marks: [...host.marks] })),
       },
     });
   }

@@ -28,7 +28,7 @@ import type { MuxPeerItem } from "../../dataplane/mux-items.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { probingMuxes } from "../../dataplane/probing-muxes.js";
 import { isIpv4Words } from "../../packet/address-words.js";
-import { preferredFormat, type TunnelFormat } from "../../packet/tunnel.js";
+import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../packet/tunnel.js";
 import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";
 import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.js";
@@ -81,6 +81,8 @@ export interface HostReport {
   readonly verdict: HostVerdict;
   /** Marks of the host's agent processes that have answered, as hex digits; newest first. Empty: none ever has. */
   readonly marks: readonly string[];
+  /** Formats in which it is probed; absent while it is good. */
+  readonly formats?: TunnelFormats;
 }
 
 export interface HostsReport {
@@ -175,8 +177,11 @@ export class HostProbes {
 
   report(nowMs: number): HostsReport {
     const hosts: HostReport[] = [];
-    for (const { isOurs, isKnown, hostId, verdict, marks } of this.#hosts.values())
-      if (isOurs && (isKnown || verdict !== "good")) hosts.push({ hostId, verdict, marks });
+    const formats = this.#setting === "auto" ? BOTH_FORMATS : this.#plan.ofOthers;
+    for (const { isOurs, isKnown, hostId, verdict, marks } of this.#hosts.values()) {
+      if (isOurs && verdict !== "good") hosts.push({ hostId, verdict, marks, formats });
+      else if (isOurs && isKnown) hosts.push({ hostId, verdict, marks });
+    }
     return { hearsOthers: this.#hearsGoodHost(nowMs), hosts };
   }
 

@@ -1,90 +1,117 @@
 /**
- * Tests whether packets to VIPs reach this MUX: it sends test packets to its VIPs through the router until one comes
- * back.
+ * Tests whether packets to each VIP reach a MUX. The MUX sends test packets to the VIPs through its router.
  *
- *     this MUX --UDP, VIP:46803--> router --as for clients' packets--> one of the MUXes
+ *     this MUX --test, to VIP:46803--> router --as for clients' packets--> any MUX --receipt--> this MUX
+ *     this MUX --control, to its own address--> router --> this MUX
  *
- * (T1) The test comes after the announcement, because without its own route no test packet could come back.
- * (T2) The router spreads flows over all MUXes that announce the VIP. Each packet therefore has another source port and
- * goes to a random VIP. Other MUXes drop the test packets that reach them.
+ * (T1) The test comes after the announcement, because without a route no test packet could arrive.
+ * (T2) The router may choose any MUX, and always the same one. That MUX confirms the arrival with a receipt.
  * (T3) A failed test is reported, and the routes stay. Otherwise a filter on the router could take down the whole pool.
+ * (T4) Some routers send no packet back to the network that it came from. Lost tests therefore count only if a test or
+ *      a control packet has come back at some time.
+ * (T5) Packets of clients prove the path, too.
  */
 import { familyOf, type AddressFamily } from "../../core/address.js";
-import type { IpAddress, Ipv4 } from "../../core/brands.js";
+import type { IpAddress } from "../../core/brands.js";
 import type { Random } from "../../core/random.js";
 import { WIRE_LINK, type PacketBatch } from "../../dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet, buildUdpPacket } from "../../packet/build.js";
-import { IPV4_HEADER_BYTES, IPV4_PROTOCOL, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER } from "../../packet/ipv6.js";
-import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES, UDP_LENGTH, UDP_SOURCE_PORT } from "../../packet/udp.js";
+import { MAPPED_WORD } from "../../packet/header.js";
+import {
+  buildPathPacket,
+  CONTROL,
+  PATH_TEST_PORT,
+  type PathMessage,
+  readPathPacket,
+  RECEIPT,
+  TEST,
+} from "./path-test-packets.js";
 
-export const PATH_TEST_PORT = 46_803;
 const SOURCE_PORT_MIN = 1_024;
-
-/** Text in front of the sender's mark. Its odd length makes other packets of this size rare. */
-const MAGIC = new TextEncoder().encode("ananta path test");
-const MARK_BYTES = 17;
-const DATAGRAM_BYTES = UDP_HEADER_BYTES + MAGIC.length + MARK_BYTES;
-const IPV4_BYTES = IPV4_HEADER_BYTES + DATAGRAM_BYTES;
-const IPV6_BYTES = IPV6_HEADER_BYTES + DATAGRAM_BYTES;
-
-/** Number of packets per round. With 16 MUXes, one of 32 packets comes back to this MUX in 7 of 8 rounds. */
-const PACKETS_PER_ROUND = 32;
-const ROUND_MS = 1_000;
-/** Time in ms from a success to the next test. */
-const REPEAT_MS = 10_000;
-/** Time in ms for which a success counts. The test fails after 20 rounds without an answer. */
-const GOOD_MS = 30_000;
-/** Enough to pass some routers, and low enough to end a packet in a loop soon. */
-const TTL = 16;
+const ROUND_MS = 400;
+/** Number of rounds without an arrival after which a VIP fails. A process that stalls counts no rounds meanwhile. */
+const MISSED_MAX = 4;
+/** Number of VIPs in a round whose last test arrived, and again of the others. All VIPs take turns. */
+const VIPS_PER_ROUND = 16;
+/** Number of packets to a VIP whose last test was lost. They have different ports, and so may take different ways. */
+const RETRY_PACKETS = 4;
+/** Time in ms for which a packet of a client outweighs lost tests (T5). */
+const TRAFFIC_MS = 60_000;
+/** Maximum number of receipts that wait for the next tick: one round of 16 MUXes whose tests all come here. */
+const RECEIPTS_MAX = 256;
+const VIPS_NAMED_MAX = 3;
 
 export interface PathTestOptions {
   readonly random: Random;
+  /** IPv4 address of this MUX in the pool. */
+  readonly address: IpAddress;
   /** Addresses of the interface towards the router. Null: this family is not tested. */
   readonly own: Readonly<Record<AddressFamily, IpAddress | null>>;
   /** Returns the VIPs that routers currently have from this MUX. */
   readonly vips: () => readonly IpAddress[];
+  readonly tables: {
+    readonly peers: { findIpv4(address: number): number };
+    readonly vips: { find(a: number, b: number, c: number, d: number): number; packetsOf(slot: number): number };
+  };
+}
+
+interface TestedVip {
+  readonly vip: IpAddress;
+  readonly number: number;
+  hasArrived: boolean;
+  /** True from a round's packets until one of them arrives. */
+  isAwaited: boolean;
+  missed: number;
+  /** Count of the clients' packets at the last missed round. */
+  packets: number;
+  trafficAtMs: number;
 }
 
 export class PathTest {
   readonly #options: PathTestOptions;
-  readonly #mark = new Uint8Array(MARK_BYTES);
-  readonly #passedAtMs: Record<AddressFamily, number> = { ipv4: -Infinity, ipv6: -Infinity };
+  readonly #mark: bigint;
+  readonly #address: Int32Array;
+  /** By number, in the order of their last tests. */
+  readonly #tested = new Map<number, TestedVip>();
+  readonly #receipts: PathMessage[] = [];
+  #lastNumber = 0;
   #roundAtMs = -Infinity;
+  /** (T4) */
+  #doesRouterReturn = false;
 
   constructor(options: PathTestOptions) {
     this.#options = options;
-    for (let at = 0; at < MARK_BYTES; at++) this.#mark[at] = options.random.nextUint32();
+    this.#mark = (BigInt(options.random.nextUint32()) << 32n) | BigInt(options.random.nextUint32());
+    this.#address = addressWords(options.address)!; // an IpAddress always parses, as below
   }
 
-  /** Adds test packets to `out` if some are due. Call at least every 100 ms. */
+  /** Adds the packets that are due to `out`. Call at least every 100 ms. */
   tick(nowMs: number, out: PacketBatch): void {
+    for (const receipt of this.#receipts.splice(0))
+      this.#send(receipt, this.#address, Int32Array.of(0, 0, MAPPED_WORD, receipt.sender), out);
     if (nowMs - this.#roundAtMs < ROUND_MS) return;
     this.#roundAtMs = nowMs;
-    const vips = this.#options.vips();
-    for (const family of ["ipv4", "ipv6"] as const) {
-      const own = this.#options.own[family];
-      const targets = vips.filter((vip) => familyOf(vip) === family);
-      if (targets.length === 0) this.#passedAtMs[family] = -Infinity; // the next announcement is tested again
-      if (own === null || targets.length === 0 || nowMs - this.#passedAtMs[family] < REPEAT_MS) continue;
-      for (let count = 0; count < PACKETS_PER_ROUND; count++) {
-        const vip = targets[this.#options.random.nextUint32() % targets.length]!; // in range
-        out.append(this.#packet(own, vip), WIRE_LINK);
-      }
-    }
+    this.#followVips();
+    const all = [...this.#tested.values()];
+    for (const tested of all) if (tested.isAwaited) this.#missed(tested, nowMs);
+    const doubtful = all.filter(({ missed }) => missed > 0).slice(0, VIPS_PER_ROUND);
+    for (const tested of [...all.filter(({ missed }) => missed === 0).slice(0, VIPS_PER_ROUND), ...doubtful])
+      this.#test(tested, out);
+    if (doubtful.length > 0 && !this.#doesRouterReturn)
+      this.#send(this.#message(CONTROL, 0), this.#address, this.#address, out);
   }
 
-  /** Removes test packets from the batch, of this MUX and of others, and handles this MUX's own. */
-  take(batch: PacketBatch, nowMs: number): void {
+  /** Removes the packets of the test from the batch, of this MUX and of others, and handles them. */
+  take(batch: PacketBatch): void {
     const { view, offsets, lengths, links, count } = batch;
     let kept = 0;
     for (let index = 0; index < count; index++) {
       const offset = offsets[index]!; // index < count
       const length = lengths[index]!;
-      if ((length === IPV4_BYTES || length === IPV6_BYTES) && isTest(view, offset, length)) {
-        if (this.#isOwn(view, offset + length - MARK_BYTES))
-          this.#passedAtMs[length === IPV4_BYTES ? "ipv4" : "ipv6"] = nowMs;
+      const message = readPathPacket(view, offset, length);
+      if (message !== null) {
+        this.#received(message);
         continue;
       }
       if (kept !== index) {
@@ -97,59 +124,89 @@ export class PathTest {
     batch.count = kept;
   }
 
-  /** Returns null if a test packet has come back for each family that has VIPs, else the problem. */
+  /** Returns null unless packets to a VIP are known to get lost. */
   problem(nowMs: number): string | null {
-    const vips = this.#options.vips();
-    for (const family of ["ipv4", "ipv6"] as const) {
-      const vip = vips.find((each) => familyOf(each) === family);
-      if (vip === undefined || this.#options.own[family] === null || nowMs - this.#passedAtMs[family] < GOOD_MS)
-        continue;
-      return (
-        `no test packet to VIPs such as ${vip} came back through the router; check that its routes to them lead to this ` +
-        "MUX, and that it spreads flows by their ports"
-      );
+    if (!this.#doesRouterReturn) return null; // (T4)
+    const announced = new Set(this.#options.vips());
+    const failed = [...this.#tested.values()]
+      .filter(
+        ({ vip, missed, trafficAtMs }) =>
+          announced.has(vip) && missed >= MISSED_MAX && nowMs - trafficAtMs >= TRAFFIC_MS,
+      )
+      .map(({ vip }) => vip)
+      .sort();
+    if (failed.length === 0) return null;
+    const more = failed.length > VIPS_NAMED_MAX ? ` and ${failed.length - VIPS_NAMED_MAX} more VIPs` : "";
+    return (
+      `no test packet to ${failed.slice(0, VIPS_NAMED_MAX).join(", ")}${more} comes from the router to a MUX; check ` +
+      `that the router works, has routes to the MUXes, and lets UDP port ${PATH_TEST_PORT} pass`
+    );
+  }
+
+  /** True from the first announcement of an address family until its first test has a result. */
+  get isPending(): boolean {
+    const { own, vips } = this.#options;
+    const decided = [...this.#tested.values()].filter(({ hasArrived, missed }) => hasArrived || missed >= MISSED_MAX);
+    const families = new Set(decided.map(({ vip }) => familyOf(vip)));
+    return vips().some((vip) => own[familyOf(vip)] !== null && !families.has(familyOf(vip)));
+  }
+
+  #received(message: PathMessage): void {
+    if (message.mark !== this.#mark) {
+      const isOfPeer = message.kind === TEST && this.#options.tables.peers.findIpv4(message.sender) >= 0;
+      if (isOfPeer && this.#receipts.length < RECEIPTS_MAX) this.#receipts.push({ ...message, kind: RECEIPT }); // (T2)
+      return;
     }
-    return null;
+    this.#doesRouterReturn = true;
+    const tested = this.#tested.get(message.number);
+    if (tested !== undefined)
+      Object.assign(tested, { hasArrived: true, isAwaited: false, missed: 0, trafficAtMs: -Infinity });
   }
 
-  #packet(own: IpAddress, vip: IpAddress): Uint8Array {
-    const payload = new Uint8Array(MAGIC.length + MARK_BYTES);
-    payload.set(MAGIC);
-    payload.set(this.#mark, MAGIC.length);
-    const sourcePort = SOURCE_PORT_MIN + (this.#options.random.nextUint32() % (65_536 - SOURCE_PORT_MIN));
-    const source = addressWords(own)!; // an IpAddress always parses
-    const destination = addressWords(vip)!;
-    if (familyOf(vip) === "ipv4")
-      return buildUdpPacket({
-        source: (source[3]! >>> 0) as Ipv4,
-        destination: (destination[3]! >>> 0) as Ipv4,
-        sourcePort,
-        destinationPort: PATH_TEST_PORT,
-        ttl: TTL,
-        payload,
+  #followVips(): void {
+    const { own, vips } = this.#options;
+    const added = new Set(vips().filter((vip) => own[familyOf(vip)] !== null));
+    for (const { vip, number } of this.#tested.values()) if (!added.delete(vip)) this.#tested.delete(number);
+    for (const vip of added) {
+      const number = ++this.#lastNumber;
+      this.#tested.set(number, {
+        vip,
+        number,
+        hasArrived: false,
+        isAwaited: false,
+        missed: 0,
+        packets: 0,
+        trafficAtMs: -Infinity,
       });
-    const body = new Uint8Array(DATAGRAM_BYTES);
-    const view = new DataView(body.buffer);
-    view.setUint16(UDP_SOURCE_PORT, sourcePort);
-    view.setUint16(UDP_DESTINATION_PORT, PATH_TEST_PORT);
-    view.setUint16(UDP_LENGTH, DATAGRAM_BYTES);
-    body.set(payload, UDP_HEADER_BYTES);
-    return buildIpv6Packet({ source, destination, protocol: PROTOCOL_UDP, body, hopLimit: TTL });
+    }
   }
 
-  #isOwn(view: DataView, at: number): boolean {
-    return this.#mark.every((byte, index) => view.getUint8(at + index) === byte);
+  #missed(tested: TestedVip, nowMs: number): void {
+    const { vips } = this.#options.tables;
+    const [a = 0, b = 0, c = 0, d = 0] = addressWords(tested.vip)!;
+    const slot = vips.find(a, b, c, d);
+    const packets = slot === NOT_FOUND ? 0 : vips.packetsOf(slot);
+    // Packets in the first missed rounds may have been on their way when the path broke.
+    if (++tested.missed >= MISSED_MAX && packets > tested.packets) tested.trafficAtMs = nowMs;
+    tested.packets = packets;
+    tested.isAwaited = false;
   }
-}
 
-/** True if the packet is a test packet. The caller has checked its length. */
-function isTest(view: DataView, offset: number, length: number): boolean {
-  const isIpv4 = length === IPV4_BYTES;
-  const headerBytes = isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES;
-  return (
-    view.getUint8(offset) >>> 4 === (isIpv4 ? 4 : 6) &&
-    view.getUint8(offset + (isIpv4 ? IPV4_PROTOCOL : IPV6_NEXT_HEADER)) === PROTOCOL_UDP &&
-    view.getUint16(offset + headerBytes + UDP_DESTINATION_PORT) === PATH_TEST_PORT &&
-    MAGIC.every((byte, index) => view.getUint8(offset + headerBytes + UDP_HEADER_BYTES + index) === byte)
-  );
+  #test(tested: TestedVip, out: PacketBatch): void {
+    const { vip, number, missed } = tested;
+    const from = addressWords(this.#options.own[familyOf(vip)]!)!; // only families with an address are tested
+    for (let left = missed === 0 ? 1 : RETRY_PACKETS; left > 0; left--)
+      if (this.#send(this.#message(TEST, number), from, addressWords(vip)!, out)) tested.isAwaited = true;
+    this.#tested.delete(number);
+    this.#tested.set(number, tested);
+  }
+
+  #message(kind: number, number: number): PathMessage {
+    return { kind, number, mark: this.#mark, sender: this.#address[3]! };
+  }
+
+  #send(message: PathMessage, from: Int32Array, to: Int32Array, out: PacketBatch): boolean {
+    const sourcePort = SOURCE_PORT_MIN + this.#options.random.below(65_536 - SOURCE_PORT_MIN);
+    return out.append(buildPathPacket(message, from, to, sourcePort), WIRE_LINK);
+  }
 }

@@ -274,7 +274,7 @@ function waitingText(
   return `${waits}: ${owner} uses SNAT ports ${block}${asked}${lost}`;
 }
 
-function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
+export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
   const drains = new Map(state.drainsOf(pool.poolId).map((drain) => [drain.dipId, drain]));
   const listed = new Set<string>(pool.spec.members.map(({ dip }) => dip));
   const former = [...drains.values()].flatMap((drain): Member[] => {

@@ -1,0 +1,24 @@
+/** Says why packets do not get through hosts, for `ananta status`, `get hosts` and `scope`. */
+import type { HostRow } from "./cluster-rows.js";
+
+const HOSTS_NAMED_MAX = 5;
+
+/** Returns the most exact of the host's faults, without its name; "": it has none. */
+export const hostFault = ({ problem, unreached, silent }: HostRow["host"]): string =>
+  (problem ? `host cannot forward: ${problem}` : "") || (unreached ?? "") || (silent ?? "");
+
+/** One sentence for each fault. Hosts with the same fault share it. */
+export function hostProblems(hosts: readonly HostRow[]): readonly string[] {
+  const names = new Map<string, string[]>();
+  for (const { host } of hosts) {
+    const fault = hostFault(host);
+    if (fault === "") continue;
+    const text = host.silent ? `${fault}; its DIPs get no new connections` : fault;
+    if (!names.has(text)) names.set(text, []);
+    names.get(text)?.push(host.name ?? "");
+  }
+  return [...names].map(([text, all]) => {
+    const more = all.length > HOSTS_NAMED_MAX ? ` and ${all.length - HOSTS_NAMED_MAX} more hosts` : "";
+    return `${all.slice(0, HOSTS_NAMED_MAX).join(", ")}${more}: ${text}`;
+  });
+}

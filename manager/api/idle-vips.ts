@@ -1,0 +1,33 @@
+/** Finds VIPs with a pool whose members are all down, for `ananta status`. */
+import type { PoolObject } from "../state/vip-map.js";
+import type { StateMachine } from "../state/state-machine.js";
+import { isPool, isVip } from "../state/vip-map.js";
+import { memberStatus } from "./objects/status.js";
+
+/** Yields once for each VIP: a sentence, or null if it has no such pool. */
+export function* idleVips(state: StateMachine, tenant: string | null): Generator<string | null, void> {
+  const faults = new Map<PoolObject, string | null>();
+  for (const vip of state.objects("Vip", tenant)) {
+    const isOn = isVip(vip) && !vip.deleting && vip.spec.adminState !== "down";
+    const texts = (isOn ? (vip.active?.rules ?? []) : []).flatMap(({ pool: name }) => {
+      const pool = state.object({ kind: "BackendPool", tenant: vip.ref.tenant, name });
+      if (pool === null || !isPool(pool)) return [];
+      if (!faults.has(pool)) faults.set(pool, faultOf(pool, state));
+      return faults.get(pool) ?? [];
+    });
+    yield texts[0] === undefined ? null : `VIP ${vip.ref.tenant}/${vip.ref.name}: ${texts[0]}`;
+  }
+}
+
+/** Members that an operator has taken out, or that no host runs yet, are no fault. */
+function faultOf(pool: PoolObject, state: StateMachine): string | null {
+  const members = memberStatus(pool, state);
+  if (members.some(({ health }) => health === "up")) return null;
+  const takenOut = new Set<string>(
+    pool.spec.members.flatMap(({ dip, adminState }) => (adminState === "down" ? dip : [])),
+  );
+  const down = members.find(({ dip, health }) => health === "down" && !takenOut.has(dip ?? ""));
+  return down === undefined
+    ? null
+    : `no member of pool ${pool.ref.name} is up (${down.dip ?? ""}: ${down.reason ?? ""})`;
+}
