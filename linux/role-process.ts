@@ -36,6 +36,8 @@ export interface RoleProcess<Config> {
   readonly place: ServerPlace;
   /** Reads the settings again. Throws INVALID_ARGUMENT or FAILED_PRECONDITION if they cannot be used. */
   readonly reread: () => Config;
+  /** As `reread`, with the settings of the start and the present values of the system. */
+  readonly resolveAgain: () => Config;
 }
 
 const NO_PLACE: ServerPlace = { ready: () => [], leave: () => undefined };
@@ -63,5 +65,6 @@ export async function startRole<Settings extends RoleSettings, Config extends { 
     mayListenBeyondLoopback: mayListenBeyondLoopback(settings),
     place: place ?? NO_PLACE,
     reread: () => resolve(read(words), server),
+    resolveAgain: () => resolve(settings, server),
   };
 }

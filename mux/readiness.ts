@@ -12,19 +12,22 @@ export interface RouteStatus {
   readonly pathProblem: string | null;
   /** True until the first test of the path has a result. The MUX is not ready then, but has no fault to report. */
   readonly isPathPending?: boolean;
+  /** Reason why this MUX cannot forward packets. Null: it can. */
+  readonly ioProblem: string | null;
   readonly routers: readonly RouterSessionStatus[];
 }
 
 export interface ReadinessCheck {
-  readonly name: "replica" | "tables" | "announcing" | "routes" | "path";
+  readonly name: "interface" | "replica" | "tables" | "announcing" | "routes" | "path";
   readonly ok: boolean;
   /** Applies if the check fails. */
   readonly reason: string;
 }
 
 export function readinessOf(status: ManagerClientStatus & RouteStatus): readonly ReadinessCheck[] {
-  const { activeReplica, inForce, membership, routeProblem, pathProblem } = status;
+  const { activeReplica, inForce, membership, routeProblem, pathProblem, ioProblem } = status;
   return [
+    { name: "interface", ok: ioProblem === null, reason: ioProblem ?? "" },
     { name: "replica", ok: activeReplica !== null, reason: "no Manager replica can be reached" },
     { name: "tables", ok: inForce.index > 0, reason: "no view is in force yet" },
     { name: "announcing", ok: membership === "announcing", reason: `membership is ${membership}` },

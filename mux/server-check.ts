@@ -12,8 +12,8 @@ import {
 } from "../linux/check/checks.js";
 import type { Finding } from "../linux/check/finding.js";
 import type { Server } from "../linux/check/server.js";
-import { usesTc } from "../linux/bpf/mux-hook.js";
 import type { XdpIoConfig } from "./config.js";
+import { planIo } from "./io/io-plan.js";
 
 /** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
 export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON", "CAP_IPC_LOCK"];
@@ -23,7 +23,7 @@ const XDP_PROGRAM = "take";
 
 /** Returns the findings that need no packets to other machines. */
 export function checkServer(io: XdpIoConfig, { facts, link, driver, xdpProgram }: Server): readonly Finding[] {
-  const usesXdp = !usesTc(io.hook, link);
+  const usesXdp = planIo(io.hook, link, driver.xdp).mode !== "tc";
   return [
     libraryFinding(facts),
     capabilityFinding(facts, { needed: MUX_CAPABILITIES, program: "ananta-mux" }),

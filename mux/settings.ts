@@ -130,7 +130,13 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
     ...common,
     address: address ?? uplink.ownAddress,
     addressIpv6: addressIpv6 === undefined ? uplink.ownAddressIpv6 : addressIpv6,
-    io: { ...uplink, kind: "xdp", fast: io.fast, hook: io.hook },
+    io: {
+      ...uplink,
+      kind: "xdp",
+      fast: io.fast,
+      hook: io.hook,
+      fixed: given({ router: io.router, routerIpv6: io.routerIpv6, mtu: io.mtu }),
+    },
     routes: routesOf(givenRoutes, uplink.router, system),
   });
 }

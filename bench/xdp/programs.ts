@@ -8,8 +8,9 @@ import { PacketBatch } from "../../dataplane/packet-batch.js";
 import { PathMtus } from "../../dataplane/path-mtu.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { BpfObject, programFile, runXdp } from "../../linux/bpf/bpf.js";
+import { bareHop, WAY } from "../../linux/bpf/hop-table.js";
 import { MuxProgram } from "../../linux/bpf/mux-program.js";
-import { KernelTables } from "../../mux/dataplane/kernel-tables.js";
+import { KernelTables, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import { KnownFlows } from "../../mux/dataplane/known-flows.js";
 import { addressWords } from "../../packet/address-words.js";
 import { buildTcpPacket } from "../../packet/build.js";
@@ -69,6 +70,8 @@ function muxProgram(packet: Uint8Array, format: TunnelFormat): BpfObject {
   const tables = { vipCount: 32_768, dipCount: 131_072, entryCount: 1_048_577 };
   const sizes = { queueCount: 1, ...tables, ruleCount: 65_536, poolCount: 32_768, memberCount: 131_072 };
   const program = new MuxProgram({ address: MUX, addressIpv6: null, ...sizes, isMeasured: true });
+  const hop = { ...bareHop(WAY.own), to: "02:00:00:00:00:02", from: "02:00:00:00:00:01" }; // the answer to ETHERNET
+  program.hops.set(NO_ROUTE, [hop]);
   const kernel = new KernelTables(program);
   kernel.followPaths(new PathMtus(8, 1_500));
   kernel.putDip(1, LOCATOR, false, format);

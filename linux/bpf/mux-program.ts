@@ -6,15 +6,21 @@ import { totalmem } from "node:os";
 import type { IpAddress } from "../../core/brands.js";
 import { addressWords } from "../../packet/address-words.js";
 import { BpfObject, programFile, type BpfMap } from "./bpf.js";
+import { HOP_TABLE_BYTES, HopTable, ROUTES } from "./hop-table.js";
+import { MAC_BYTES, macOf } from "../network/neighbour.js";
+import type { Link } from "../network/netlink-messages.js";
 import { mapMemory } from "../system.js";
+import { freedWhenUnused } from "../unused-memory.js";
 
 const PROGRAM = programFile("mux.bpf.o");
 
+/** Maximum number of queues. Further processors share them. */
+const QUEUES = 256;
 /** Sizes of the C structs in bytes. */
 const BYTES = {
-  shared: 64 + 64 * 64 + 64 * 64 * 64,
+  shared: 64 + QUEUES * 64 + QUEUES * 64 * 64,
   vip: 32,
-  dip: 32,
+  dip: 40,
   dipTraffic: 16,
   entry: 8,
   newFlow: 64,
@@ -38,10 +44,15 @@ const YOUNG_FLOWS = 65_536;
 /** Which packets to an address this process takes; see ours.h. */
 const ALL = 1;
 const TUNNELS = 2;
-/** Offset of `next_hop` in the struct `shared`. */
-const NEXT_HOP_AT = 8;
-/** Offset of `has_far_end`. */
-const FAR_END_AT = 32;
+const SHARED = 3;
+/** Offsets in the struct `shared` of the fields that describe the interface. */
+export const SHARED_LAYOUT = {
+  socket_packet_bytes: 8,
+  agent_interface: 12,
+  interface: 32,
+  macs: 36,
+  failed: 48,
+} as const;
 
 const FLOWS_MAX = 1_048_576;
 const FLOWS_MIN = 16_384;
@@ -54,7 +65,7 @@ export interface MuxProgramOptions {
   /** Outer source addresses of the program's packets. */
   readonly address: IpAddress;
   readonly addressIpv6: IpAddress | null;
-  /** Number of receive queues for the XDP program, of processors for the tc program. */
+  /** Number of processors. Each gets its own counters. */
   readonly queueCount: number;
   readonly vipCount: number;
   readonly dipCount: number;
@@ -93,15 +104,15 @@ export class MuxProgram {
   readonly pools: ArrayBuffer;
   readonly maglev: ArrayBuffer;
   readonly members: ArrayBuffer;
-  readonly #nextHop: Uint32Array;
-  readonly #farEnd: Uint32Array;
+  readonly hops: HopTable;
+  readonly #shared: DataView;
   readonly #flows: BpfMap;
   readonly #flowsIpv6: BpfMap;
   readonly #listed: BpfMap;
 
   constructor(options: MuxProgramOptions) {
-    const { address, addressIpv6, queueCount, vipCount, dipCount, entryCount, ruleCount, poolCount, memberCount } =
-      options;
+    const { address, addressIpv6, vipCount, dipCount, entryCount, ruleCount, poolCount, memberCount } = options;
+    const queueCount = Math.min(QUEUES, 2 ** Math.ceil(Math.log2(options.queueCount)));
     this.queueCount = queueCount;
     this.vipCount = vipCount;
     this.dipCount = dipCount;
@@ -116,12 +127,13 @@ export class MuxProgram {
       PROGRAM,
       Uint32Array.of(
         ...[options.isMeasured === true ? 1 : 0, own, word(0), word(1), word(2), word(3)],
-        ...[vipCount, dipCount, entryCount - 1, vipBuckets - 1, ruleBuckets - 1],
+        ...[vipCount, dipCount, entryCount - 1, vipBuckets - 1, ruleBuckets - 1, queueCount - 1],
       ),
       new Map(),
       {
         vips: vipCount * queueCount,
         dips: dipCount,
+        routes: ROUTES,
         dip_traffic: dipCount * queueCount,
         entries: entryCount,
         flows4: flows,
@@ -136,10 +148,11 @@ export class MuxProgram {
         members: Math.ceil(memberCount / 2),
       },
     );
-    const table = (name: string, bytes: number): ArrayBuffer => mapMemory(bytes, this.object.map(name).fd).bytes;
+    const table = (name: string, bytes: number): ArrayBuffer =>
+      freedWhenUnused(mapMemory(bytes, this.object.map(name).fd)).bytes;
     this.shared = table(".bss", BYTES.shared);
-    this.#nextHop = new Uint32Array(this.shared, NEXT_HOP_AT, 2);
-    this.#farEnd = new Uint32Array(this.shared, FAR_END_AT, 1);
+    this.#shared = new DataView(this.shared);
+    this.hops = new HopTable(table("routes", HOP_TABLE_BYTES));
     this.vips = table("vips", BYTES.vip * vipCount * queueCount);
     this.dips = table("dips", BYTES.dip * dipCount);
     this.dipTraffic = table("dip_traffic", BYTES.dipTraffic * dipCount * queueCount);
@@ -160,27 +173,37 @@ export class MuxProgram {
     this.#listed.set(addressBytes(vip), Uint32Array.of(ALL));
   }
 
-  /** Adds an address of this server: the process takes its tunnel packets, and the kernel gets the others. */
-  listOwn(address: IpAddress): void {
-    this.#listed.set(addressBytes(address), Uint32Array.of(TUNNELS));
+  /**
+   * Adds an address of this server: the process takes its tunnel packets, and the kernel gets the others. If it is also
+   * a locator of the server's Host Agent, the process takes only those that are meant for a MUX.
+   */
+  listOwn(address: IpAddress, isLocator: boolean): void {
+    this.#listed.set(addressBytes(address), Uint32Array.of(isLocator ? SHARED : TUNNELS));
   }
 
   unlist(address: IpAddress): void {
     this.#listed.delete(addressBytes(address));
   }
 
-  /** Sends all packets of known flows to this hardware address. Null: back to where they came from. */
-  sendTo(mac: DataView | null): void {
-    this.#nextHop[0] = mac?.getUint32(0, true) ?? 0;
-    this.#nextHop[1] = mac?.getUint16(4, true) ?? 0;
+  /** Sets the MUX's interface. */
+  set link({ index, mac }: Link) {
+    this.#shared.setUint32(SHARED_LAYOUT.interface, index, true);
+    new Uint8Array(this.shared, SHARED_LAYOUT.macs).set([...macOf(mac), ...macOf(mac)].slice(0, 2 * MAC_BYTES));
   }
 
-  /**
-   * Sets whether the interface is a veth whose other end is in another network namespace. The tc program then passes
-   * packets directly to that end.
-   */
-  set hasFarEnd(hasFarEnd: boolean) {
-    this.#farEnd[0] = hasFarEnd ? 1 : 0;
+  /** Sets the index of the interface at which the Host Agent of this server takes tunnel packets. */
+  set agentInterface(index: number) {
+    this.#shared.setUint32(SHARED_LAYOUT.agent_interface, index, true);
+  }
+
+  /** Sets the length of the longest IP packet that the XDP program passes to an AF_XDP socket. */
+  set socketPacketBytes(bytes: number) {
+    this.#shared.setUint32(SHARED_LAYOUT.socket_packet_bytes, bytes, true);
+  }
+
+  /** Number of packets to which the kernel could not add an outer header, modulo 2^32. */
+  get failed(): number {
+    return this.#shared.getUint32(SHARED_LAYOUT.failed, true);
   }
 
   /**

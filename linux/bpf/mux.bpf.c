@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // The programs of a MUX. The TypeScript pipeline decides where a flow goes, and adds it to the table of known flows.
-// A program encapsulates further packets of the flow, and sends them back to the router that they came from.
+// A program encapsulates further packets of the flow, and sends them to the next hop of their DIP's route.
 //
-//   packet of a valid known flow                 -> outer header added -> router
+//   packet of a valid known flow                 -> outer header added -> next hop
 //   for a VIP, or for this MUX's tunnels         -> AF_XDP or packet socket -> pipeline
 //   anything else                                -> the kernel
 //
@@ -14,13 +14,14 @@
 // The pipeline gets fragments, ICMP, packets with IP options, packets that do not fit the path to their host, and SYNs
 // that `balance` refuses.
 //
-// A network card runs `take` before the kernel does anything for a packet. A virtual interface runs `ananta_mux` at its
-// tc hook: super-packets of 64 KiB pass whole, and checksums that their sender left unfinished stay so. The packet
-// socket of the pipeline sees each packet before the tc hook does, and `hears_mux` selects those that the tc program
-// then drops.
+// Every interface runs `ananta_mux` at its tc hook: super-packets of 64 KiB pass whole, and checksums that their sender
+// left unfinished stay so. The packet socket of the pipeline sees each packet before the tc hook does, and `hears_mux`
+// selects those that the tc program then drops. A network card first runs `take`, before the kernel does anything for a
+// packet. It passes on to the tc hook what it cannot handle itself.
 #include <linux/pkt_cls.h>
 #include <stdbool.h>
 #include "balance.h"
+#include "mux-local.h"
 
 #define YOUNG_PACKETS 12
 #define REPORT_MS 10000 // far below the idle times of flows
@@ -57,13 +58,28 @@ static __always_inline int read_transport(void *at, void *end, __u32 protocol, _
 }
 
 // The received packet. `available` is the length of the IP packet as received. `segment_bytes`: size of the pieces of a
-// super-packet; 0: it is none.
-struct received { __u32 available, segment_bytes, segments, queue; };
+// super-packet; 0: it is none. `ways`: those that the program can take.
+struct received { __u32 available, segment_bytes, segments; __u16 queue, ways; };
+
+#define LONG_HEAD_BYTES 92 // of an IP packet, up to the end of the ports that an ICMP error quotes
+
+// The first bytes of a frame. The IP header is aligned.
+struct head { __u16 unused, macs[6], type; __u8 ip[LONG_HEAD_BYTES]; } __attribute__((aligned(8)));
+
+// Copies that would not fit the stack of older kernels.
+struct scratch { struct head head; struct received from; struct inner inner; };
+struct {
+  __uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+  __uint(max_entries, 1);
+  __type(key, __u32);
+  __type(value, struct scratch);
+} scratch SEC(".maps");
 
 // Where the program sends a packet. `hash` is the flow hash. `is_udp`: format of the tunnel.
-struct target { struct dip *dip; __u32 hash, is_udp; };
+struct target { struct dip *dip; struct hop *hop; __u32 hash, is_udp; };
 
-enum verdict { UNKNOWN, FORWARDED, DROPPED };
+// FOR_TC: only the tc program can reach the next hop. Nothing has been counted.
+enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC };
 
 // Copies the addresses of a `struct flow_key4` or `flow_key6` in host order.
 static __always_inline void copy_addresses(const __u32 *key, int family, __u32 *source, __u32 *destination) {
@@ -156,7 +172,13 @@ static __always_inline enum verdict judge_flow(struct flow *flow, const void *ke
   struct vip *vip = bpf_map_lookup_elem(&vips, &vip_at);
   struct dip *dip = bpf_map_lookup_elem(&dips, &flow->dip);
   if (!vip || !dip || (flow->checked != shared.changes && !is_valid(flow, vip, dip, acts)) || longest > dip->longest) return UNKNOWN;
-  target->dip = dip, target->hash = flow->hash;
+  struct route *route = bpf_map_lookup_elem(&routes, &dip->route);
+  if (!route) return UNKNOWN;
+  struct hop *hop = &route->hops[flow->hash & (HOPS - 1)];
+  if (!(hop->way & from->ways)) return hop->way & ALL_WAYS & ~from->ways ? FOR_TC : UNKNOWN;
+  target->dip = dip;
+  target->hop = hop;
+  target->hash = flow->hash;
   target->is_udp = longest <= dip->longest_udp;
   if (!acts) return FORWARDED;
   return count(flow, vip, overhead_bytes(dip->is_ipv6, target->is_udp), key, family, from, inner) ? FORWARDED : DROPPED;
@@ -179,7 +201,7 @@ static __always_inline enum verdict judge_syn(void *flows, void *young_flows, co
     begun->flow.checked = shared.changes; // nothing has changed since
     verdict = judge_flow(&begun->flow, key, family, from, inner, acts, target);
   }
-  if (!acts || verdict == DROPPED) return verdict;
+  if (!acts || verdict == DROPPED || verdict == FOR_TC) return verdict;
   if (inner->is_known) bpf_map_delete_elem(flows, key);
   if (verdict == UNKNOWN) {
     begun->flow.dip = NO_DIP;
@@ -237,15 +259,18 @@ static __always_inline enum verdict judge_ports(void *flows, const void *key, in
     return judge_flow(flow, key, family, from, inner, acts, target);
   if (inner->protocol != IPPROTO_TCP) return UNKNOWN;
   inner->is_known = flow && flow->protocol == IPPROTO_TCP;
-  // The socket filter has the largest frame, and no room for the copies: Linux 6.1 rounds each frame up to 32 bytes.
+  // The socket filter needs no copies, and spares their stack.
   if (!acts && family == 4) return judge_young4(key, from, inner, 0, target);
   if (!acts) return judge_young6(key, from, inner, 0, target);
-  struct received from_copy = *from;
-  struct inner inner_copy = *inner;
+  __u32 first = 0;
+  struct scratch *copy = bpf_map_lookup_elem(&scratch, &first);
+  if (!copy) return UNKNOWN;
+  copy->from = *from;
+  copy->inner = *inner;
   struct target found = {};
-  enum verdict verdict = family == 4 ? judge_young4(key, &from_copy, &inner_copy, acts, &found)
-                                     : judge_young6(key, &from_copy, &inner_copy, acts, &found);
-  if (verdict == FORWARDED && !found.dip) return UNKNOWN; // never; for the verifier
+  enum verdict verdict = family == 4 ? judge_young4(key, &copy->from, &copy->inner, acts, &found)
+                                     : judge_young6(key, &copy->from, &copy->inner, acts, &found);
+  if (verdict == FORWARDED && (!found.dip || !found.hop)) return UNKNOWN; // never; for the verifier
   *target = found;
   return verdict;
 }
@@ -277,43 +302,25 @@ static __always_inline void write_tunnel(__u32 *outer, const struct target *targ
   else write_tunnel4(outer, own_address, bpf_htonl(to[3]), inner, family, is_udp, target->hash);
 }
 
-// Addresses of a frame to the next hop, in answer to one with the addresses `received`.
-static __always_inline struct macs to_next_hop(struct macs received) {
-  struct macs macs = reversed(received);
-  if (shared.next_hop[0] | shared.next_hop[1])
-    macs.word[0] = shared.next_hop[0], macs.word[1] = (macs.word[1] & 0xffff0000) | shared.next_hop[1];
-  return macs;
-}
+static __always_inline __u16 own_queue(void) { return bpf_get_smp_processor_id() & queue_mask; }
 
-// True for neighbour discovery (RFC 4861), whose messages can be sent to a VIP.
-static __always_inline int is_discovery(const struct packet *packet, void *end) {
-  __u8 *type = packet->transport;
-  return packet->protocol == IPPROTO_ICMPV6 && (void *)(type + 1) <= end && *type >= 133 && *type <= 137;
-}
-
-static __always_inline int is_for_pipeline(void *eth, void *end) {
-  struct packet packet;
-  int family = parse(eth, end, &packet);
-  if (!family) return 0;
-  __u32 *what = bpf_map_lookup_elem(&listed, &packet.to);
-  return what && (*what != TUNNELS || is_of_tunnels(&packet, family, end)) && !is_discovery(&packet, end);
-}
+static __always_inline void count_failure(void) { __sync_fetch_and_add(&shared.failed, 1); }
 
 // ---- XDP ----
 
 // Makes room for an outer header of `bytes`, and writes an Ethernet header to the next hop. Returns the outer header.
-static __always_inline void *make_room(struct xdp_md *ctx, int bytes, int outer_family) {
+static __always_inline void *make_room(struct xdp_md *ctx, int bytes, const struct hop *hop, int outer_family) {
   if (bpf_xdp_adjust_head(ctx, -bytes)) return 0;
   void *eth = (void *)(long)ctx->data;
   if (eth + ETH_HLEN + bytes + sizeof(struct iphdr) > (void *)(long)ctx->data_end) return 0;
-  write_ethernet(eth, to_next_hop(read_macs(eth + bytes)), outer_family);
+  write_ethernet(eth, hop->macs, outer_family);
   return eth + ETH_HLEN;
 }
 
 static __always_inline int encapsulate_as(struct xdp_md *ctx, const struct target *target, int family, bool is_ipv6,
                                           bool is_udp) {
   __u32 bytes = overhead_bytes(is_ipv6, is_udp);
-  void *outer = make_room(ctx, bytes, is_ipv6 ? 6 : 4);
+  void *outer = make_room(ctx, bytes, target->hop, is_ipv6 ? 6 : 4);
   if (!outer) return XDP_DROP;
   write_tunnel(outer, target, outer + bytes, family, is_ipv6, is_udp);
   return XDP_TX;
@@ -331,17 +338,24 @@ static __always_inline int encapsulate(struct xdp_md *ctx, const struct target *
 
 // Encapsulates the packet of a flow, unless it is to be dropped.
 static __always_inline int forward(struct xdp_md *ctx, enum verdict verdict, const struct target *target, int family) {
-  if (verdict == DROPPED || encapsulate(ctx, target, family) != XDP_TX) return XDP_DROP;
+  if (verdict != FORWARDED) return verdict == FOR_TC ? XDP_PASS : XDP_DROP;
+  if (encapsulate(ctx, target, family) != XDP_TX) {
+    count_failure();
+    return XDP_DROP;
+  }
   if (!is_measured) return XDP_TX;
   void *eth = (void *)(long)ctx->data;
   return eth + ETH_HLEN > (void *)(long)ctx->data_end ? XDP_DROP : undo(ctx, reversed(read_macs(eth)), family);
 }
 
 SEC("xdp") int take(struct xdp_md *ctx) {
+  __u16 queue = own_queue();
   void *eth = (void *)(long)ctx->data, *end = (void *)(long)ctx->data_end, *ip = eth + ETH_HLEN;
   if (ip > end) return XDP_PASS;
+  // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
+  if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
   __u16 type = *(__u16 *)(eth + 12);
-  struct received from = { .available = end - ip, .segments = 1, .queue = ctx->rx_queue_index };
+  struct received from = { .available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE };
   struct target target = {};
   enum verdict verdict;
   if (type == bpf_htons(ETH_P_IP)) {
@@ -351,24 +365,45 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   }
   // reading the pointers again frees their registers above
   eth = (void *)(long)((volatile struct xdp_md *)ctx)->data, end = (void *)(long)((volatile struct xdp_md *)ctx)->data_end;
-  return is_for_pipeline(eth, end) ? bpf_redirect_map(&sockets, ctx->rx_queue_index, XDP_DROP) : XDP_PASS;
+  if (receiver_of(eth, end) != PIPELINE || end - eth > ETH_HLEN + shared.socket_packet_bytes) return XDP_PASS;
+  return bpf_redirect_map(&sockets, ctx->rx_queue_index, XDP_PASS);
 }
 
 // ---- tc ----
 
-#define HEAD_BYTES 60      // IP packet up to the end of a TCP header without options
-#define LONG_HEAD_BYTES 92 // up to the end of the ports that an ICMP error quotes
+#define PACKET_OTHERHOST 3
+#define PACKET_OUTGOING 4
+#define FROM_AGENT 0x41 // mark of packets from the Host Agent to this server's own network stack
 
-// Returns 0 for packets that no program of a MUX handles: those of VLAN interfaces, and for other network cards.
-static __always_inline int is_ours(const struct __sk_buff *skb) { return !skb->vlan_present && skb->pkt_type != 3; } // 3: PACKET_OTHERHOST
+// False for packets of VLAN interfaces, for other network cards, and from the agent.
+static __always_inline bool is_ours(const struct __sk_buff *skb) {
+  return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != FROM_AGENT;
+}
 
 static __always_inline enum verdict judge_skb(struct __sk_buff *skb, void *ip, void *end, __u16 type, int acts, struct target *target) {
   struct received from = { .available = skb->len - ETH_HLEN, .segment_bytes = skb->gso_size,
-                           .segments = skb->gso_segs ? skb->gso_segs : 1, .queue = bpf_get_smp_processor_id() & (QUEUES - 1) };
+                           .segments = skb->gso_segs ? skb->gso_segs : 1, .queue = own_queue(), .ways = ALL_WAYS };
   // longer super-packets have no room for an outer header
   if (from.available > PACKET_BYTES_MAX - overhead_bytes(true, true)) return UNKNOWN;
   if (type == bpf_htons(ETH_P_IP)) return judge4(ip, end, &from, acts, target);
   return type == bpf_htons(ETH_P_IPV6) ? judge6(ip, end, &from, acts, target) : UNKNOWN;
+}
+
+// Adds the outer headers to a packet of `family`. Returns false if the kernel refuses. It is a function of its own, so
+// that its stack does not add to that of `judge_young`.
+static __noinline bool encapsulate_skb(struct __sk_buff *skb, const struct target *target, int family) {
+  void *ip = (void *)(long)skb->data + ETH_HLEN;
+  if (ip + sizeof(struct iphdr) > (void *)(long)skb->data_end) return false;
+  bool is_ipv6 = target->dip->is_ipv6;
+  bool is_udp = target->is_udp;
+  __u32 outer[OUTER_WORDS_MAX] = {};
+  __u32 outer_bytes = overhead_bytes(is_ipv6, is_udp);
+  __u32 ethernet[4];
+  write_ethernet(ethernet, target->hop->macs, is_ipv6 ? 6 : 4);
+  write_tunnel(outer, target, ip, family, is_ipv6, is_udp);
+  return !bpf_skb_adjust_room(skb, outer_bytes, BPF_ADJ_ROOM_MAC, room_flags(is_ipv6, is_udp)) &&
+         !bpf_skb_store_bytes(skb, ETH_HLEN, outer, outer_bytes, BPF_F_RECOMPUTE_CSUM) &&
+         !bpf_skb_store_bytes(skb, 0, ethernet, ETH_HLEN, 0);
 }
 
 SEC("tc") int ananta_mux(struct __sk_buff *skb) {
@@ -380,35 +415,51 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   __u16 type = *(__u16 *)(eth + 12);
   struct target target = {};
   enum verdict verdict = judge_skb(skb, ip, end, type, 1, &target);
-  if (verdict == UNKNOWN) return is_for_pipeline(eth, end) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
-  if (verdict == DROPPED || ip + sizeof(struct iphdr) > end) return TC_ACT_SHOT;
-
-  bool is_ipv6 = target.dip->is_ipv6, is_udp = target.is_udp;
-  __u32 outer[OUTER_WORDS_MAX] = {}, outer_bytes = overhead_bytes(is_ipv6, is_udp);
-  struct { struct macs macs; __u16 type; } ethernet = { to_next_hop(read_macs(eth)), bpf_htons(ETH_P_IP) };
-  if (is_ipv6) ethernet.type = bpf_htons(ETH_P_IPV6);
-  write_tunnel(outer, &target, ip, type == bpf_htons(ETH_P_IP) ? 4 : 6, is_ipv6, is_udp);
-  if (bpf_skb_adjust_room(skb, outer_bytes, BPF_ADJ_ROOM_MAC, room_flags(is_ipv6, is_udp)) ||
-      bpf_skb_store_bytes(skb, ETH_HLEN, outer, outer_bytes, BPF_F_RECOMPUTE_CSUM) ||
-      bpf_skb_store_bytes(skb, 0, &ethernet, ETH_HLEN, 0))
+  // reading the pointers again frees their registers above
+  eth = (void *)(long)((volatile struct __sk_buff *)skb)->data;
+  end = (void *)(long)((volatile struct __sk_buff *)skb)->data_end;
+  if (verdict == UNKNOWN) return receiver_of(eth, end) == PIPELINE ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  if (verdict != FORWARDED) return TC_ACT_SHOT;
+  if (!encapsulate_skb(skb, &target, type == bpf_htons(ETH_P_IP) ? 4 : 6)) {
+    count_failure();
     return TC_ACT_SHOT;
-  __u32 interface = ((volatile struct __sk_buff *)skb)->ifindex;
-  return shared.has_far_end ? bpf_redirect_peer(interface, 0) : bpf_redirect(interface, 0);
+  }
+  const struct hop *hop = target.hop;
+  if (hop->way & HAS_FAR_END) return bpf_redirect_peer(hop->interface, 0);
+  return bpf_redirect(hop->interface, hop->way & TO_AGENT ? BPF_F_INGRESS : 0);
 }
 
-// Copy of the first bytes of a frame, because a filter cannot read them in place. The IP header is aligned.
-struct head { __u16 unused, macs[6], type; __u8 ip[LONG_HEAD_BYTES]; } __attribute__((aligned(8)));
-
 SEC("socket") int hears_mux(struct __sk_buff *skb) {
-  if (!is_ours(skb) || skb->pkt_type == 4) return 0; // 4: PACKET_OUTGOING
-  struct head head = {};
+  if (!is_ours(skb) || skb->pkt_type == PACKET_OUTGOING) return 0;
+  __u32 first = 0;
+  struct scratch *copy = bpf_map_lookup_elem(&scratch, &first);
+  if (!copy) return 0;
+  struct head *head = &copy->head; // a filter cannot read the frame in place
   struct target target = {};
   __u32 length = skb->len;
   if (length > ETH_HLEN + LONG_HEAD_BYTES) length = ETH_HLEN + LONG_HEAD_BYTES;
-  if (length < ETH_HLEN + 1 || bpf_skb_load_bytes(skb, 0, head.macs, length)) return 0;
-  void *end = head.ip + length - ETH_HLEN;
-  if (judge_skb(skb, head.ip, end, head.type, 0, &target) != UNKNOWN) return 0;
-  return is_for_pipeline(head.macs, end) ? 0xffffffff : 0;
+  if (length < ETH_HLEN + 1 || bpf_skb_load_bytes(skb, 0, head->macs, length)) return 0;
+  void *end = head->ip + length - ETH_HLEN;
+  if (judge_skb(skb, head->ip, end, head->type, 0, &target) != UNKNOWN) return 0;
+  return receiver_of(head->macs, end) == KERNEL ? 0 : 0xffffffff;
 }
+
+// ---- stubs for kernels without tcx, see `mux-attach.ts` ----
+
+struct {
+  __uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+  __uint(max_entries, 3);
+  __type(key, __u32);
+  __type(value, __u32);
+} jumps SEC(".maps");
+
+static __always_inline int jump(struct __sk_buff *skb, __u32 index) {
+  bpf_tail_call(skb, &jumps, index);
+  return TC_ACT_UNSPEC; // the process has ended
+}
+
+SEC("tc") int ananta_mux_in(struct __sk_buff *skb) { return jump(skb, 0); }
+SEC("tc") int ananta_mux_out(struct __sk_buff *skb) { return jump(skb, 1); }
+SEC("tc") int ananta_mux_vip(struct __sk_buff *skb) { return jump(skb, 2); }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

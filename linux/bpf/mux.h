@@ -3,16 +3,16 @@
 // Tables that the pipeline of a MUX shares with its programs in the kernel. Most are arrays that the pipeline maps into
 // its memory. It reads counters and invalidates flows without a system call. A flow is valid while its epochs equal
 // those of its VIP, its DIP, and its entry in the pipeline's flow table. They are compared only after something has
-// changed. The kernel processes the packets of one receive
-// queue, or of one processor at the tc hook, one after another. Counters therefore exist once per queue and need no
-// lock.
+// changed. A processor handles packets one after another, at both hooks. Each therefore has its own `queue` of counters
+// and records, which needs no lock.
 //
 // `mux/dataplane/kernel-tables.ts` declares the same layouts for the pipeline.
 #pragma once
 #include "measure.h"
 #include "ours.h"
 
-#define QUEUES 64
+#define QUEUES 256
+#define HOPS 16            // places of a route; a power of two
 #define SAMPLE_ONE_IN 1024 // number of forwarded packets of a queue per sample; a power of two
 #define SAMPLES 64         // maximum number of samples that wait for the pipeline, per queue; a power of two
 #define NEW_FLOWS 1024     // maximum number of new flows that wait for the pipeline, per queue and kind; a power of two
@@ -40,9 +40,15 @@ struct young { struct flow flow; __u32 member, packets, reported, opening; };
 struct vip { __u32 epoch, drop, unused[2]; __u64 packets, bytes; };                   // [queue * vip_count + vip]
 // The pipeline writes this, in host order. `longest` is the maximum length in bytes of an inner packet that fits the
 // path. Packets of up to `longest_udp` bytes take the tunnel in UDP, and longer ones IP-in-IP.
-struct dip { __u32 locator[4], epoch, longest, is_ipv6, longest_udp; };
+struct dip { __u32 locator[4], epoch, longest, is_ipv6, longest_udp, route, unused; };
 struct dip_traffic { __u64 packets, bytes; };                                         // [queue * dip_count + dip]
 struct entry { __u32 epoch, seen; }; // `seen`: the pipeline's clock at the flow's last packet
+
+// How a packet leaves, see `hop-table.ts`. Packets of a hop without one of these bits are for the pipeline.
+enum way { OWN_INTERFACE = 1, OTHER_INTERFACE = 2, TO_AGENT = 4, HAS_FAR_END = 8 };
+#define ALL_WAYS (OWN_INTERFACE | OTHER_INTERFACE | TO_AGENT)
+struct hop { struct macs macs; __u32 way, interface; };
+struct route { struct hop hops[HOPS]; }; // by the low bits of the flow hash
 
 // Tables that select the DIP of a new connection. Addresses are in host order.
 struct vip_address { __u32 address[4], id, vip, unused[2]; };           // id 0: free
@@ -71,12 +77,15 @@ struct sample { __u32 source[4], destination[4], ports, protocol, vip, dip, byte
 struct shared {
   __u32 now;         // the pipeline's clock, ms modulo 2^32
   __u32 map_epoch;   // never 0
-  __u32 next_hop[2]; // hardware address for packets of known flows; 0: they go back to where they came from
+  __u32 socket_packet_bytes; // maximum length of an IP packet that fits the frame of an AF_XDP socket
+  __u32 agent_interface;     // index of the interface at which the Host Agent of this server takes tunnel packets
   __u32 balances;    // 0: the pipeline gets all SYNs
   __u32 hash_key[2]; // of the flow hash
   __u32 changes;     // the pipeline changes this after `now` or an epoch; never 0
-  __u32 has_far_end; // 1: the interface is a veth whose other end is in another network namespace
-  __u32 unused[7];
+  __u32 interface;   // index of the MUX's interface
+  struct macs macs;  // its hardware address, twice
+  __u32 failed;      // number of packets to which the kernel could not add an outer header
+  __u32 unused[3];
   struct queue queues[QUEUES];
   struct sample samples[QUEUES][SAMPLES];
 } shared;
@@ -100,6 +109,7 @@ struct shared {
 
 TABLE(vips, vip);
 TABLE(dips, dip);
+TABLE(routes, route);
 TABLE(dip_traffic, dip_traffic);
 TABLE(entries, entry);
 TABLE(vip_buckets, vip_bucket);
@@ -126,3 +136,4 @@ volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise
 volatile const __u32 vip_count = 1, dip_count = 1;
 volatile const __u32 no_entry = 0; // index in `entries` of flows without an entry
 volatile const __u32 vip_bucket_mask = 0, rule_bucket_mask = 0;
+volatile const __u32 queue_mask = 0; // number of queues in use, less one

@@ -1,9 +1,9 @@
 /**
  * Answers ARP and neighbour discovery on an interface for addresses that the kernel does not have. The answers end with
- * this process, so other machines soon notice that it is gone.
+ * this process, so other machines soon notice that it is gone. It follows the interface: if that gets another hardware
+ * address or is made again, all machines are told.
  */
 import { createSocket, type Socket } from "node:dgram";
-import { readFileSync } from "node:fs";
 import { familyOf } from "../../core/address.js";
 import type { IpAddress } from "../../core/brands.js";
 import {
@@ -18,9 +18,12 @@ import {
   solicitedNodeGroup,
 } from "../../packet/neighbour-messages.js";
 import { PROTOCOL_ICMPV6 } from "../../packet/ipv4.js";
+import { HostNetwork } from "./host-network.js";
 import { macOf } from "./neighbour.js";
+import type { Link } from "./netlink-messages.js";
+import { linkOf } from "./uplink-state.js";
 import { acceptOnly } from "../ports/socket-filter.js";
-import { bind, checked, close, ifNameToIndex, MSG_DONTWAIT, onReadable, recvfrom, sendto, socket } from "../system.js";
+import { bind, checked, close, MSG_DONTWAIT, onReadable, recvfrom, sendto, socket, SystemError } from "../system.js";
 
 // linux/if_packet.h
 const AF_PACKET = 17;
@@ -30,32 +33,32 @@ const SOCKADDR_LL_BYTES = 20;
 const FRAME_BYTES = 1_514;
 /** The kernel lets a socket join some hundred multicast groups. */
 const GROUPS_PER_SOCKET = 200;
+/** Times in ms after a change of the interface at which all machines are told, because a message can be lost. */
+const TELL_AT_MS = [0, 250, 1_000] as const;
 
 export class AddressResponder {
-  readonly #interface: string;
-  readonly #mac: Uint8Array;
-  readonly #sockets: readonly number[];
-  readonly #stopWaiting: readonly (() => void)[];
+  readonly #unwatch: () => void;
+  #link: Link;
+  #mac: Uint8Array;
+  /** Empty while the interface is gone. */
+  #sockets: readonly number[] = [];
+  #stopWaiting: readonly (() => void)[] = [];
+  #telling: readonly NodeJS.Timeout[] = [];
   readonly #buffer = new Uint8Array(FRAME_BYTES);
   #addresses: ReadonlySet<IpAddress> = new Set();
   /** Sockets that are members of the groups in which neighbours ask for IPv6 addresses. */
   #members: readonly Socket[] = [];
-  #groups = "";
+  /** The groups of `#members` as one text; null: they must be joined again. */
+  #groups: string | null = "";
 
-  /** Throws a `SystemError` if the interface does not exist, or without CAP_NET_RAW. */
-  constructor(interfaceName: string) {
-    this.#interface = interfaceName;
-    const index = ifNameToIndex(interfaceName);
-    this.#mac = macOf(readFileSync(`/sys/class/net/${interfaceName}/address`, "latin1"));
-    const arp = openSocket(index, ETHERTYPE_ARP);
-    const discovery = openSocket(index, ETHERTYPE_IPV6, (fd) =>
-      acceptOnly(fd, [
-        { at: NEXT_HEADER_AT, value: PROTOCOL_ICMPV6 },
-        { at: ICMPV6_TYPE_AT, value: NEIGHBOUR_SOLICITATION },
-      ]),
-    );
-    this.#sockets = [arp, discovery];
-    this.#stopWaiting = this.#sockets.map((fd) => onReadable(fd, () => this.#read(fd)));
+  /** Throws if the interface does not exist, or without CAP_NET_RAW. */
+  constructor(interfaceName: string, network: Pick<HostNetwork, "view" | "watch"> = HostNetwork.shared) {
+    const link = network.view.linkNamed(interfaceName);
+    if (link === null) throw new Error(`there is no interface ${interfaceName}`);
+    this.#link = link;
+    this.#mac = macOf(link.mac);
+    this.#open();
+    this.#unwatch = network.watch(() => this.#follow(linkOf(network.view, interfaceName, this.#link.index)));
   }
 
   /** Answers for exactly these addresses from now on. */
@@ -70,10 +73,52 @@ export class AddressResponder {
   }
 
   close(): void {
-    for (const stop of this.#stopWaiting) stop();
-    for (const fd of this.#sockets) close(fd);
+    this.#unwatch();
+    for (const timer of this.#telling) clearTimeout(timer);
+    this.#closeSockets();
     for (const member of this.#members) member.close();
     this.#members = [];
+  }
+
+  #open(): void {
+    const { index } = this.#link;
+    this.#sockets = [openSocket(index, ETHERTYPE_ARP)];
+    try {
+      const isSolicitation = [
+        { at: NEXT_HEADER_AT, value: PROTOCOL_ICMPV6 },
+        { at: ICMPV6_TYPE_AT, value: NEIGHBOUR_SOLICITATION },
+      ];
+      this.#sockets = [...this.#sockets, openSocket(index, ETHERTYPE_IPV6, (fd) => acceptOnly(fd, isSolicitation))];
+    } catch (caught) {
+      this.#closeSockets();
+      throw caught;
+    }
+    this.#stopWaiting = this.#sockets.map((fd) => onReadable(fd, () => this.#read(fd)));
+  }
+
+  #closeSockets(): void {
+    for (const stop of this.#stopWaiting) stop();
+    for (const fd of this.#sockets) close(fd);
+    this.#stopWaiting = this.#sockets = [];
+  }
+
+  #follow(link: Link | null): void {
+    const before = this.#link;
+    if (link?.index !== before.index) this.#closeSockets();
+    if (link === null) return;
+    this.#link = link;
+    if (this.#sockets.length > 0 && link.mac === before.mac && link.hasCarrier === before.hasCarrier) return;
+    this.#mac = macOf(link.mac);
+    try {
+      if (this.#sockets.length === 0) this.#open();
+    } catch (caught) {
+      if (caught instanceof SystemError && caught.code === "ENODEV") return; // it is gone again; that message follows
+      throw caught;
+    }
+    this.#groups = null;
+    this.answerFor([...this.#addresses]);
+    for (const timer of this.#telling) clearTimeout(timer);
+    this.#telling = TELL_AT_MS.map((delayMs) => setTimeout(() => this.announce([...this.#addresses]), delayMs));
   }
 
   #read(fd: number): void {
@@ -87,7 +132,8 @@ export class AddressResponder {
 
   /** A frame that cannot be sent is lost; the neighbour asks again. */
   #send(frame: Uint8Array): void {
-    sendto(this.#sockets[0]!, frame, frame.length, MSG_DONTWAIT, null, 0); // there are two sockets
+    const [fd] = this.#sockets;
+    if (fd !== undefined) sendto(fd, frame, frame.length, MSG_DONTWAIT, null, 0);
   }
 
   /** Network cards and switches deliver these questions only to members of the group. */
@@ -112,7 +158,7 @@ export class AddressResponder {
 
   #join(member: Socket, group: IpAddress): void {
     try {
-      member.addMembership(group, `::%${this.#interface}`);
+      member.addMembership(group, `::%${this.#link.name}`);
     } catch {
       // The interface has lost IPv6. Its card passes on all groups, or none.
     }

@@ -15,6 +15,8 @@ import type { IpAddress } from "../../core/brands.js";
 import { checked, ioctl } from "../system.js";
 
 const KEEPER = fileURLToPath(new URL("vip-keeper.js", import.meta.url));
+/** Name of the interface that kernel routes point to. */
+export const VIP_INTERFACE = "ananta-vips";
 const FEED_MS = 250;
 /** The keeper needs little memory: it has one file descriptor and one timer. */
 const KEEPER_OPTIONS = ["--max-old-space-size=16", "--max-semi-space-size=1"];

@@ -4,6 +4,7 @@
  */
 import { PacketBatch } from "../../dataplane/packet-batch.js";
 import { mapMemory, type SharedMemory } from "../system.js";
+import { freedWhenUnused } from "../unused-memory.js";
 
 export const ETHERNET_BYTES = 14;
 /** The kernel reserves these bytes in front of a received packet (XDP_PACKET_HEADROOM). */
@@ -16,8 +17,7 @@ const FRAME_SIZES = [2_048, 4_096] as const;
 export type FrameBytes = (typeof FRAME_SIZES)[number];
 
 /**
- * Returns the smallest frame size for an interface with this MTU. If none is sufficient it returns the largest, and
- * longer packets are dropped.
+ * Returns the smallest frame size for an interface with this MTU. If none is sufficient it returns the largest.
  */
 export const frameBytesFor = (mtuBytes: number): FrameBytes =>
   mtuBytes <= longestPacket(FRAME_SIZES[0]) ? FRAME_SIZES[0] : FRAME_SIZES[1];
@@ -29,6 +29,7 @@ export const longestPacket = (frameBytes: FrameBytes): number =>
 export class FrameMemory {
   readonly memory: SharedMemory;
   readonly bytes: number;
+  readonly count: number;
   readonly frameBytes: FrameBytes;
   /** Descriptor of the socket that registered the memory. Other sockets refer to it when they bind. */
   ownerFd = -1;
@@ -39,9 +40,17 @@ export class FrameMemory {
   constructor(frames: number, frameBytes: FrameBytes = FRAME_SIZES[0]) {
     this.frameBytes = frameBytes;
     this.bytes = frames * frameBytes;
-    this.memory = mapMemory(this.bytes);
+    this.count = frames;
+    this.memory = freedWhenUnused(mapMemory(this.bytes));
     this.#free = new Int32Array(frames);
-    for (let frame = frames - 1; frame >= 0; frame--) this.give(frame * frameBytes);
+    this.reset();
+  }
+
+  /** Frees all frames, for new sockets. The earlier ones must be closed. */
+  reset(): void {
+    this.ownerFd = -1;
+    this.#freeCount = 0;
+    for (let frame = this.count - 1; frame >= 0; frame--) this.give(frame * this.frameBytes);
   }
 
   /** Returns the offset of a free frame, or -1. */

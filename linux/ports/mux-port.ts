@@ -12,28 +12,37 @@ export interface PortLosses {
   readonly txRingFull: number;
 }
 
+export const sumOfLosses = (parts: readonly PortLosses[]): PortLosses => {
+  const sum = (cause: keyof PortLosses): number => parts.reduce((total, part) => total + part[cause], 0);
+  return {
+    rxDropped: sum("rxDropped"),
+    rxRingFull: sum("rxRingFull"),
+    fillRingEmpty: sum("fillRingEmpty"),
+    txRingFull: sum("txRingFull"),
+  };
+};
+
 export interface MuxPort {
-  /**
-   * Hook of the program that forwards known flows. "generic" is XDP without support of the driver: the kernel first
-   * copies each packet, which costs about half of the throughput.
-   */
-  readonly mode: "native" | "generic" | "tc";
-  /** Hardware address of the next hop of IPv4 packets. Null: not known yet. */
-  readonly routerMac: DataView | null;
-  /** Number of packets dropped because the neighbour's hardware address was unknown. */
-  readonly unresolved: number;
   /** Losses since the start. Reading them costs system calls. */
   readonly losses: PortLosses;
-  /**
-   * Calls `arrived` when there are packets. It must call `receive` until there are none, and `release` after each
-   * batch.
-   */
+  /** Calls `arrived` while there are packets. */
   start(arrived: () => void): void;
-  /** Adds received packets to the empty batch, and returns their number. */
-  receive(batch: PacketBatch, link: number): number;
+  /** Returns received packets with finished checksums; null: there are none. The batch is valid until `release`. */
+  receive(): PacketBatch | null;
   release(): void;
-  /** Sends packet `index` of a batch of this port, at the latest with `flush`. */
-  send(batch: PacketBatch, index: number): void;
+  /** Sends a packet, at the latest with `flush`. The two addresses of its frame are at `at` of `addresses`. */
+  send(batch: PacketBatch, index: number, addresses: DataView, at: number): void;
   flush(): void;
   close(): void;
+}
+
+const ETHERTYPE_IPV4 = 0x0800;
+const ETHERTYPE_IPV6 = 0x86dd;
+
+/** Writes an Ethernet header at `offset`, with the two addresses at `at` of `addresses`. */
+export function writeEthernet(view: DataView, offset: number, addresses: DataView, at: number, isIpv4: boolean): void {
+  view.setInt32(offset, addresses.getInt32(at));
+  view.setInt32(offset + 4, addresses.getInt32(at + 4));
+  view.setInt32(offset + 8, addresses.getInt32(at + 8));
+  view.setUint16(offset + 12, isIpv4 ? ETHERTYPE_IPV4 : ETHERTYPE_IPV6);
 }

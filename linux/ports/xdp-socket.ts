@@ -7,6 +7,7 @@
  */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { ETHERNET_BYTES, type FrameMemory } from "./frame-memory.js";
+import { type PortLosses, writeEthernet } from "./mux-port.js";
 import {
   bind,
   checked,
@@ -80,21 +81,11 @@ class Ring {
   }
 }
 
-export interface XdpStatistics {
-  /** Packets that were too long for a frame, or for which there was no frame. */
-  readonly rxDropped: number;
-  /** Packets lost because this process was too slow. */
-  readonly rxRingFull: number;
-  /** Number of times that the kernel had no free frame for a packet. */
-  readonly fillRingEmpty: number;
-  /** Packets to send for which the ring had no room. */
-  readonly txRingFull: number;
-}
-
 export class XdpSocket {
   readonly fd: number;
   readonly #frames: FrameMemory;
   readonly #view: DataView;
+  readonly #rings: Ring[] = [];
   readonly #rx: Ring;
   readonly #tx: Ring;
   readonly #fill: Ring;
@@ -108,41 +99,50 @@ export class XdpSocket {
     this.#frames = frames;
     this.#view = new DataView(frames.memory.bytes);
     this.fd = checked("socket AF_XDP", socket(AF_XDP, SOCK_RAW, 0));
-    const isOwner = frames.ownerFd < 0;
-    if (isOwner) {
-      const registration = new DataView(new ArrayBuffer(32)); // struct xdp_umem_reg
-      registration.setBigUint64(0, frames.memory.pointer, true);
-      registration.setBigUint64(8, BigInt(frames.bytes), true);
-      registration.setUint32(16, frames.frameBytes, true);
-      this.#option("XDP_UMEM_REG", XDP_UMEM_REG, registration);
-      frames.ownerFd = this.fd;
-    }
-    const size = new Uint32Array([entries]);
-    this.#option("fill ring", XDP_UMEM_FILL_RING, size);
-    this.#option("completion ring", XDP_UMEM_COMPLETION_RING, size);
-    this.#option("rx ring", XDP_RX_RING, size);
-    this.#option("tx ring", XDP_TX_RING, size);
-    const offsets = new BigUint64Array(16); // struct xdp_mmap_offsets: producer, consumer, descriptors, flags per ring
-    checked("XDP_MMAP_OFFSETS", getsockopt(this.fd, SOL_XDP, XDP_MMAP_OFFSETS, offsets, new Uint32Array([128])));
-    this.#rx = new Ring(this.fd, PGOFF_RX, offsets, 0, entries, 4);
-    this.#tx = new Ring(this.fd, PGOFF_TX, offsets, 4, entries, 4);
-    this.#fill = new Ring(this.fd, PGOFF_FILL, offsets, 8, entries, 2);
-    this.#completion = new Ring(this.fd, PGOFF_COMPLETION, offsets, 12, entries, 2);
-    for (let entry = 0; entry < entries; entry++) {
-      const frame = frames.take();
-      if (frame < 0) throw new Error("not enough frames for the fill ring");
-      this.#fill.words[this.#fill.entriesAt + entry * 2] = frame;
-    }
-    this.#fill.own = entries;
-    Atomics.store(this.#fill.words, this.#fill.producerAt, entries);
+    try {
+      const isOwner = frames.ownerFd < 0;
+      if (isOwner) {
+        const registration = new DataView(new ArrayBuffer(32)); // struct xdp_umem_reg
+        registration.setBigUint64(0, frames.memory.pointer, true);
+        registration.setBigUint64(8, BigInt(frames.bytes), true);
+        registration.setUint32(16, frames.frameBytes, true);
+        this.#option("XDP_UMEM_REG", XDP_UMEM_REG, registration);
+        frames.ownerFd = this.fd;
+      }
+      const size = new Uint32Array([entries]);
+      this.#option("fill ring", XDP_UMEM_FILL_RING, size);
+      this.#option("completion ring", XDP_UMEM_COMPLETION_RING, size);
+      this.#option("rx ring", XDP_RX_RING, size);
+      this.#option("tx ring", XDP_TX_RING, size);
+      const offsets = new BigUint64Array(16); // struct xdp_mmap_offsets: producer, consumer, descriptors, flags per ring
+      checked("XDP_MMAP_OFFSETS", getsockopt(this.fd, SOL_XDP, XDP_MMAP_OFFSETS, offsets, new Uint32Array([128])));
+      const ring = (page: bigint, at: number, entryWords: number): Ring => {
+        this.#rings.push(new Ring(this.fd, page, offsets, at, entries, entryWords));
+        return this.#rings.at(-1)!;
+      };
+      this.#rx = ring(PGOFF_RX, 0, 4);
+      this.#tx = ring(PGOFF_TX, 4, 4);
+      this.#fill = ring(PGOFF_FILL, 8, 2);
+      this.#completion = ring(PGOFF_COMPLETION, 12, 2);
+      for (let entry = 0; entry < entries; entry++) {
+        const frame = frames.take();
+        if (frame < 0) throw new Error("not enough frames for the fill ring");
+        this.#fill.words[this.#fill.entriesAt + entry * 2] = frame;
+      }
+      this.#fill.own = entries;
+      Atomics.store(this.#fill.words, this.#fill.producerAt, entries);
 
-    const address = new DataView(new ArrayBuffer(16)); // struct sockaddr_xdp
-    address.setUint16(0, AF_XDP, true);
-    address.setUint16(2, isOwner ? XDP_COPY | XDP_USE_NEED_WAKEUP : XDP_SHARED_UMEM, true);
-    address.setUint32(4, ifNameToIndex(name), true);
-    address.setUint32(8, queue, true);
-    if (!isOwner) address.setUint32(12, frames.ownerFd, true);
-    whenFree(() => checked(`bind AF_XDP to queue ${queue} of ${name}`, bind(this.fd, address, 16)));
+      const address = new DataView(new ArrayBuffer(16)); // struct sockaddr_xdp
+      address.setUint16(0, AF_XDP, true);
+      address.setUint16(2, isOwner ? XDP_COPY | XDP_USE_NEED_WAKEUP : XDP_SHARED_UMEM, true);
+      address.setUint32(4, ifNameToIndex(name), true);
+      address.setUint32(8, queue, true);
+      if (!isOwner) address.setUint32(12, frames.ownerFd, true);
+      whenFree(() => checked(`bind AF_XDP to queue ${queue} of ${name}`, bind(this.fd, address, 16)));
+    } catch (caught) {
+      this.close();
+      throw caught;
+    }
   }
 
   #option(what: string, name: number, value: ArrayBufferView): void {
@@ -183,9 +183,9 @@ export class XdpSocket {
 
   /**
    * Sends a packet in a frame with room for an Ethernet header before it. The frame then belongs to the kernel. If the
-   * ring is full, the packet is dropped and the frame is free.
+   * ring is full, the packet is dropped and the frame is free. The header's addresses are at `at` of `addresses`.
    */
-  send(offset: number, length: number, to: DataView, from: DataView, etherType: number): void {
+  send(offset: number, length: number, addresses: DataView, at: number): void {
     const tx = this.#tx;
     if (((tx.own - Atomics.load(tx.words, tx.consumerAt)) | 0) > tx.mask) {
       this.#txRingFull++;
@@ -194,11 +194,7 @@ export class XdpSocket {
     }
     const view = this.#view;
     const start = offset - ETHERNET_BYTES;
-    view.setUint32(start, to.getUint32(0));
-    view.setUint16(start + 4, to.getUint16(4));
-    view.setUint32(start + 6, from.getUint32(0));
-    view.setUint16(start + 10, from.getUint16(4));
-    view.setUint16(start + 12, etherType);
+    writeEthernet(view, start, addresses, at, view.getUint8(offset) >>> 4 === 4);
     const entry = tx.entriesAt + (tx.own & tx.mask) * 4;
     tx.words[entry] = start;
     tx.words[entry + 2] = length + ETHERNET_BYTES;
@@ -232,7 +228,7 @@ export class XdpSocket {
     Atomics.store(completion.words, completion.consumerAt, producer);
   }
 
-  statistics(): XdpStatistics {
+  statistics(): PortLosses {
     const counts = new BigUint64Array(6);
     checked("XDP_STATISTICS", getsockopt(this.fd, SOL_XDP, XDP_STATISTICS, counts, new Uint32Array([48])));
     return {
@@ -246,7 +242,7 @@ export class XdpSocket {
   close(): void {
     if (this.#again !== null) clearTimeout(this.#again);
     close(this.fd);
-    for (const { memory } of [this.#rx, this.#tx, this.#fill, this.#completion]) memory.free();
+    for (const { memory } of this.#rings) memory.free();
   }
 }
 

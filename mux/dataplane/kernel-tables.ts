@@ -4,7 +4,7 @@
  * call for that.
  *
  *     vips         per queue and VIP    epoch, drop threshold | packets, bytes
- *     dips         per DIP              locator, epoch, longest packet that fits
+ *     dips         per DIP              locator, epoch, longest packet that fits, route
  *     dipTraffic   per queue and DIP                          | packets, bytes
  *     entries      per flow-table entry epoch                 | time of the last packet
  *     shared       once                 clock, epoch of pools | counters and samples per queue
@@ -41,10 +41,22 @@ export interface KernelMemory {
   readonly members: ArrayBuffer;
 }
 
+/** Route of DIPs whose next hops are not known. The program leaves their packets to the pipeline. */
+export const NO_ROUTE = 0;
+
+/** Numbers of the routes to locators, which are given as four words. */
+export interface KernelRoutes {
+  find(a: number, b: number, c: number, d: number): number;
+  /** Notes that packets have taken a route. */
+  use(route: number): void;
+  /** Called when a locator gets or loses its route. */
+  onChange: ((a: number, b: number, c: number, d: number, route: number) => void) | null;
+}
+
 /** Offsets of fields and sizes of records, in words. */
 export const KERNEL_LAYOUT = {
   vip: { epoch: 0, drop: 1, packets: 4, bytes: 6, words: 8 },
-  dip: { locator: 0, epoch: 4, longest: 5, is_ipv6: 6, longest_udp: 7, words: 8 },
+  dip: { locator: 0, epoch: 4, longest: 5, is_ipv6: 6, longest_udp: 7, route: 8, words: 10 },
   dip_traffic: { packets: 0, bytes: 2, words: 4 },
   entry: { epoch: 0, seen: 1, words: 2 },
   queue: {
@@ -65,8 +77,8 @@ export const KERNEL_LAYOUT = {
     hash_key: 5,
     changes: 7,
     queues: 16,
-    samples: 16 + 64 * 16,
-    words: 16 + 64 * 16 + 64 * 64 * 16,
+    samples: 16 + 256 * 16,
+    words: 16 + 256 * 16 + 256 * 64 * 16,
   },
   new_flow: {
     source: 0,
@@ -90,7 +102,6 @@ export const NEW_FLOW_BEGUN = 0;
 export const NEW_FLOW_CONFIRMED = 1;
 /** Number of records that can wait per queue and kind. Further ones replace them. */
 export const NEW_FLOWS_PER_QUEUE = 1_024;
-export const KERNEL_QUEUES_MAX = 64;
 /** Number of samples that can wait per queue. Further samples are lost. */
 export const SAMPLES_PER_QUEUE = 64;
 
@@ -142,7 +153,10 @@ export class KernelTables {
   readonly #mtus: Int32Array;
   readonly #formats: Uint8Array;
   #dipAt = 0;
+  /** Slots from this one on have never had a DIP. */
+  #dipEnd = 0;
   #paths: PathMtus | null = null;
+  #routes: KernelRoutes | null = null;
 
   constructor(memory: KernelMemory) {
     this.memory = memory;
@@ -172,12 +186,27 @@ export class KernelTables {
   /** Applies path MTUs to what the kernel forwards to a DIP. */
   followPaths(paths: PathMtus): void {
     this.#paths = paths;
-    paths.onChange = (a, b, c, d, mtu) => {
-      const dips = this.#dips;
-      for (let at = 0; at < dips.length; at += DIP.words)
-        if (dips[at + 3] === d && dips[at + 2] === c && dips[at + 1] === b && dips[at] === a)
-          this.#setLongest(at / DIP.words, mtu);
-    };
+    paths.onChange = (a, b, c, d, mtu) => this.#visitDips(a, b, c, d, (slot) => this.#setLongest(slot, mtu));
+  }
+
+  /** Reads the path MTUs of all DIPs again. */
+  refreshPaths(): void {
+    for (let slot = 0; slot < this.#dipEnd; slot++)
+      this.#setLongest(slot, this.#paths?.of(this.#dips, slot * DIP.words, this.#shared[SHARED.now]!) ?? 0);
+  }
+
+  /** Keeps the route of each DIP up to date. */
+  followRoutes(routes: KernelRoutes): void {
+    this.#routes = routes;
+    routes.onChange = (a, b, c, d, route) =>
+      this.#visitDips(a, b, c, d, (slot) => (this.#dips[slot * DIP.words + DIP.route] = route));
+  }
+
+  /** Calls `visit` for each DIP with this locator. */
+  #visitDips(a: number, b: number, c: number, d: number, visit: (slot: number) => void): void {
+    const dips = this.#dips;
+    for (let slot = 0, at = 0; slot < this.#dipEnd; slot++, at += DIP.words)
+      if (dips[at + 3] === d && dips[at + 2] === c && dips[at + 1] === b && dips[at] === a) visit(slot);
   }
 
   /** Sets the pipeline's clock, which the program stores with each flow. */
@@ -245,6 +274,8 @@ export class KernelTables {
     const at = slot * DIP.words;
     this.#dips.set(locator, at + DIP.locator);
     this.#dips[at + DIP.is_ipv6] = isIpv6 ? 1 : 0;
+    this.#dips[at + DIP.route] = this.#routes?.find(locator[0]!, locator[1]!, locator[2]!, locator[3]!) ?? NO_ROUTE;
+    this.#dipEnd = Math.max(this.#dipEnd, slot + 1);
     this.#formats[slot] = formats;
     this.#setLongest(slot, this.#paths?.of(locator, 0, this.#shared[SHARED.now]!) ?? 0);
   }
@@ -368,6 +399,7 @@ export class KernelTables {
       const sent = this.dipPackets(slot);
       if (sent === this.#sentBefore[slot]) continue;
       this.#sentBefore[slot] = sent;
+      this.#routes?.use(dips[at + DIP.route]!);
       this.#paths?.sent(dips, at, this.#mtus[slot]!, nowMs);
     }
   }

@@ -36,7 +36,13 @@ import { Fairness, type Load } from "../fairness/fairness.js";
 import { HeavyHitters } from "../fairness/heavy-hitters.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
 import { FlowTable, TRUSTED, UNTRUSTED } from "./flow-table.js";
-import { KERNEL_LAYOUT, KernelTables, type KernelMemory, type KernelTotals } from "./kernel-tables.js";
+import {
+  KERNEL_LAYOUT,
+  KernelTables,
+  type KernelMemory,
+  type KernelRoutes,
+  type KernelTotals,
+} from "./kernel-tables.js";
 import { KnownFlows } from "./known-flows.js";
 import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";
@@ -72,6 +78,8 @@ export interface MuxDataplaneOptions {
   readonly seed?: number;
   /** Tables shared with the kernel's program, which forwards known flows by itself. Default: no program. */
   readonly kernel?: KernelMemory;
+  /** Routes of that program. */
+  readonly routes?: KernelRoutes;
 }
 
 export interface MuxDataplane extends PacketProcessor {
@@ -91,6 +99,8 @@ export interface MuxDataplane extends PacketProcessor {
   relayed(): { readonly out: number; readonly in: number };
   /** Number of accepted ICMP messages of routers about a path's MTU, since the start. */
   pathMtusLearned(): number;
+  /** Changes `fabricMtuBytes`. */
+  setFabricMtu(bytes: number): void;
   /** Adds packets that an io adapter has lost before `process`. */
   inputLost(packets: number): void;
   /** Load in the last interval. */
@@ -153,6 +163,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     known,
   });
   kernel?.followPaths(pipeline.paths);
+  if (options.routes !== undefined) kernel?.followRoutes(options.routes);
   const newFlows = kernel === null ? null : new NewFlows(kernel, tables, flowTable, pipeline);
   /** Adds connections to the flow table that the kernel's program has begun. */
   const readNewFlows = (): void => {
@@ -274,6 +285,10 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       hitters.fade();
     },
     pathMtusLearned: () => pipeline.paths.learned,
+    setFabricMtu: (bytes) => {
+      pipeline.paths.setFabricMtu(bytes);
+      kernel?.refreshPaths();
+    },
     inputLost: (packets) => {
       lost += packets;
     },

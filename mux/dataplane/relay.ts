@@ -6,7 +6,9 @@ import { DROP } from "../../dataplane/drop-reasons.js";
 import { FRAGMENT_HASH } from "../../dataplane/flow-hash.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { TokenBucket } from "../../dataplane/token-bucket.js";
+import { NO_FAULT } from "../../packet/fault.js";
 import type { PacketHeader } from "../../packet/header.js";
+import { markRelayed } from "../../packet/relay-mark.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
 import { relayTarget } from "../peers/relay-target.js";
 import type { Encapsulator } from "./encapsulator.js";
@@ -91,6 +93,19 @@ export class Relay {
   send(batch: PacketBatch, header: PacketHeader, place: number, hash: number, now: number, out: PacketBatch): number {
     this.#numbers[RELAYED_OUT]!++;
     const { peers, dips } = this.#tables;
-    return this.#encapsulator.send(batch, header, peers.words, place * 4, false, dips.tunnels.ofOthers, hash, now, out);
+    const first = out.count;
+    const drop = this.#encapsulator.send(
+      batch,
+      header,
+      peers.words,
+      place * 4,
+      false,
+      dips.tunnels.ofOthers,
+      hash,
+      now,
+      out,
+    );
+    for (let index = first; drop === NO_FAULT && index < out.count; index++) markRelayed(out.view, out.offsets[index]!);
+    return drop;
   }
 }

@@ -2,7 +2,7 @@
 import { assertNever } from "../../core/assert.js";
 import type { IpAddress } from "../../core/brands.js";
 import { AddressResponder } from "../../linux/network/address-responder.js";
-import { VipInterface } from "../../linux/network/vip-interface.js";
+import { VIP_INTERFACE, VipInterface } from "../../linux/network/vip-interface.js";
 import type { Env } from "../../runtime/env.js";
 import type { MuxConfig, XdpIoConfig } from "../config.js";
 import { createSpeaker } from "./bgp-speaker.js";
@@ -10,9 +10,6 @@ import { KernelAnnouncer } from "./kernel-announcer.js";
 import { Layer2Announcer } from "./layer2-announcer.js";
 import type { RouteAnnouncer, SelfTest } from "./route-announcer.js";
 import { StaticAnnouncer } from "./static-announcer.js";
-
-/** Name of the interface that kernel routes point to. */
-const VIP_INTERFACE = "ananta-vips";
 
 export type AnnouncerEnv = Pick<Env, "clock" | "log" | "random">;
 

@@ -7,8 +7,10 @@ import type { IpAddress } from "../../core/brands.js";
 import { createRandom, type Random } from "../../core/random.js";
 import type { Distribution } from "../../dataplane/flow-hash.js";
 import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
+import { bareHop, WAY } from "../../linux/bpf/hop-table.js";
 import { MuxProgram } from "../../linux/bpf/mux-program.js";
 import { processorCount } from "../../linux/processors.js";
+import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import type { TunnelFormat, TunnelFormats } from "../../packet/tunnel.js";
 import {
   dip,
@@ -68,6 +70,7 @@ class KernelMux extends MuxBench {
       flows: 1_024,
     });
     super(ITEMS, { addressIpv6: MUX_IPV6, kernel: program, layout: LAYOUT });
+    program.hops.set(NO_ROUTE, [{ ...bareHop(WAY.own), interface: 1 }]);
     this.#program = program;
     this.#hook = hook;
     this.#run = new ProgramRun(program.object.program(hook === "tc" ? "ananta_mux" : "take"));

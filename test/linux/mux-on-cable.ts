@@ -9,6 +9,7 @@ import type { IpAddress, LogIndex } from "../../core/brands.js";
 import { MUX_LAYOUT } from "../../dataplane/layouts.js";
 import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../linux/bpf/bpf.js";
+import { hookKind } from "../../linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../linux/network/host-network.js";
 import { bind, checked, close, ifNameToIndex, MSG_DONTWAIT, recvfrom, sendto, socket } from "../../linux/system.js";
 import { XdpIo } from "../../mux/io/xdp-io.js";
@@ -50,10 +51,12 @@ export function makeCable({ queues = 1, mtuBytes = 1_500 }: CableOptions = {}): 
   ip("address add fd00:9::2/64 dev eth0 nodad");
 }
 
-/** Adds the router's hardware address to the neighbour table, as an ARP reply would. */
+/** Adds default routes, and the router's hardware address as an ARP reply would. */
 export function addRouter(name = "eth0", mac: Uint8Array = ROUTER_MAC): void {
-  for (const router of ["10.9.0.1", "fd00:9::1"])
+  for (const router of ["10.9.0.1", "fd00:9::1"]) {
     ip(`neigh replace ${router} lladdr ${macText(mac)} nud permanent dev ${name}`);
+    ip(`route replace ${router.includes(":") ? "::" : "0.0.0.0"}/0 via ${router} dev ${name} onlink`);
+  }
 }
 
 /** The far end of the cable: sends and receives whole frames. */
@@ -111,7 +114,7 @@ export class MuxOnCable {
   #index = 0;
   readonly #ticking: NodeJS.Timeout;
 
-  constructor(items: readonly MuxItem[], config: Partial<XdpIoConfig> = {}) {
+  constructor(items: readonly MuxItem[], config: Partial<XdpIoConfig> = {}, hooks = hookKind()) {
     const write = (event: string, fields?: LogFields): void =>
       void this.problems.push(`${event} ${JSON.stringify(fields ?? {})}`);
     const log: Log = { debug: () => {}, info: () => {}, warn: write, error: write, with: () => log };
@@ -130,17 +133,15 @@ export class MuxOnCable {
       hook: "xdp",
       ...config,
     };
-    const serves = (vip: IpAddress): boolean => this.dataplane.hasVip(vip);
-    const isOnLocalNetwork = false;
-    this.io = new XdpIo(io, { clock: nodeClock, log, address, addressIpv6, layout, isOnLocalNetwork, serves });
+    this.io = new XdpIo(io, { clock: nodeClock, log, address, addressIpv6, layout, hooks });
     this.dataplane = createMuxDataplane({
       address,
       addressIpv6,
       layout,
       fabricMtuBytes: io.mtuBytes,
-      ...(this.io.kernel === null ? {} : { kernel: this.io.kernel }),
+      ...(this.io.kernel === null ? {} : { kernel: this.io.kernel, routes: this.io.routes }),
     });
-    this.io.known = this.dataplane.known;
+    this.io.serve(this.dataplane);
     this.dataplane.tables.apply({ kind: "snapshot", items }, ++this.#index as LogIndex);
     this.io.take(items.flatMap((item) => (item.kind === "vip" ? [item.address] : [])));
     const out = this.io.newBatch(1_024);

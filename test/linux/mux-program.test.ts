@@ -8,8 +8,9 @@ import type { IpAddress, VipId } from "../../core/brands.js";
 import { MUX_LAYOUT } from "../../dataplane/layouts.js";
 import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../dataplane/mux-items.js";
 import { runXdp, type TestRun } from "../../linux/bpf/bpf.js";
-import { flowsFor, MuxProgram } from "../../linux/bpf/mux-program.js";
-import { KERNEL_LAYOUT } from "../../mux/dataplane/kernel-tables.js";
+import { bareHop, HOP_LAYOUT, WAY } from "../../linux/bpf/hop-table.js";
+import { flowsFor, MuxProgram, SHARED_LAYOUT } from "../../linux/bpf/mux-program.js";
+import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import { FLOW_BYTES, KEY_BYTES, KEY_IPV6_BYTES } from "../../mux/dataplane/known-flows.js";
 import {
   dipItem,
@@ -42,6 +43,11 @@ describe("the layouts shared by the pipeline and the XDP program", () => {
     expect({ ...places, words: struct.size / 4 }).toEqual({ ...fields, words });
   });
 
+  it("are equal for next hops and for the interface", () => {
+    expect(structs.get("hop")).toMatchObject(HOP_LAYOUT);
+    expect(structs.get("shared")).toMatchObject(SHARED_LAYOUT);
+  });
+
   it("are equal for the keys and values of known flows", () => {
     expect(["flow_key4", "flow_key6", "flow"].map((name) => structs.get(name)!.size)).toEqual([
       KEY_BYTES,
@@ -60,6 +66,7 @@ describe("the layouts shared by the pipeline and the XDP program", () => {
       "no_entry",
       "vip_bucket_mask",
       "rule_bucket_mask",
+      "queue_mask",
     ]);
   });
 });
@@ -75,6 +82,7 @@ const MUX_IPV6 = "2001:db8::1" as IpAddress;
 const XDP = { drop: 1, pass: 2, tx: 3, redirect: 4 } as const;
 const ROUTER_MAC = Uint8Array.of(2, 0, 0, 0, 0, 1);
 const MUX_MAC = Uint8Array.of(2, 0, 0, 0, 0, 2);
+const TO_ROUTER = { ...bareHop(WAY.own), to: "02:00:00:00:00:01", from: "02:00:00:00:00:02" };
 const isRoot = process.getuid?.() === 0;
 
 const frame = (packet: Uint8Array, to = MUX_MAC, from = ROUTER_MAC): Uint8Array => {
@@ -90,7 +98,7 @@ class KernelBench extends MuxBench {
     const program = new MuxProgram({
       address: MUX_ADDRESS as IpAddress,
       addressIpv6: MUX_IPV6,
-      queueCount: 2,
+      queueCount: 1,
       vipCount: SMALL_LAYOUT.vips,
       dipCount: SMALL_LAYOUT.dips,
       entryCount: SMALL_LAYOUT.trustedFlows + SMALL_LAYOUT.untrustedFlows + 1,
@@ -108,6 +116,7 @@ class KernelBench extends MuxBench {
       ruleItem(2, 53, 17),
     ];
     super(items, { addressIpv6: MUX_IPV6, kernel: program });
+    program.hops.set(NO_ROUTE, [TO_ROUTER]);
     this.items = items;
     this.program = program;
   }
@@ -157,25 +166,37 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(sent).toEqual(frame(expected, ROUTER_MAC, MUX_MAC));
   });
 
-  it("replies to the MAC address from which a packet came", () => {
+  it("sends to the next hop of the DIP's route, whoever has sent the frame", () => {
     bench = new KernelBench();
     bench.learn(SEGMENT);
     const other = Uint8Array.of(6, 5, 4, 3, 2, 1);
     const { packet } = runXdp(bench.program.object.program("take"), frame(SEGMENT, MUX_MAC, other));
-    expect(packet.subarray(0, 12)).toEqual(Uint8Array.of(...other, ...MUX_MAC));
+    expect(packet.subarray(0, 12)).toEqual(Uint8Array.of(...ROUTER_MAC, ...MUX_MAC));
   });
 
-  it("sends to the next hop that it was told, and back to the sender without one", () => {
+  it("divides connections among next hops by their weights", () => {
     bench = new KernelBench();
-    bench.learn(SEGMENT);
-    const nextHop = Uint8Array.of(10, 11, 12, 13, 14, 15);
-    const receiverOf = (): Uint8Array => bench.run(SEGMENT).packet.subarray(0, 6);
-    bench.program.sendTo(new DataView(nextHop.buffer));
-    expect(receiverOf()).toEqual(nextHop);
-    expect(bench.run(SEGMENT).packet.subarray(6, 12)).toEqual(MUX_MAC);
-    bench.program.sendTo(null);
-    expect(receiverOf()).toEqual(ROUTER_MAC);
+    bench.program.hops.set(NO_ROUTE, [TO_ROUTER, { ...TO_ROUTER, to: "02:00:00:00:00:09", weight: 3 }]);
+    const hops = Array.from({ length: 1_000 }, (_, at) => {
+      const [syn, next] = ["S", "A"].map((flags) => bench.run(tcp(`198.51.100.7:${2_000 + at}`, `${VIP}:80`, flags)));
+      expect(next!.packet[5]).toBe(syn!.packet[5]);
+      return syn!.packet[5];
+    });
+    expect(new Set(hops)).toEqual(new Set([1, 9]));
+    expect(hops.filter((hop) => hop === 9).length / hops.length).toBeCloseTo(0.75, 1);
   });
+
+  it.each(["other", "agent", "stack", "none"] as const)(
+    "leaves a packet of the way %s uncounted and unchanged",
+    (way) => {
+      bench = new KernelBench();
+      bench.learn(SEGMENT);
+      bench.program.hops.set(NO_ROUTE, [bareHop(WAY[way])]);
+      for (const packet of [SEGMENT, tcp("198.51.100.7:40001", `${VIP}:80`, "S")])
+        expect(bench.run(packet)).toMatchObject({ verdict: XDP.pass, packet: frame(packet) });
+      expect(bench.mux.forwardedByKernel().packets).toBe(0);
+    },
+  );
 
   it("passes unknown packets to the pipeline or the kernel", () => {
     bench = new KernelBench();

@@ -81,7 +81,7 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
     for (let fill = 0; fill < 64; fill++) batch.append(udp("10.1.1.1:5000", "192.0.2.99:443", Uint8Array.of(fill)));
     ip("link set con0 down");
     const mac = new DataView(HEADER.buffer);
-    batch.offsets.forEach((offset, index) => socket.send(offset, batch.lengths[index]!, mac, mac, 0x0800));
+    batch.offsets.forEach((offset, index) => socket.send(offset, batch.lengths[index]!, mac, 0));
     socket.flush();
     ip("link set con0 up");
     const arrived: number[] = [];

@@ -37,6 +37,7 @@ export class ProgramRun {
 
   /** Runs an XDP program. Returns its verdict, for example XDP_TX, and the resulting packet. */
   xdp(packet: Uint8Array): { readonly verdict: number; readonly packet: Uint8Array } {
+    this.#bytes[ETHERNET_BYTES - 3] = 1; // a frame from its own destination address is not for XDP
     this.#run(packet, undefined, false);
     return { verdict: this.#options.getUint32(56, true), packet: this.#result() };
   }

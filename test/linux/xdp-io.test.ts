@@ -1,8 +1,8 @@
 /** A MUX on a real interface: packets in and out, and the messages when something is wrong. */
 import { spawn } from "node:child_process";
+import { setTimeout } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
 import type { MuxItem } from "../../dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../linux/bpf/bpf.js";
 import { HostNetwork } from "../../linux/network/host-network.js";
@@ -146,6 +146,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     makeCable();
     ip(`link add link eth0 name eth0.5 address 02:00:00:00:00:05 type macvlan`);
     ip("link set eth0.5 up");
+    ip("address add 10.9.0.2/32 dev eth0.5");
     addRouter("eth0.5");
     mux = new MuxOnCable(ITEMS, { interface: "eth0.5" });
     wire = new Wire();
@@ -171,7 +172,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     await exchange(ports.map((port) => segment(port)));
   });
 
-  it("uses a router's new hardware address, and sends packets of known flows to the address from which they come", async () => {
+  it("uses a router's new hardware address, and never the address from which a packet came", async () => {
     start();
     const [first, second] = [Uint8Array.of(2, 0, 0, 0, 1, 1), Uint8Array.of(2, 0, 0, 0, 1, 2)];
     const answered = async (port: number, from: Uint8Array): Promise<Uint8Array> => {
@@ -181,10 +182,10 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
       return frames[0]!.subarray(0, 6);
     };
     for (let count = 0; count < NOTED_AFTER; count++) expect(await answered(1, first)).toEqual(ROUTER_MAC);
-    expect(await answered(1, first)).toEqual(first);
-    expect(await answered(1, second)).toEqual(second);
+    expect(await answered(1, first)).toEqual(ROUTER_MAC);
+    expect(mux!.dataplane.forwardedByKernel().packets).toBe(1);
     addRouter("eth0", second);
-    await until(() => /^02:00:00:00:01:02$/.test(macOfRouter() ?? ""));
+    while (String(await answered(1, first)) !== String(second)) await setTimeout(5);
     expect(await answered(2, first)).toEqual(second);
   });
 
@@ -198,11 +199,6 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     mux = new MuxOnCable(ITEMS);
   });
 });
-
-function macOfRouter(): string | null {
-  const { view } = HostNetwork.shared;
-  return view.neighbour(view.linkNamed("eth0")!.index, "10.9.0.1" as IpAddress)?.mac ?? null;
-}
 
 function icmp(source: string, destination: string, header: readonly number[], quoted: Uint8Array): Uint8Array {
   const packet = encapsulate(Uint8Array.of(...header, ...quoted), source, destination);

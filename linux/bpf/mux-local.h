@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Packets between a MUX and its own server. A switch never sends a frame back to where it came from, so these programs
+// do it in its place.
+//
+//   ananta_turn   the MUX's interface, egress   frame to the own hardware address        -> ingress
+//                                               ARP or neighbour discovery about a VIP   -> network, and ingress
+//                                               marked frame of the MUX                  -> the agent's interface
+//   ananta_call   `ananta-vips`, egress         packet to a VIP -> frame to the own hardware address
+//
+// With `layer2` the server therefore learns from the MUX's answer that a VIP has its own hardware address, and forgets
+// it as it forgets any neighbour.
+#pragma once
+#include <linux/pkt_cls.h>
+#include <stddef.h>
+#include "mux.h"
+
+#define FOR_AGENT 0x4d // mark of `side-exits.ts`
+
+#define ARP_TARGET_AT (ETH_HLEN + 24)
+#define NEIGHBOUR_SOLICITATION 135
+#define NEIGHBOUR_ADVERTISEMENT 136
+
+// A solicitation or an advertisement (RFC 4861).
+struct discovery { struct ipv6hdr ip; __u8 type, code; __u16 checksum; __u32 flags; struct address target; };
+
+// True if the frame asks for the hardware address of a VIP, or announces it.
+static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
+  struct discovery message = { .target.word[2] = bpf_htonl(0xffff) };
+  if (type == bpf_htons(ETH_P_ARP)) {
+    if (bpf_skb_load_bytes(skb, ARP_TARGET_AT, &message.target.word[3], sizeof(__u32))) return false;
+  } else {
+    if (type != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, ETH_HLEN, &message, sizeof message)) return false;
+    if (message.ip.nexthdr != IPPROTO_ICMPV6) return false;
+    if (message.type != NEIGHBOUR_SOLICITATION && message.type != NEIGHBOUR_ADVERTISEMENT) return false;
+  }
+  __u32 *what = bpf_map_lookup_elem(&listed, &message.target);
+  return what && *what == ALL;
+}
+
+SEC("tc") int ananta_turn(struct __sk_buff *skb) {
+  // A frame that has arrived here is never turned around, so none can circle.
+  if (skb->ingress_ifindex == skb->ifindex || skb->vlan_present) return TC_ACT_UNSPEC;
+  struct { __u16 to[3], from[3], type; } eth;
+  if (bpf_skb_load_bytes(skb, 0, &eth, sizeof eth)) return TC_ACT_UNSPEC;
+  if (eth.to[0] & bpf_htons(0x0100)) { // multicast or broadcast
+    if (is_about_vip(skb, eth.type)) bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
+    return TC_ACT_UNSPEC;
+  }
+  if (eth.to[0] != eth.from[0] || eth.to[1] != eth.from[1] || eth.to[2] != eth.from[2]) return TC_ACT_UNSPEC;
+  if (eth.type != bpf_htons(ETH_P_IP) && eth.type != bpf_htons(ETH_P_IPV6) && eth.type != bpf_htons(ETH_P_ARP))
+    return TC_ACT_UNSPEC;
+  if (skb->mark != FOR_AGENT) return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
+  skb->mark = 0;
+  return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
+}
+
+// The packet passes the egress of the MUX's interface, where a Host Agent expects the calls of its server.
+SEC("tc") int ananta_call(struct __sk_buff *skb) {
+  __u32 ethernet[4];
+  write_ethernet(ethernet, shared.macs, skb->protocol == bpf_htons(ETH_P_IP) ? 4 : 6);
+  if (bpf_skb_change_head(skb, ETH_HLEN, 0) || bpf_skb_store_bytes(skb, 0, ethernet, ETH_HLEN, 0)) return TC_ACT_SHOT;
+  return bpf_redirect(shared.interface, 0);
+}

@@ -1,0 +1,45 @@
+/** Decides how a MUX uses its interface. A start and `--check` both run this code. */
+import type { MuxHook } from "../../linux/bpf/mux-hook.js";
+import type { XdpFeatures } from "../../linux/network/interface-driver.js";
+import type { Link } from "../../linux/network/netlink-messages.js";
+
+/** Largest MTU in bytes whose packets fit the largest frame of an AF_XDP socket. */
+const SOCKET_MTU_MAX = 3_822;
+/** Largest MTU in bytes at which drivers with pages of 4 KiB take an XDP program that reads one buffer only. */
+const NATIVE_MTU_MAX = 3_498;
+
+export interface IoPlan {
+  /**
+   * Hook of the program that sees packets first. The tc programs are attached in every mode, and get what XDP leaves.
+   * "generic" is XDP without support of the driver: the kernel first copies each packet.
+   */
+  readonly mode: "native" | "generic" | "tc";
+  /** Why the mode is not "native"; null: it is. */
+  readonly reason: string | null;
+  /** True if the process gets its packets through AF_XDP sockets. */
+  readonly usesSockets: boolean;
+}
+
+/** Kinds of interfaces that lie on top of others. Native XDP would run below them, for other interfaces too. */
+const STACKED: ReadonlySet<string> = new Set(["vlan", "bond", "team", "macvlan", "ipvlan", "bridge"]);
+
+/** `xdp`: what the driver can do; null: the kernel does not say. */
+export function planIo(hook: MuxHook, link: Pick<Link, "kind" | "mtuBytes">, xdp: XdpFeatures | null): IoPlan {
+  const tc = (reason: string): IoPlan => ({ mode: "tc", reason, usesSockets: false });
+  if (hook === "tc") return tc("io.hook is tc");
+  const reason = notNative(link, xdp);
+  const canRedirect = reason !== null || xdp?.canRedirect !== false;
+  if (hook === "xdp") {
+    const fits = link.mtuBytes <= SOCKET_MTU_MAX;
+    return { mode: reason === null ? "native" : "generic", reason, usesSockets: fits && canRedirect };
+  }
+  if (link.kind !== "") return tc(`it is a virtual interface (${link.kind})`);
+  if (reason !== null) return tc(reason);
+  return canRedirect ? { mode: "native", reason, usesSockets: true } : tc("its driver cannot redirect in XDP");
+}
+
+function notNative({ kind, mtuBytes }: Pick<Link, "kind" | "mtuBytes">, xdp: XdpFeatures | null): string | null {
+  if (STACKED.has(kind)) return `it lies on another interface (${kind})`;
+  if (xdp?.isNative === false) return "its driver has no XDP";
+  return mtuBytes > NATIVE_MTU_MAX ? `its MTU is above ${NATIVE_MTU_MAX}` : null;
+}

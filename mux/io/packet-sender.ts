@@ -1,0 +1,117 @@
+/** Sends the packets of a MUX's process to the next hops that the programs in the kernel use, too. */
+import type { IpAddress } from "../../core/brands.js";
+import { mixWords } from "../../dataplane/flow-hash.js";
+import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import { type HopTable, WAY } from "../../linux/bpf/hop-table.js";
+import type { FrameMemory } from "../../linux/ports/frame-memory.js";
+import { SideExits } from "../../linux/ports/side-exits.js";
+import { addressWords, formatWords } from "../../packet/address-words.js";
+import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_PROTOCOL, IPV4_SOURCE, PROTOCOL_UDP } from "../../packet/ipv4.js";
+import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_SOURCE } from "../../packet/ipv6.js";
+import { UDP_DESTINATION_PORT } from "../../packet/udp.js";
+import { NO_ROUTE } from "../dataplane/kernel-tables.js";
+import { PEER_PORT } from "../peers/peer-message.js";
+import type { Attachment } from "./attachment.js";
+import type { Routes } from "./routes.js";
+
+/** Third word of an IPv4 address among IPv6 addresses. */
+const MAPPED = 0xffff;
+
+export interface PacketSenderOptions {
+  readonly routes: Routes;
+  readonly table: HopTable;
+  /** Memory that the packets lie in, if they are those of a `FrameBatch`. */
+  readonly frames: FrameMemory | null;
+  /** Sources of the MUX's own packets. All others are answers in the name of a VIP. */
+  readonly own: readonly IpAddress[];
+  readonly isVip: (address: IpAddress) => boolean;
+}
+
+export class PacketSender {
+  /** Packets that had no next hop, and packets that were due while the interface was gone. */
+  unrouted = 0;
+  readonly #options: PacketSenderOptions;
+  readonly #own: readonly Int32Array[];
+  readonly #exits = new SideExits();
+
+  constructor(options: PacketSenderOptions) {
+    this.#options = options;
+    this.#own = options.own.map((address) => addressWords(address)!); // an IpAddress always parses
+  }
+
+  /** Packets that the kernel has refused to send by another interface or by its stack. */
+  get unsent(): number {
+    return this.#exits.unsent;
+  }
+
+  send(batch: PacketBatch, attachment: Attachment | null): void {
+    const { table, frames } = this.#options;
+    const { view, offsets, lengths, count } = batch;
+    const exits = this.#exits;
+    const port = attachment === null ? null : (attachment.xdp ?? attachment.tc);
+    for (let index = 0; index < count; index++) {
+      const offset = offsets[index]!; // index < count
+      const at = table.hopAt(this.#routeOf(view, offset), hashOf(view, offset, lengths[index]!));
+      const way = table.wayAt(at);
+      if (attachment === null || way === WAY.none) this.unrouted++;
+      else if (way === WAY.own) {
+        port!.send(batch, index, table.view, at);
+        if (port === attachment.xdp) continue; // the frame belongs to the kernel
+      } else if (way === WAY.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
+      else if (way === WAY.agent) exits.toAgent(batch, index, table.view, at, attachment.link);
+      else exits.byStack(batch, index);
+      frames?.give(offset);
+    }
+    port?.flush();
+  }
+
+  close(): void {
+    this.#exits.close();
+  }
+
+  #routeOf(view: DataView, offset: number): number {
+    const { routes, isVip } = this.#options;
+    const isIpv6 = view.getUint8(offset) >>> 4 === 6;
+    const a = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION) : 0;
+    const b = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION + 4) : 0;
+    const c = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION + 8) : MAPPED;
+    const d = view.getInt32(offset + (isIpv6 ? IPV6_DESTINATION + 12 : IPV4_DESTINATION));
+    if (!isIpv6 && isToItself(view, offset)) return routes.toVips(false);
+    const route = routes.find(a, b, c, d);
+    routes.use(route);
+    if (route !== NO_ROUTE) return route;
+    if (!this.#isOwn(view, offset, isIpv6)) return routes.toClients(isIpv6);
+    return isVip(formatWords(a, b, c, d)) ? routes.toVips(isIpv6) : routes.add(a, b, c, d, isIpv6);
+  }
+
+  #isOwn(view: DataView, offset: number, isIpv6: boolean): boolean {
+    for (const own of this.#own) {
+      if (!isIpv6 && own[2] === MAPPED && own[3] === view.getInt32(offset + IPV4_SOURCE)) return true;
+      let word = 0;
+      while (isIpv6 && word < 4 && own[word] === view.getInt32(offset + IPV6_SOURCE + word * 4)) word++;
+      if (word === 4) return true;
+    }
+    return false;
+  }
+}
+
+/** True for the message by which the path test finds out whether the router sends packets back at all. */
+const isToItself = (view: DataView, offset: number): boolean =>
+  view.getInt32(offset + IPV4_SOURCE) === view.getInt32(offset + IPV4_DESTINATION) &&
+  view.getUint8(offset + IPV4_PROTOCOL) === PROTOCOL_UDP &&
+  view.getUint16(offset + IPV4_HEADER_BYTES + UDP_DESTINATION_PORT) === PEER_PORT;
+
+/**
+ * Returns a number that is the same for all packets of a flow. A UDP source port and an IPv6 flow label have the low
+ * bits of the flow hash, so these packets take the hop that the programs choose.
+ */
+function hashOf(view: DataView, offset: number, length: number): number {
+  if (view.getUint8(offset) >>> 4 === 6)
+    return view.getUint16(offset + (view.getUint8(offset + IPV6_NEXT_HEADER) === PROTOCOL_UDP ? IPV6_HEADER_BYTES : 2));
+  const inner = offset + IPV4_HEADER_BYTES;
+  if (view.getUint8(offset + IPV4_PROTOCOL) === PROTOCOL_UDP) return view.getUint16(inner);
+  const isInnerIpv6 = view.getUint8(inner) >>> 4 === 6;
+  const ports = inner + (isInnerIpv6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES);
+  if (ports + 4 > offset + length) return 0;
+  return mixWords(view.getInt32(inner + (isInnerIpv6 ? IPV6_SOURCE + 12 : IPV4_SOURCE)), view.getInt32(ports), 0, 0);
+}

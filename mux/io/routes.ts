@@ -1,0 +1,265 @@
+/**
+ * Keeps the next hops of a MUX's packets in step with the kernel's routing table. `bpf_fib_lookup` cannot do this: it
+ * refuses while forwarding is off, which is the default of Linux.
+ *
+ *     first packet to a host or peer -> its path is followed -> hop table <- programs and process, for each packet
+ *                                                               '-> number of the route, into the records of its DIPs
+ *
+ * (R1) Only destinations of the MUX's own choice are followed. Answers to clients go to the interface's routers.
+ * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
+ * (R3) A default route of the MUX's interface beats a better one of another card, which usually is for management.
+ */
+import type { IpAddress } from "../../core/brands.js";
+import { RecordTable } from "../../dataplane/record-table.js";
+import { NOT_FOUND } from "../../dataplane/word-index.js";
+import { bareHop, type Hop, type HopTable, ROUTES, WAY } from "../../linux/bpf/hop-table.js";
+import type { LocalLocators } from "../../linux/local-locators.js";
+import type { FollowedPath, HostNetwork } from "../../linux/network/host-network.js";
+import type { Link } from "../../linux/network/netlink-messages.js";
+import { ELSEWHERE } from "../../linux/network/network-view.js";
+import type { NextHop, Path, PathQuery } from "../../linux/network/path.js";
+import { formatWords } from "../../packet/address-words.js";
+import type { XdpIoConfig } from "../config.js";
+import { type KernelRoutes, NO_ROUTE } from "../dataplane/kernel-tables.js";
+
+// Fixed routes, after NO_ROUTE.
+const ROUTERS = 1;
+const ROUTERS_IPV6 = 2;
+const TURN_AROUND = 3;
+const FIRST_DESTINATION = 4;
+
+/** Time in ms without a packet after which a destination is forgotten; at most twice as long. */
+const IDLE_MS = 300_000;
+/** Maximum number of further hosts that are tried in one search for a host that can be reached. */
+const TRIES_PER_SEARCH = 64;
+
+interface Destination {
+  readonly address: IpAddress;
+  followed: FollowedPath;
+  /** Result of the rules above: the hops in use, and why there are none. */
+  hops: readonly NextHop[];
+  problem: string | null;
+}
+
+export interface RoutesOptions {
+  readonly config: Pick<XdpIoConfig, "interface" | "ownAddress" | "ownAddressIpv6" | "fixed">;
+  readonly network: Pick<HostNetwork, "follow" | "path" | "view">;
+  readonly table: HopTable;
+  /** Called after the hops of a route have changed. */
+  readonly changed: () => void;
+}
+
+/** Calls `visit` with the locator of each DIP: the four words at `at`. */
+export type Hosts = (visit: (words: Int32Array, at: number) => void) => void;
+
+export class Routes implements KernelRoutes {
+  onChange: KernelRoutes["onChange"] = null;
+  readonly #options: RoutesOptions;
+  readonly #records = new RecordTable(ROUTES - FIRST_DESTINATION);
+  readonly #destinations = new Map<number, Destination>();
+  /** 1 for routes that have had a packet since `#sweptMs`. */
+  readonly #isUsed = new Uint8Array(ROUTES);
+  #sweptMs: number | null = null;
+  #link: Link | null = null;
+  /** The interfaces that the table was last written for. */
+  #links = "";
+  /** Present name of the interface. */
+  #name: string;
+  #routers: readonly [ipv4: FollowedPath, ipv6: FollowedPath];
+  #agent: { readonly interface: string; readonly locators: ReadonlySet<IpAddress> } | null = null;
+
+  constructor(options: RoutesOptions) {
+    this.#options = options;
+    this.#name = options.config.interface;
+    this.#routers = this.#followRouters();
+    this.#writeAll();
+  }
+
+  /** Sets the MUX's interface; null: it is gone. Also follows the interface of the agent. */
+  update(link: Link | null): void {
+    const agentLink = this.#options.network.view.linkNamed(this.#agent?.interface ?? "");
+    const links = [link, agentLink].map((each) => `${each?.index} ${each?.name} ${each?.mac}`).join();
+    if (links === this.#links) return;
+    this.#links = links;
+    this.#link = link;
+    if (link !== null && link.name !== this.#name) {
+      this.#name = link.name;
+      const before = this.#followed();
+      this.#routers = this.#followRouters();
+      for (const [record, each] of this.#destinations) each.followed = this.#follow(record, each.address);
+      for (const followed of before) followed.stop();
+    }
+    this.#writeAll();
+  }
+
+  set agent({ interface: name, locators }: LocalLocators) {
+    this.#agent = { interface: name, locators: new Set(locators) };
+    this.#writeAll();
+  }
+
+  /** Smallest MTU in bytes of the next hops in use. */
+  get mtuBytes(): number {
+    let least = Infinity;
+    for (const { hops } of this.#destinations.values()) for (const hop of hops) least = Math.min(least, hop.mtuBytes);
+    return least;
+  }
+
+  find(a: number, b: number, c: number, d: number): number {
+    const record = this.#records.find(a, b, c, d);
+    return record === NOT_FOUND ? NO_ROUTE : record + FIRST_DESTINATION;
+  }
+
+  use(route: number): void {
+    this.#isUsed[route] = 1;
+  }
+
+  /** Begins to follow a destination that `find` does not know, and returns its route. Too many: that of the routers. */
+  add(a: number, b: number, c: number, d: number, isIpv6: boolean): number {
+    const record = this.#records.upsert(a, b, c, d);
+    if (record === NOT_FOUND) return this.toClients(isIpv6);
+    const address = formatWords(a, b, c, d);
+    this.#destinations.set(record, { address, followed: this.#follow(record, address), hops: [], problem: null });
+    this.#write(record);
+    const route = record + FIRST_DESTINATION;
+    this.use(route);
+    this.onChange?.(a, b, c, d, route);
+    return route;
+  }
+
+  /** Returns the route of answers to clients (R1). */
+  toClients(isIpv6: boolean): number {
+    return isIpv6 ? ROUTERS_IPV6 : ROUTERS;
+  }
+
+  /** Returns the route of test packets to VIPs: through the routers, or back to this MUX on a network without any. */
+  toVips(isIpv6: boolean): number {
+    return this.#routersOf(isIpv6).kind === "none" ? TURN_AROUND : this.toClients(isIpv6);
+  }
+
+  /** Returns null if there is a way to at least one host, or no host. Else the reason, for one of them. */
+  problem(hosts: Hosts): string | null {
+    let problem: string | null = null;
+    let hasWay = false;
+    let tries = TRIES_PER_SEARCH;
+    hosts((words, at) => {
+      if (hasWay) return;
+      const [a = 0, b = 0, c = 0, d = 0] = words.subarray(at, at + 4);
+      let route = this.find(a, b, c, d);
+      if (route === NO_ROUTE && tries-- > 0) route = this.add(a, b, c, d, false);
+      const destination = this.#destinations.get(route - FIRST_DESTINATION);
+      if (destination === undefined) return;
+      this.use(route);
+      hasWay = destination.problem === null;
+      problem ??= destination.problem;
+    });
+    return hasWay ? null : problem;
+  }
+
+  /** Forgets idle destinations. Call it from time to time. */
+  sweep(nowMs: number): void {
+    this.#sweptMs ??= nowMs;
+    if (nowMs - this.#sweptMs < IDLE_MS) return;
+    this.#sweptMs = nowMs;
+    for (const [record, { followed }] of this.#destinations) {
+      if (this.#isUsed[record + FIRST_DESTINATION] === 1) continue;
+      const word = (which: number): number => this.#records.keyWord(record, which);
+      this.onChange?.(word(0), word(1), word(2), word(3), NO_ROUTE);
+      followed.stop();
+      this.#destinations.delete(record);
+      this.#records.remove(record);
+    }
+    this.#isUsed.fill(0);
+  }
+
+  stop(): void {
+    for (const followed of this.#followed()) followed.stop();
+  }
+
+  #followed(): readonly FollowedPath[] {
+    return [...this.#routers, ...[...this.#destinations.values()].map(({ followed }) => followed)];
+  }
+
+  #followRouters(): readonly [FollowedPath, FollowedPath] {
+    const follow = (destination: IpAddress): FollowedPath =>
+      this.#options.network.follow({ ...this.#query(destination), interface: this.#name }, () => this.#writeAll());
+    return [follow(ELSEWHERE.ipv4), follow(ELSEWHERE.ipv6)];
+  }
+
+  #follow(record: number, address: IpAddress): FollowedPath {
+    return this.#options.network.follow(this.#query(address), () => this.#write(record));
+  }
+
+  #query(destination: IpAddress): PathQuery {
+    const { ownAddress, ownAddressIpv6, fixed } = this.#options.config;
+    const isIpv6 = destination.includes(":");
+    const source = isIpv6 ? (ownAddressIpv6 ?? undefined) : ownAddress;
+    const router = isIpv6 ? fixed?.routerIpv6 : fixed?.router;
+    return { destination, source, ...(router === undefined ? {} : { router, interface: this.#name }) };
+  }
+
+  /** Without a default route of their own, IPv6 packets go to the routers of IPv4. */
+  #routersOf(isIpv6: boolean): Path {
+    const [ipv4, ipv6] = this.#routers;
+    return isIpv6 && ipv6.current.kind !== "none" ? ipv6.current : ipv4.current;
+  }
+
+  #writeAll(): void {
+    const { table, changed } = this.#options;
+    for (const isIpv6 of [false, true]) {
+      const { hops } = this.#routersOf(isIpv6);
+      table.set(this.toClients(isIpv6), hops.length === 0 ? [bareHop(WAY.stack)] : hops.map((hop) => this.#hop(hop)));
+    }
+    table.set(TURN_AROUND, [hopToItself(this.#link, WAY.other)]);
+    for (const record of this.#destinations.keys()) this.#write(record);
+    changed();
+  }
+
+  #write(record: number): void {
+    const { table, network, changed } = this.#options;
+    const destination = this.#destinations.get(record)!; // it is followed only while it exists
+    const route = record + FIRST_DESTINATION;
+    const { address, followed } = destination;
+    const leavesHere = followed.current.hops.some(({ link }) => link.index === this.#link?.index);
+    if (this.#agent?.locators.has(address) === true && !leavesHere) {
+      table.set(route, [hopToItself(network.view.linkNamed(this.#agent.interface), WAY.agent)]); // (R2)
+      destination.hops = [];
+      destination.problem = null;
+    } else {
+      const { kind, hops, problem } = leavesHere ? followed.current : this.#bestElsewhere(address, followed.current);
+      const otherwise = bareHop(problem === null ? WAY.stack : WAY.none);
+      table.set(route, hops.length === 0 ? [otherwise] : hops.map((hop) => this.#hop(hop)));
+      destination.hops = hops;
+      destination.problem = problem !== null && kind === "direct" && this.#hasCable(address) ? null : problem;
+    }
+    changed();
+  }
+
+  /** Returns the path to a destination for which the kernel has no next hop on the MUX's interface. */
+  #bestElsewhere(address: IpAddress, path: Path): Path {
+    const isIpv6 = address.includes(":");
+    const routers = this.#routersOf(isIpv6);
+    if (routers.hops.length === 0 || path.kind === "local" || path.kind === "direct") return path;
+    const ofAll = this.#options.network.path(this.#query(isIpv6 ? ELSEWHERE.ipv6 : ELSEWHERE.ipv4));
+    const addresses = ({ kind, hops }: Path): string => [kind, ...hops.map((hop) => hop.address)].join();
+    return addresses(path) === addresses(ofAll) ? routers : path; // (R3)
+  }
+
+  /** True if the interface of a host on the link works. The host's silence is then no problem of this MUX. */
+  #hasCable(destination: IpAddress): boolean {
+    const { view } = this.#options.network;
+    return view.route({ destination })?.hops.some(({ link }) => view.linkAt(link)?.hasCarrier === true) === true;
+  }
+
+  #hop({ link, mac, weight }: NextHop): Hop {
+    if (!isEthernet(mac) || !isEthernet(link.mac)) return { ...bareHop(WAY.stack), weight };
+    const way = link.index === this.#link?.index ? WAY.own : WAY.other;
+    return { way, interface: link.index, hasFarEnd: link.hasFarEnd, to: mac, from: link.mac, weight };
+  }
+}
+
+const isEthernet = (mac: string): boolean => mac.split(":").length === 6;
+
+const hopToItself = (link: Link | null, way: Hop["way"]): Hop =>
+  link === null
+    ? bareHop(WAY.none)
+    : { way, interface: link.index, hasFarEnd: false, to: link.mac, from: link.mac, weight: 1 };

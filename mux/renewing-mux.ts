@@ -1,0 +1,118 @@
+/**
+ * A MUX that follows the addresses of its server. Managers, hosts, peers and routers all know a MUX by its addresses,
+ * so another address, or another default router as BGP neighbour, makes it a new member. This class replaces the
+ * running MUX by a new one in the same process. The old one forwards until the new one has loaded its programs.
+ *
+ * A value is kept for as long as it is valid, and while it has no successor: an interface that is being configured
+ * again usually gets back what it had.
+ */
+import { isDeepStrictEqual } from "node:util";
+import type { IpAddress } from "../core/brands.js";
+import { AnantaError } from "../core/errors.js";
+import type { HostNetwork } from "../linux/network/host-network.js";
+import { ELSEWHERE, type NetworkView } from "../linux/network/network-view.js";
+import type { Env, Timer } from "../runtime/env.js";
+import type { MuxConfig } from "./config.js";
+import type { MuxDataplane } from "./dataplane/mux-dataplane.js";
+import type { Mux, MuxStatus, ReplaceableMux } from "./mux.js";
+
+/** Delay in ms between a change of the network and the look at it. It joins the steps of one change. */
+const SETTLE_MS = 100;
+
+export interface Renewal {
+  readonly create: (config: MuxConfig) => ReplaceableMux;
+  /** Returns the configuration that a start would get now. Throws an `AnantaError` if it would be refused. */
+  readonly resolve: () => MuxConfig;
+  readonly network: Pick<HostNetwork, "view" | "watch">;
+}
+
+export class RenewingMux implements Mux {
+  readonly #env: Pick<Env, "clock" | "log">;
+  readonly #renewal: Renewal;
+  #config: MuxConfig;
+  #mux: ReplaceableMux;
+  #timer: Timer | null = null;
+  #unwatch: (() => void) | null = null;
+
+  constructor(env: Pick<Env, "clock" | "log">, config: MuxConfig, renewal: Renewal) {
+    this.#env = env;
+    this.#renewal = renewal;
+    this.#config = config;
+    this.#mux = renewal.create(config);
+  }
+
+  get dataplane(): MuxDataplane {
+    return this.#mux.dataplane;
+  }
+
+  async start(): Promise<void> {
+    await this.#mux.start();
+    this.#unwatch = this.#renewal.network.watch(() => this.#lookSoon());
+    this.#lookSoon();
+  }
+
+  stop(): Promise<void> {
+    this.#unwatch?.();
+    this.#timer?.cancel();
+    return this.#mux.stop();
+  }
+
+  status(): MuxStatus {
+    return this.#mux.status();
+  }
+
+  #lookSoon(): void {
+    this.#timer ??= this.#env.clock.setTimer(SETTLE_MS, () => {
+      this.#timer = null;
+      this.#look();
+    });
+  }
+
+  /** A successor that cannot be created or started ends the process. */
+  #look(): void {
+    const config = hasSuccessor(this.#config, this.#renewal.network.view) ? this.#resolve() : null;
+    if (config === null || isDeepStrictEqual(identityOf(config), identityOf(this.#config))) return;
+    this.#env.log.warn("the server's addresses or router have changed; the MUX begins again", {
+      from: identityOf(this.#config).join(" "),
+      to: identityOf(config).join(" "),
+    });
+    const successor = this.#renewal.create(config);
+    this.#mux.abandon();
+    this.#config = config;
+    this.#mux = successor;
+    void successor.start();
+  }
+
+  #resolve(): MuxConfig | null {
+    try {
+      return this.#renewal.resolve();
+    } catch (caught) {
+      if (caught instanceof AnantaError) return null; // the change is not complete yet
+      throw caught;
+    }
+  }
+}
+
+/** The addresses by which others know the MUX, and those of its BGP neighbours. */
+const identityOf = ({ address, addressIpv6, io, routes }: MuxConfig): readonly IpAddress[] =>
+  [
+    ...new Set([address, addressIpv6, ...(io.kind === "xdp" ? [io.ownAddress, io.ownAddressIpv6] : [])]),
+    ...(routes.kind === "bgp" ? routes.routers.map((router) => router.address) : []),
+  ].filter((each) => each !== null);
+
+/** True if the interface has another address or router in the place of one that the MUX uses, or lacks. */
+function hasSuccessor({ io, routes }: MuxConfig, view: NetworkView): boolean {
+  if (io.kind !== "xdp") return false;
+  const facts = view.facts(view.linkNamed(io.interface)?.index ?? 0);
+  if (facts === null) return false;
+  const hops = view.route({ destination: ELSEWHERE.ipv4, link: facts.link.index })?.hops ?? [];
+  const routers = hops.flatMap(({ gateway }) => gateway ?? []);
+  const isReplaced = (used: IpAddress | null, present: readonly IpAddress[]): boolean =>
+    present.length > 0 && (used === null || !present.includes(used));
+  const followsRouter = io.fixed?.router === undefined && routes.kind === "bgp";
+  return (
+    isReplaced(io.ownAddress, facts.ipv4) ||
+    isReplaced(io.ownAddressIpv6, facts.ipv6) ||
+    (followsRouter && routes.routers.some(({ address }) => address === io.router) && isReplaced(io.router, routers))
+  );
+}
