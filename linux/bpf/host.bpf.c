@@ -44,7 +44,9 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   if (hit.record) count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
   else log_packet(skb, side);
   if (hit.outer_bytes) {
-    __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET;
+    __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
+    // A card that calls a datagram's checksum correct has not seen the inner one.
+    if (hit.outer_bytes == overhead_bytes(hit.outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
     if (hit.outer_is_ipv6 != hit.is_ipv6) {
       flags |= hit.is_ipv6 ? 1 << 8 : 1 << 7; // BPF_F_ADJ_ROOM_DECAP_L3_IPV6 or _IPV4, since Linux 6.3
       __be16 type = bpf_htons(hit.is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);

@@ -179,7 +179,10 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
     hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
     at += hit->outer_bytes;
     if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) || !inner.is_whole) return 0;
-    if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return 0; // such as datagrams that GRO has joined
+    if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return 0;
+    // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
+    if (outer->protocol == IPPROTO_UDP && inner.protocol == IPPROTO_UDP && ((volatile struct __sk_buff *)skb)->gso_size)
+      return 0;
     if (outer->ecn == 3 && !inner.ecn) return 0; // RFC 6040: the agent drops it
     hit->outer_is_ipv6 = outer->is_ipv6, hit->is_congested = outer->ecn == 3;
     hit->key.at = outer->destination;

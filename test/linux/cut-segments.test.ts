@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { PacketBatch } from "../../dataplane/packet-batch.js";
 import { cutSegments, isTunnelOfSegments } from "../../linux/ports/cut-segments.js";
-import { batchOf, encapsulate, packetsOf, read, readEncapsulated, tcp } from "../packet/packet-kit.js";
+import { batchOf, encapsulate, inUdp, packetsOf, read, readEncapsulated, tcp } from "../packet/packet-kit.js";
 
 const FLOW = ["10.0.0.1:5000", "192.0.2.99:443"] as const;
 /** Kind 1: TCP over IPv4. */
@@ -31,9 +31,14 @@ describe("a super-packet", () => {
     expect(cutSegments(from, 0, HOW, new PacketBatch({ packets: 2 }))).toBe(false);
   });
 
-  it("gets its outer header for each segment", () => {
+  it.each([
+    ["IP-in-IP", (packet: Uint8Array) => packet],
+    ["UDP", (packet: Uint8Array) => inUdp(packet)],
+  ])("gets its outer headers for each segment: %s", (_, format) => {
     const to = new PacketBatch();
-    const from = batchOf(encapsulate(tcp(...FLOW, "A", { sequence: 1, payload: data }), "10.9.0.1", "10.9.0.2"));
+    const from = batchOf(
+      format(encapsulate(tcp(...FLOW, "A", { sequence: 1, payload: data }), "10.9.0.1", "10.9.0.2")),
+    );
     expect(isTunnelOfSegments(from, 0, HOW)).toBe(true);
     expect(cutSegments(from, 0, HOW, to)).toBe(true);
     const packets = packetsOf(to).map(readEncapsulated);
