@@ -46,7 +46,7 @@ export const DROP_REASONS = [
   "no_flow", // from a machine, in mid-stream of an unknown flow
   "already_held", // another packet of a flow whose first packet waits for a port
   "security_group", // a new flow that no rule of its security groups allows
-  "reserved_address", // an address for use between a host and its machines only, in another place
+  "reserved_address", // an address that no router forwards, such as multicast, or one of a host and its machines
   "flow_conflict", // two VIPs, one client port, one DIP port: the machine could not distinguish the flows
   "fastpath_forged", // an invalid FastPath message, or one not signed for this host
   "fastpath_replayed", // a FastPath message that was accepted before

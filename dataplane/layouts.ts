@@ -145,7 +145,10 @@ export interface NatTimeouts {
   readonly halfOpenMs: number;
   /** RFC 5382 REQ-5: at least 2 hours 4 minutes, because TCP keepalives come every 2 hours. */
   readonly establishedMs: number;
-  /** One or both FINs seen, but not the last ACK: the four minutes of RFC 5382 for transitory connections. */
+  /**
+   * Both FINs seen, but not the last ACK: the four minutes of RFC 5382 for transitory connections. A half-closed
+   * connection gets a keepalive after this time.
+   */
   readonly closingMs: number;
   /**
    * The machine of this host closed first. It keeps TIME-WAIT itself and does not use its port again; the remote end is
@@ -159,9 +162,9 @@ export interface NatTimeouts {
   readonly resetMs: number;
   /** RFC 4787 REQ-5: at least two minutes. */
   readonly udpMs: number;
-  /** An answered datagram to a port below 1024, most often a DNS query. */
+  /** DNS queries that have all been answered. */
   readonly udpAnsweredMs: number;
-  /** Datagrams from outside that the machine has not answered. */
+  /** Datagrams from outside that the machine has not answered. After this time they stay only while there is room. */
   readonly udpUnansweredMs: number;
   /** Time for the machine to answer a keepalive on an idle connection. */
   readonly keepaliveMs: number;

@@ -42,6 +42,8 @@ export const ICMP_PARAMETER_PROBLEM = 12;
 export const UNREACHABLE_PORT = 3;
 export const UNREACHABLE_FRAGMENTATION_NEEDED = 4;
 
+export const ICMPV6_UNREACHABLE = 1;
+export const ICMPV6_UNREACHABLE_PORT = 4;
 export const ICMPV6_PACKET_TOO_BIG = 2;
 export const ICMPV6_ECHO_REQUEST = 128;
 export const ICMPV6_ECHO_REPLY = 129;
@@ -76,6 +78,16 @@ export function isIcmpError(header: PacketHeader): boolean {
     type === ICMP_PARAMETER_PROBLEM
   );
 }
+
+/** True for an error that says why a packet did not arrive. The others advise its sender, as only neighbours may. */
+export const isAboutDelivery = (header: PacketHeader): boolean =>
+  isIcmpError(header) &&
+  (header.family === 6 || (header.icmpType !== ICMP_REDIRECT && header.icmpType !== ICMP_SOURCE_QUENCH));
+
+export const isPortUnreachable = ({ family, icmpType, icmpCode }: PacketHeader): boolean =>
+  family === 6
+    ? icmpType === ICMPV6_UNREACHABLE && icmpCode === ICMPV6_UNREACHABLE_PORT
+    : icmpType === ICMP_UNREACHABLE && icmpCode === UNREACHABLE_PORT;
 
 export function isEcho(header: PacketHeader): boolean {
   const type = header.icmpType;

@@ -8,6 +8,8 @@ import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import type { PacketHeader } from "../../packet/header.js";
 import {
   ICMPV6_PACKET_TOO_BIG,
+  ICMPV6_UNREACHABLE,
+  ICMPV6_UNREACHABLE_PORT,
   icmpv6ErrorBytes,
   isIcmpError,
   UNREACHABLE_FRAGMENTATION_NEEDED,
@@ -23,10 +25,6 @@ import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN }
 import type { Outbox } from "./flows/waiting-resets.js";
 import type { HostPacket } from "./host-packet.js";
 import { buildSegment } from "./segment.js";
-
-// RFC 4443 §3.1.
-const ICMPV6_UNREACHABLE = 1;
-const ICMPV6_CODE_PORT = 4;
 
 /** Answers a packet of the machine on `link`. The answer is lost if `out` is full. */
 export function answerUnreachable(packet: HostPacket, link: number, out: PacketBatch): void {
@@ -61,7 +59,7 @@ function answerPortUnreachable({ batch, inner }: HostPacket, link: number, out: 
     const at = out.reserve(icmpv6ErrorBytes(totalBytes), link);
     if (at < 0) return;
     const ends = { source: destinationWords(inner), destination: sourceWords(inner) };
-    const fields = { ...ends, type: ICMPV6_UNREACHABLE, code: ICMPV6_CODE_PORT, parameter: 0 };
+    const fields = { ...ends, type: ICMPV6_UNREACHABLE, code: ICMPV6_UNREACHABLE_PORT, parameter: 0 };
     writeIcmpv6Error(out.arena, at, fields, batch.arena, offset, totalBytes);
     return;
   }

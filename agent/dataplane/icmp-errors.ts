@@ -4,6 +4,7 @@
  *
  *     from the wire   to VIP, quotes VIP:port -> remote         becomes   to DIP, quotes DIP:dipPort -> remote
  *     from a VM       from DIP, quotes remote -> DIP:dipPort    becomes   from VIP, quotes remote -> VIP:port
+ *     from a router   to DIP, quotes DIP:port -> machine inside    stays as it is
  *
  * A quoted ping has an identifier instead of ports. Checksums are updated by the difference (RFC 1624), so that earlier
  * damage stays detectable.
@@ -14,7 +15,7 @@ import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { updateDoubleWord, updateWord } from "../../packet/checksum.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import type { PacketHeader } from "../../packet/header.js";
-import { ICMP_CHECKSUM, ICMP_ID, isEcho, isEchoReply } from "../../packet/icmp.js";
+import { ICMP_CHECKSUM, ICMP_ID, isAboutDelivery, isEcho, isEchoReply, isPortUnreachable } from "../../packet/icmp.js";
 import {
   IPV4_CHECKSUM,
   IPV4_DESTINATION,
@@ -29,6 +30,7 @@ import { parseQuoted } from "../../packet/quoted.js";
 import { TCP_CHECKSUM } from "../../packet/tcp.js";
 import { translateAddress, translateAddressIpv6 } from "../../packet/translate.js";
 import { UDP_CHECKSUM } from "../../packet/udp.js";
+import type { DisownedFlows } from "./flows/disowned-flows.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import type { SecondChance } from "./second-chance.js";
@@ -39,12 +41,14 @@ export class IcmpErrors {
   readonly #parts: HostParts;
   readonly #sender: PacketSender;
   readonly #chance: SecondChance;
+  readonly #disowned: DisownedFlows;
   /** The packet that the error quotes. */
   readonly #quoted = new HostPacket();
 
-  constructor(parts: HostParts, sender: PacketSender, chance: SecondChance) {
+  constructor(parts: HostParts, sender: PacketSender, chance: SecondChance, disowned: DisownedFlows) {
     this.#parts = parts;
     this.#chance = chance;
+    this.#disowned = disowned;
     this.#sender = sender;
   }
 
@@ -61,15 +65,38 @@ export class IcmpErrors {
   }
 
   /** Forwards an error of a machine to the outside. `icmp_unmatched`: it is about no flow with a NAT entry. */
-  fromVm(packet: HostPacket, out: PacketBatch): Verdict {
+  fromVm(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { addresses } = this.#parts;
     const quoted = this.#quoted;
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
     if (fault !== NO_FAULT) return fault;
     if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
-    const verdict = this.#toWire(packet, out);
+    const verdict = this.#toWire(packet, nowMs, out);
     addresses.unresolve(quoted);
     return verdict;
+  }
+
+  /** Forwards a plain error from outside of the tenant's networks if it is about an untranslated packet. */
+  fromRouter(packet: HostPacket, out: PacketBatch): Verdict {
+    const { addresses } = this.#parts;
+    const quoted = this.#quoted;
+    if (!isAboutDelivery(packet.inner)) return DROP.icmp_unmatched;
+    const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
+    if (fault !== NO_FAULT) return fault;
+    if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
+    const wasSent = this.#leftUntranslated(packet);
+    addresses.unresolve(quoted);
+    return wasSent ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
+  }
+
+  /** True if the machine may have sent the quoted packet with its own address. Guarded ones have entries for that. */
+  #leftUntranslated({ destination: receiver, slot }: HostPacket): boolean {
+    const { nat, tables } = this.#parts;
+    const { inner, source, destination } = this.#quoted;
+    const { sourcePort, destinationPort, protocol } = inner;
+    if (source !== receiver) return false;
+    if (nat.findOutside(destination, source, destinationPort, sourcePort, protocol, slot) !== NOT_FOUND) return true;
+    return tables.isInternal(destination, slot) && (isIcmp(inner) || tables.groupsOf(slot).length === 0);
   }
 
   #toVm(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
@@ -94,7 +121,7 @@ export class IcmpErrors {
     return DONE;
   }
 
-  #toWire(packet: HostPacket, out: PacketBatch): Verdict {
+  #toWire(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { nat, counters, tables, reserved } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     const { sourcePort, destinationPort, protocol } = inner;
@@ -114,6 +141,7 @@ export class IcmpErrors {
     } else if (nat.remotePort(entry) !== sourcePort)
       this.#setQuoted(packet.inner, view, at, true, source, nat.remotePort(entry));
     counters.count(packet.slot, nat.counter[entry]!, packet.inner.totalBytes);
+    if (isPortUnreachable(packet.inner)) this.#disowned.refused(entry, packet.dipId, nowMs);
     return DONE;
   }
 

@@ -6,6 +6,10 @@ import type { DipId } from "../../core/brands.js";
 import { DROP, DROP_REASONS, type DropReason } from "../../dataplane/drop-reasons.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import type { FiveTuple } from "../../packet/five-tuple.js";
+import type { PacketHeader } from "../../packet/header.js";
+import { PROTOCOL_TCP } from "../../packet/ipv4.js";
+import { TCP_ACK, TCP_SYN } from "../../packet/tcp.js";
+import { WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import { NO_ADDRESS, isIpv6Number } from "./tables/addresses.js";
 import type { HostTables } from "./tables/tables.js";
 import { CONTINUE, type Verdict, isDrop } from "./verdict.js";
@@ -55,6 +59,25 @@ export function isAllowedIn(
   if (groups.length === 0) return true;
   return tables.security.allows(groups, { direction: "in", protocol, port, peer, through, isProbe: false });
 }
+
+/** True if the groups let the machine begin a flow. `port`: port of the peer, 0 for ICMP. */
+export function isAllowedOut(
+  tables: HostTables,
+  groups: readonly string[],
+  protocol: number,
+  peer: number,
+  port: number,
+): boolean {
+  if (groups.length === 0) return true;
+  return tables.security.allows(groups, { direction: "out", protocol, port, peer, through: NO_GROUPS, isProbe: false });
+}
+
+/**
+ * True for a segment that may answer in a connection that its receiver has begun. It cannot begin one itself: a
+ * receiver without the connection refuses it.
+ */
+export const mayAnswerClient = ({ protocol, tcpFlags, destinationPort }: PacketHeader): boolean =>
+  protocol === PROTOCOL_TCP && (tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_ACK && destinationPort > WELL_KNOWN_PORT_MAX;
 
 export interface InboundAdmission {
   /** Port of the machine that the flow's packets get; 0: none. */

@@ -31,6 +31,7 @@ import { parseIpPacket } from "../../packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { HostFastpath } from "./fastpath.js";
+import { DisownedFlows } from "./flows/disowned-flows.js";
 import { FlowLife } from "./flows/flow-life.js";
 import { HostFragments } from "./fragments.js";
 import { FromVm } from "./from-vm.js";
@@ -65,6 +66,7 @@ export class HostPipeline {
   readonly fragments: HostFragments;
   readonly chance: SecondChance;
   readonly strays: StrayFlows;
+  readonly disowned: DisownedFlows;
   readonly #parts: HostParts;
   readonly #packet = new HostPacket();
   /** Results for packets that the kernel has sent by itself. */
@@ -84,8 +86,9 @@ export class HostPipeline {
     const sender = new PacketSender(parts);
     const life = new FlowLife(parts);
     this.chance = new SecondChance(parts, sender, life);
-    this.strays = new StrayFlows(parts, this.chance, sender);
-    const icmp = new IcmpErrors(parts, sender, this.chance);
+    this.disowned = new DisownedFlows(parts, sender, life);
+    this.strays = new StrayFlows(parts, this.chance, this.disowned, sender);
+    const icmp = new IcmpErrors(parts, sender, this.chance, this.disowned);
     const outbound = new Outbound(parts, sender, life);
     this.fastpath = new HostFastpath(parts, sender);
     const fragments = new HostFragments(parts, sender, layout, hashKey, holdMs);
@@ -100,6 +103,7 @@ export class HostPipeline {
       fastpath: this.fastpath,
       fragments,
       chance: this.chance,
+      disowned: this.disowned,
     });
     this.#fromVm = new FromVm(parts, { sender, life, icmp, outbound, fastpath: this.fastpath, fragments });
   }
@@ -189,6 +193,7 @@ export class HostPipeline {
     this.#parts.paths.expire(nowMs);
     this.#parts.tables.owners.tick();
     this.strays.tick(nowMs, out);
+    this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
   }
 

@@ -11,6 +11,10 @@ export interface ProbedHost {
   addressOf(dipId: DipId): string | null;
   /** True if the DIP's security groups let connections of the host to this TCP port. */
   letsHostIn(dipId: DipId, port: number): boolean;
+  /** Returns the age in ms of the oldest flow of datagrams through a VIP, by DIP. Examines all flows. */
+  oldestDatagramFlows(nowMs: number): ReadonlyMap<number, number>;
+  /** Call this when a machine fails a probe. Its flows of datagrams leave it, unless it takes new ones. */
+  machineFailed(dipId: DipId, nowMs: number): void;
   /** Sends packets of the host itself, each to the machine of its link. */
   processFromHost(batch: PacketBatch, nowMs: number, out: PacketBatch): void;
 }

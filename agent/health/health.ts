@@ -27,6 +27,9 @@ export interface HealthOptions {
 /** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
 const WHOLE_REPORT_MS = 5_000;
 
+/** Interval in ms of checking whether former members still have flows. */
+const FORMER_CHECK_MS = 10_000;
+
 /** Maximum number of remembered changes, of all members and in one answer. */
 const CHANGES_MAX = 1_000;
 const CHANGES_OF_ONE_MAX = 20;
@@ -60,6 +63,7 @@ export class Health {
   readonly #batch = new PacketBatch({ packets: 256 });
   #version = -1;
   #wholeMs = 0;
+  #formerCheckMs = Infinity;
   #probes = 0;
   #failures = 0;
   /** Port checks under way, by the number of their attempt. Numbers are negative, because those of probes are not. */
@@ -104,7 +108,9 @@ export class Health {
     if (host.probesVersion() !== this.#version) {
       this.#version = host.probesVersion();
       this.#monitor.setProbes(host.probes(), nowMs);
+      this.#formerCheckMs = nowMs;
     }
+    if (this.#formerCheckMs !== Infinity) this.#followFormer(nowMs);
     this.#prober.tick(nowMs);
     for (const { probe, attempt } of this.#monitor.due(nowMs)) {
       this.#probes++;
@@ -165,11 +171,24 @@ export class Health {
     for (const end of this.#checks.values()) end({ ok: false, reason: "the agent stops" });
   }
 
+  /** Probes former members for as long as they have flows of datagrams, which leave them when they are dead. */
+  #followFormer(nowMs: number): void {
+    const { host } = this.#options;
+    const monitor = this.#monitor;
+    for (const dipId of monitor.takeFailedFormer()) host.machineFailed(dipId, nowMs);
+    if (nowMs < this.#formerCheckMs) return;
+    const ages = monitor.hasFormer ? host.oldestDatagramFlows(nowMs) : null;
+    // Some flows begin after the removal, until all MUXes use it.
+    monitor.keepFormer((dipId, removedMs) => nowMs - (ages?.get(dipId) ?? -Infinity) < removedMs + FORMER_CHECK_MS);
+    this.#formerCheckMs = monitor.hasFormer ? nowMs + FORMER_CHECK_MS : Infinity;
+  }
+
   #report(nowMs: number): void {
     const changes = this.#monitor.changes();
     for (const change of changes) {
       const { poolId, dipId, healthy, reason } = change;
       this.#options.log.info(healthy ? "member is healthy" : "member is unhealthy", { poolId, dipId, reason });
+      if (!healthy) this.#options.host.machineFailed(dipId, nowMs);
       this.#changes.push({ ...change, atMs: nowMs });
       if (this.#changes.length > CHANGES_MAX) this.#changes.shift();
     }

@@ -9,6 +9,9 @@
  * (M2) Only consecutive results count: a success ends a series of failures, and a failure ends a series of successes.
  * (M3) Late results do not count: the attempt has timed out, or the probe was changed.
  *
+ * A member that has left its pool keeps its flows. Its probe goes on as a *former* one, until it fails or those flows
+ * have ended. The Managers do not hear of it.
+ *
  * Only probes decide. Traffic does not, because a UDP service need not answer every datagram, and because clients could
  * otherwise remove a member from its pool. To check a UDP service by its replies, configure a probe with `protocol:
  * udp`.
@@ -44,6 +47,8 @@ interface Member {
   byProbe: boolean | null;
   probeReason: string;
   reported: string;
+  /** Time in ms at which the probe was removed; null: it is in force. */
+  removedMs: number | null;
 }
 
 const SECOND_MS = 1_000;
@@ -63,16 +68,21 @@ export class HealthMonitor {
     return this.#members.size;
   }
 
+  get hasFormer(): boolean {
+    for (const { removedMs } of this.#members.values()) if (removedMs !== null) return true;
+    return false;
+  }
+
   /**
    * Replaces the probes of this host. Unchanged probes continue. A changed one starts again, and its member keeps the
    * last state.
    */
   setProbes(probes: readonly HostProbeItem[], nowMs: number): void {
     const wanted = new Map(probes.map((probe) => [keyOf(probe), probe]));
-    for (const key of this.#members.keys()) if (!wanted.has(key)) this.#members.delete(key);
+    for (const [key, member] of this.#members) if (!wanted.has(key)) member.removedMs ??= nowMs;
     for (const [key, probe] of wanted) {
       const member = this.#members.get(key);
-      if (member === undefined) this.#members.set(key, this.#newMember(probe, nowMs));
+      if (member?.removedMs !== null) this.#members.set(key, this.#newMember(probe, nowMs));
       else if (JSON.stringify(member.probe) !== JSON.stringify(probe)) {
         member.probe = probe;
         member.nextMs = nowMs;
@@ -80,6 +90,23 @@ export class HealthMonitor {
         member.run = 0;
       }
     }
+  }
+
+  /** Ends former probes, except those of machines that have a flow from before `removedMs`. */
+  keepFormer(hasFlowFrom: (dipId: DipId, removedMs: number) => boolean): void {
+    for (const [key, { probe, removedMs }] of this.#members)
+      if (removedMs !== null && !hasFlowFrom(probe.dipId, removedMs)) this.#members.delete(key);
+  }
+
+  /** Ends the former probes that have failed, and returns their DIPs. */
+  takeFailedFormer(): readonly DipId[] {
+    const failed: DipId[] = [];
+    for (const [key, { probe, removedMs, byProbe }] of this.#members) {
+      if (removedMs === null || byProbe !== false) continue;
+      failed.push(probe.dipId);
+      this.#members.delete(key);
+    }
+    return failed;
   }
 
   /** Returns the attempts that start now. Each ends with `finished`, or here with a timeout. */
@@ -134,6 +161,7 @@ export class HealthMonitor {
       byProbe: null,
       probeReason: "",
       reported: "",
+      removedMs: null,
     };
   }
 
@@ -148,9 +176,9 @@ export class HealthMonitor {
   }
 }
 
-function stateOf({ probe, byProbe, probeReason }: Member): MemberHealth | null {
+function stateOf({ probe, byProbe, probeReason, removedMs }: Member): MemberHealth | null {
   const { poolId, dipId } = probe;
-  if (byProbe === null) return null;
+  if (byProbe === null || removedMs !== null) return null;
   if (!byProbe) return { poolId, dipId, healthy: false, reason: probeReason };
   return { poolId, dipId, healthy: true, reason: "" };
 }

@@ -40,11 +40,17 @@ static __always_inline int is_same(const struct address *a, const struct address
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-// True for sources that the pipeline refuses: 0.0.0.0/8, and addresses that only a host and its machines use.
+// First bits of addresses.
+enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
+
+// True for sources that the pipeline may refuse, because no router forwards them (`packet/address-scope.ts`).
 static __always_inline int is_odd_source(const struct address *source) {
   const __u32 *word = source->word;
-  if (word[3] == bpf_htonl(0xa9fe6401) || word[3] == bpf_htonl(0xa9fe6402)) return 1;
-  return !word[0] && !word[1] && word[2] == bpf_htonl(0xffff) && !(word[3] & 0xff);
+  __u32 high = bpf_ntohl(word[0]);
+  if (high || word[1]) return high >> 22 == IPV6_LINK_LOCAL || high >> 24 == IPV6_MULTICAST;
+  if (word[2] != bpf_htonl(0xffff)) return 1;
+  __u32 address = bpf_ntohl(word[3]), first = address >> 24;
+  return first == 0 || first == LOOPBACK || address >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
 }
 
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.

@@ -6,12 +6,14 @@
  * stale.
  *
  *     member goes down    other protocols move at once; TCP flows stay, or are reset if the pool says so
+ *     another one is up   the same for other protocols, if the member got them while all were down (fail open)
  *     drain is over       all flows end
  *     DIP ends            all flows are stale: the Maglev table selects another DIP
  */
 import type { MuxPoolItem } from "../../dataplane/mux-items.js";
 import { MEMBER_DOWN, MEMBER_ENDED, MEMBER_UP, type MemberState } from "../../dataplane/mux-items.js";
 import { RecordTable } from "../../dataplane/record-table.js";
+import { servingMembers } from "../../dataplane/serving-members.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../packet/ipv4.js";
 import type { DipTable } from "./dip-table.js";
@@ -76,6 +78,9 @@ export class MemberTable {
    */
   putPool(pool: MuxPoolItem, dips: DipTable): void {
     for (const { dipId, state } of pool.members) this.#put(pool, dipId, state ?? MEMBER_UP, dips);
+    const down = pool.members.filter(({ state }) => state === MEMBER_DOWN);
+    const serving = new Set(down.length === 0 ? [] : servingMembers(pool));
+    for (const member of down) if (!serving.has(member)) this.#raise(this.find(pool.poolId, member.dipId), false, true);
   }
 
   /** Ends the membership of those who are in the pool now, but not after the change. `after` null: it is removed. */

@@ -18,14 +18,14 @@ import { MAPPED_WORD } from "../../../packet/header.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6 } from "../../../packet/ipv4.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { NatFlow } from "./nat-flow.js";
-import { CLOSING, KEEPALIVE, type NatState } from "./nat-state.js";
+import { CLOSING, KEEPALIVE, type NatState, UDP_UNANSWERED } from "./nat-state.js";
 import type { HostTables } from "../tables/tables.js";
 import { endOfRemote, FIN_INSIDE, FIN_OUTSIDE, restoreTcp, SEEN_OUTSIDE } from "./tcp-track.js";
 
 // Words of a record. Addresses have four words.
 const CHECKSUM = 0;
 const DIP = 1;
-/** `protocol | direction << 8 | isFloating << 9 | acks << 16 | tcpFlags << 24` */
+/** `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | acks << 16 | tcpFlags << 24` */
 const STATE = 2;
 /** Two ports per word. */
 const DIP_AND_VIP_PORT = 3;
@@ -40,6 +40,7 @@ const WORDS = 18;
 const WORD_BYTES = 4;
 
 const IS_FLOATING = 0x200;
+const IS_UNANSWERED = 0x400;
 /** Number of updates, one per tick of 20 ms, in which all entries are compared once (O1). */
 const PARTS = 50;
 /** Time in ms without a packet after which a flow is quiet (O3). */
@@ -126,6 +127,11 @@ export class FlowCopy {
     return (state >>> 8) & 1;
   }
 
+  /** True if the record is of datagrams that the machine has not answered. */
+  isUnanswered(at: number): boolean {
+    return (this.#former![at + STATE]! & IS_UNANSWERED) !== 0; // kept until `forgetFormer`
+  }
+
   /** Sets the TCP state of an entry that was created from the record. */
   adopt(at: number, entry: number): void {
     const { nat } = this.#parts;
@@ -165,14 +171,14 @@ export class FlowCopy {
     return { offset: from * WORDS * WORD_BYTES, bytes };
   }
 
-  /** True for flows that continue after a restart: established and closing ones, but no pings. */
+  /** True for flows that continue after a restart: established, closing and unanswered ones, but no pings. */
   #isOpen(entry: number): boolean {
     const { nat } = this.#parts;
     if (!nat.isLive(entry) || nat.isDetached(entry)) return false;
     const protocol = nat.protocol(entry);
     if (protocol === PROTOCOL_ICMP || protocol === PROTOCOL_ICMPV6) return false;
-    const queue = nat.queues.queueOf[entry];
-    return queue === nat.idleQueue[entry] || queue === KEEPALIVE || queue === CLOSING;
+    const state = nat.state(entry);
+    return state === nat.idleQueue[entry] || state === KEEPALIVE || state === CLOSING || state === UDP_UNANSWERED;
   }
 
   #clear(entry: number): boolean {
@@ -193,6 +199,7 @@ export class FlowCopy {
       nat.protocol(entry) |
       (nat.direction[entry]! << 8) |
       (nat.dip(entry) === tables.address[nat.dipSlot(entry)] ? 0 : IS_FLOATING) |
+      (nat.state(entry) === UDP_UNANSWERED ? IS_UNANSWERED : 0) |
       (isQuiet ? nat.acks[entry]! << 16 : 0) |
       ((knowsEnd ? flags : flags & ~SEEN_OUTSIDE) << 24);
     let changes = this.#put(at + DIP, tables.dipId(nat.dipSlot(entry)));

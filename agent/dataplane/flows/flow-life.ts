@@ -6,6 +6,9 @@
  *
  * An idle time therefore ends only dead connections, and both ends learn of it.
  *
+ *     half-closed: keepalive to the machine after four minutes --RST--> ends, and its port is free
+ *                                                              \--else--> reset to both ends after the idle time
+ *
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
  * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
@@ -14,7 +17,7 @@
  */
 import { DROP } from "../../../dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../dataplane/event-ring.js";
-import { MUX_TIMEOUTS } from "../../../dataplane/layouts.js";
+import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
 import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
@@ -41,6 +44,7 @@ import {
   hasSeenMachine,
   isAborted,
   isForeign,
+  isHalfClosed,
   knowsSequences,
   learnSequences,
   markForeign,
@@ -54,7 +58,7 @@ import { WaitingResets } from "./waiting-resets.js";
 
 /**
  * Only DNS flows end soon after the answer: each query may use a new port. All others live for `udpMs` (RFC 4787
- * REQ-5).
+ * REQ-5), and so does a DNS flow with more queries than answers.
  */
 const DNS_PORT = 53;
 
@@ -65,6 +69,9 @@ const DNS_PORT = 53;
 const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
 /** The same if the former process saved its flows. Only flows of its last second are missing then. */
 const YOUNG_FLOWS_MS = 15_000;
+
+/** The same for TCP connections without the saved flows. They may be quiet for much longer. */
+const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 
 /** Time in ms after which a machine that knows a connection has answered a segment. */
 const ANSWER_MS = 1_000;
@@ -87,6 +94,8 @@ export class FlowLife {
   #refusedUdpAtMs = -Infinity;
   /** Time in ms after a restart in which machines may have flows that this process does not know. */
   #unknownForMs = 0;
+  /** The same for quiet TCP connections. */
+  #quietForMs = 0;
   /** Time in ms of the first tick. */
   #startedMs = Infinity;
 
@@ -102,6 +111,7 @@ export class FlowLife {
    */
   restarted(tookOver: boolean): void {
     this.#unknownForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_FLOWS_MS;
+    this.#quietForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
   }
 
   tick(nowMs: number, out: PacketBatch): void {
@@ -143,9 +153,8 @@ export class FlowLife {
   /** The machine has sent nothing. The first segment of the remote may have been its FIN. */
   #isUnanswered(entry: number): boolean {
     const { nat } = this.#parts;
-    const queue = nat.queues.queueOf[entry];
     return (
-      (queue === HALF_OPEN || queue === CLOSING) &&
+      nat.queues.queueOf[entry] === HALF_OPEN &&
       nat.direction[entry] === INBOUND &&
       !hasSeenMachine(nat, entry) &&
       nat.history.packets(entry, MACHINE) === 0
@@ -154,7 +163,12 @@ export class FlowLife {
 
   /** Machines may have flows from before a restart of the agent. */
   isAfterRestart(nowMs: number): boolean {
-    return this.#unknownForMs > 0 && (this.#startedMs === Infinity || nowMs - this.#startedMs < this.#unknownForMs);
+    return Math.max(0, nowMs - this.#startedMs) < this.#unknownForMs;
+  }
+
+  /** Machines may have TCP connections from before a restart that have been quiet since. */
+  hasQuietConnections(nowMs: number): boolean {
+    return Math.max(0, nowMs - this.#startedMs) < this.#quietForMs;
   }
 
   /** A TCP flow recently got no entry for lack of room, so machines have flows that this host does not know. */
@@ -283,10 +297,12 @@ export class FlowLife {
       !isFromVm &&
       nat.direction[entry] === OUTBOUND &&
       inner.sourcePort === DNS_PORT &&
-      inner.protocol === PROTOCOL_UDP;
-    const wasAnswered = isFromVm || nat.queues.queueOf[entry] !== UDP_UNANSWERED;
+      inner.protocol === PROTOCOL_UDP &&
+      nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
+    const state = nat.state(entry);
+    const wasAnswered = isFromVm || state !== UDP_UNANSWERED;
     const queue = isAnswer ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
-    if (nat.queues.queueOf[entry] === queue) nat.queues.touch(entry, nowMs);
+    if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
   }
 
@@ -340,7 +356,7 @@ export class FlowLife {
     return DROP.flow_conflict;
   }
 
-  /** Ends an entry that is past its lifetime, or sends a keepalive first if it was idle. */
+  /** Ends an entry that is past its lifetime, unless it lingers, or gets a keepalive first. */
   expired(entry: number, nowMs: number, out: PacketBatch): void {
     const { nat, known } = this.#parts;
     if (known.read(entry)) {
@@ -348,13 +364,20 @@ export class FlowLife {
       return;
     }
     known.forget(entry); // the kernel must not forward the answer to the keepalive
+    const queue = nat.queues.queueOf[entry];
+    const canAsk = !nat.isDetached(entry) && knowsSequences(nat, entry);
+    if (queue === UDP_UNANSWERED || (queue === CLOSING && isHalfClosed(nat, entry))) {
+      if (canAsk) sendKeepalive(this.#parts, entry, out);
+      nat.linger(entry, nowMs - nat.queues.idleMs(entry, nowMs));
+      return;
+    }
     const isIdleTcp = nat.protocol(entry) === PROTOCOL_TCP && mayStillLive(nat, entry);
-    if (isIdleTcp && !nat.isDetached(entry) && knowsSequences(nat, entry) && sendKeepalive(this.#parts, entry, out)) {
+    if (isIdleTcp && canAsk && sendKeepalive(this.#parts, entry, out)) {
       nat.queues.move(entry, KEEPALIVE, nowMs);
       return;
     }
-    const wasAsked = nat.queues.queueOf[entry] === KEEPALIVE;
-    if ((isIdleTcp || wasAsked) && nat.resetsWhenIdle(entry)) sendResets(this.#parts, entry, out);
+    const mayBeOpen = isIdleTcp || queue === KEEPALIVE || nat.lingers(entry);
+    if (mayBeOpen && nat.resetsWhenIdle(entry)) sendResets(this.#parts, entry, out);
     this.end(entry, endOf(nat, entry), nowMs);
   }
 

@@ -15,7 +15,7 @@ import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";
 import type { KnownFlows } from "./known-flows.js";
 import { NatFlow } from "./nat-flow.js";
-import { CLOSING, ESTABLISHED, INBOUND, type NatState, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
+import { ESTABLISHED, INBOUND, type NatState, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
@@ -117,6 +117,7 @@ export class InheritedFlows {
     if (entry === NOT_FOUND) return true; // the kernel had it, too, or there is no room
     copy.adopt(place, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
+    if (copy.isUnanswered(place)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
     return true;
   }
 
@@ -143,7 +144,8 @@ export class InheritedFlows {
     const { nat } = this.#parts;
     if (nat.direction[entry] === OUTBOUND) this.#leavesBy(entry, isPlain, nowMs);
     else this.#belongsToEndpoint(entry);
-    nat.queues.move(entry, hasFin(nat, entry) ? CLOSING : nat.idleQueue[entry]!, sinceMs);
+    nat.queues.move(entry, nat.idleQueue[entry]!, sinceMs);
+    if (hasFin(nat, entry)) nat.keepClosing(entry, sinceMs);
   }
 
   #belongsToEndpoint(entry: number): void {

@@ -319,7 +319,7 @@ export class KnownFlows {
     if (nat.remotePort(entry) !== nat.remotePortInside(entry)) return false;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
-    const queue = nat.queues.queueOf[entry];
+    const queue = nat.state(entry);
     if (this.#lacksAnswer(entry, nowMs)) return false; // (M4)
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);

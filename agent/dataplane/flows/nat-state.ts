@@ -8,6 +8,9 @@
  * the same way. The DIP's slot is a part of both keys: tenants may have equal addresses, and MUXes may have sent one
  * flow to two DIPs of a host over time. Addresses are numbers for both families (`addresses.ts`).
  *
+ * Two states have a short lifetime, after which the flow may still be alive: a datagram that is not answered yet, and
+ * a half-closed connection. Such an entry then *lingers* until the idle time of its rule is over.
+ *
  * This state is authoritative. The flow table of a MUX is a cache.
  *
  * Invariants
@@ -16,9 +19,11 @@
  *  (N2) Two live flows never have the same outside tuple. A TCP port is reused only for another destination, a UDP port
  *       only for another remote address: its filtering is address-dependent (RFC 4787 REQ-8), so any port of the remote
  *       may answer.
+ *  (N3) Lingering datagrams give way when the table is three quarters full, so a flood gains no room by them.
  */
 import { AgedQueues, NO_RECORD } from "../../../dataplane/aged-queues.js";
 import { FlowHasher } from "../../../dataplane/flow-hash.js";
+import { IDLE_CLASSES_MAX, IdleClasses } from "../../../dataplane/idle-classes.js";
 import type { NatTimeouts } from "../../../dataplane/layouts.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
@@ -41,8 +46,13 @@ export const UDP_UNANSWERED = 8;
 export const KEEPALIVE = 9;
 /** First queue for idle times that rules set. Each distinct time has its own queue. */
 const IDLE_CLASS_FIRST = 10;
-/** Maximum number of distinct idle times. Further ones are rounded up to a known one. */
-const IDLE_CLASSES = 32;
+/** Distances from the queue of an idle time to those of lingering datagrams and connections with the same time. */
+const LINGERING_DATAGRAMS = IDLE_CLASS_FIRST + IDLE_CLASSES_MAX;
+const LINGERING_TCP = 2 * LINGERING_DATAGRAMS;
+
+/** State of the entries in a queue: the queue itself, or the one that they came from if they linger. */
+const stateOf = (queue: number): number =>
+  queue < LINGERING_DATAGRAMS ? queue : queue < LINGERING_TCP ? UDP_UNANSWERED : CLOSING;
 
 export const NAT_STATE_NAMES = [
   "half-open",
@@ -59,7 +69,7 @@ export const NAT_STATE_NAMES = [
 
 /** Name of the state of an entry in this queue. */
 export const stateName = (queue: number, protocol: number): string =>
-  NAT_STATE_NAMES[queue] ?? (protocol === PROTOCOL_TCP ? "established" : "udp");
+  NAT_STATE_NAMES[stateOf(queue)] ?? (protocol === PROTOCOL_TCP ? "established" : "udp");
 
 export const INBOUND = 0;
 export const OUTBOUND = 1;
@@ -106,7 +116,7 @@ export class NatState {
   readonly #detached: Uint8Array;
   readonly #hasPort: Uint8Array;
   readonly #staysSilent: Uint8Array;
-  readonly #idleClassMs: number[] = [];
+  readonly #idleClasses = new IdleClasses();
   /** Last receive window of the machine, without its scale, and the scale from its SYN. */
   readonly window: Uint16Array;
   readonly windowScale: Uint8Array;
@@ -120,7 +130,7 @@ export class NatState {
   /** `keepsHistory`: flows have a whole history, not only counts of packets. */
   constructor(capacity: number, timeouts: NatTimeouts, hashKey: Uint8Array, addresses: Addresses, keepsHistory = true) {
     this.#addresses = addresses;
-    this.queues = new AgedQueues(capacity, [
+    const lifetimesMs = [
       timeouts.halfOpenMs,
       timeouts.establishedMs,
       timeouts.closingMs,
@@ -131,8 +141,9 @@ export class NatState {
       timeouts.udpAnsweredMs,
       timeouts.udpUnansweredMs,
       timeouts.keepaliveMs,
-      ...new Array<number>(IDLE_CLASSES).fill(0xffff_ffff),
-    ]);
+      ...new Array<number>(IDLE_CLASSES_MAX).fill(0xffff_ffff),
+    ];
+    this.queues = new AgedQueues(capacity, [...lifetimesMs, ...lifetimesMs, ...lifetimesMs]);
     this.direction = new Uint8Array(capacity);
     this.tcpFlags = new Uint8Array(capacity);
     this.finInside = new Int32Array(capacity);
@@ -264,7 +275,7 @@ export class NatState {
    */
   setIdle(entry: number, idleMs: number | undefined, resets: boolean): void {
     this.#staysSilent[entry] = resets ? 0 : 1;
-    if (idleMs !== undefined) this.idleQueue[entry] = this.#idleQueueOf(idleMs, this.idleQueue[entry]!);
+    if (idleMs !== undefined) this.idleQueue[entry] = this.#idleQueueOf(idleMs);
   }
 
   resetsWhenIdle(entry: number): boolean {
@@ -275,22 +286,39 @@ export class NatState {
     return stateName(this.queues.queueOf[entry]!, this.protocol(entry));
   }
 
-  #idleQueueOf(idleMs: number, otherwise: number): number {
-    const classes = this.#idleClassMs;
-    let place = classes.indexOf(idleMs);
-    if (place < 0 && classes.length < IDLE_CLASSES) {
-      place = classes.push(idleMs) - 1;
-      this.queues.lifetimesMs[IDLE_CLASS_FIRST + place] = idleMs;
-    }
-    if (place < 0) {
-      let longer = Infinity;
-      classes.forEach((ms, at) => {
-        if (ms < idleMs || ms >= longer) return;
-        longer = ms;
-        place = at;
-      });
-    }
-    return place < 0 ? otherwise : IDLE_CLASS_FIRST + place;
+  /** Queue of the entry, or the one that it came from if it lingers. */
+  state(entry: number): number {
+    return stateOf(this.queues.queueOf[entry]!);
+  }
+
+  lingers(entry: number): boolean {
+    return this.queues.queueOf[entry]! >= LINGERING_DATAGRAMS;
+  }
+
+  /** Lets the entry stay until its idle time has passed since `sinceMs`. */
+  linger(entry: number, sinceMs: number): void {
+    const distance = this.protocol(entry) === PROTOCOL_TCP ? LINGERING_TCP : LINGERING_DATAGRAMS;
+    this.queues.move(entry, this.idleQueue[entry]! + distance, sinceMs);
+  }
+
+  /** Notes a segment of a connection that has had a FIN. */
+  keepClosing(entry: number, nowMs: number): void {
+    const { queues } = this;
+    const isShorter = queues.lifetimesMs[this.idleQueue[entry]!]! < queues.lifetimesMs[CLOSING]!;
+    if (isShorter) this.linger(entry, nowMs);
+    else if (queues.queueOf[entry] === CLOSING) queues.touch(entry, nowMs);
+    else queues.move(entry, CLOSING, nowMs);
+  }
+
+  #idleQueueOf(idleMs: number): number {
+    const { lifetimesMs } = this.queues;
+    const idleClass = this.#idleClasses.classOf(idleMs);
+    const queue = IDLE_CLASS_FIRST + idleClass;
+    const timeMs = this.#idleClasses.timeMs(idleClass);
+    lifetimesMs[queue] = timeMs;
+    lifetimesMs[queue + LINGERING_DATAGRAMS] = timeMs;
+    lifetimesMs[queue + LINGERING_TCP] = timeMs;
+    return queue;
   }
 
   /** Removes the entry from the inside index (N1). */
@@ -337,10 +365,15 @@ export class NatState {
     this.queues.free(entry);
   }
 
-  /** Entry that is past its lifetime, or `NOT_FOUND`. */
+  /** Entry that is past its lifetime or must give way, or `NOT_FOUND`. */
   nextExpired(nowMs: number): number {
-    for (let queue = HALF_OPEN; queue < IDLE_CLASS_FIRST + this.#idleClassMs.length; queue++) {
-      const entry = this.queues.expired(queue, nowMs);
+    const { queues } = this;
+    const isCrowded = 4 * this.size > 3 * this.capacity; // (N3)
+    for (let queue = HALF_OPEN; queue < IDLE_CLASS_FIRST + this.#idleClasses.count; queue++) {
+      const datagrams = queue + LINGERING_DATAGRAMS;
+      let entry = queues.expired(queue, nowMs);
+      if (entry === NO_RECORD) entry = queues.expired(queue + LINGERING_TCP, nowMs);
+      if (entry === NO_RECORD) entry = isCrowded ? queues.oldest(datagrams) : queues.expired(datagrams, nowMs);
       if (entry !== NO_RECORD) return entry;
     }
     return NOT_FOUND;

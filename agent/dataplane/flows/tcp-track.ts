@@ -5,6 +5,9 @@
  *     half-open --both sides seen, no SYN--> established --FIN--> closing --both FINs acknowledged--> hold --> gone
  *          \________________________ RST ________\_________________/------------------------------> hold-reset
  *
+ * A half-closed connection lives until the idle time of its rule is over (`flow-life.ts`). A FIN of the remote may be
+ * forged. It counts for the end of the connection only when the machine acknowledges exactly this FIN.
+ *
  * The side that closes first keeps TIME-WAIT (RFC 9293 §3.6.1). If this is the machine, it does not use its port soon,
  * and the remote accepts a new connection at once: hold for 5 s. If it is the remote, it refuses a new connection
  * during its TIME-WAIT: hold for 65 s, also if both close at the same time.
@@ -28,6 +31,7 @@ import {
 } from "../../../packet/tcp.js";
 import { REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
+import { hasTcpData } from "../host-parts.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE, type NatState } from "./nat-state.js";
 
 // Bits of NatState.tcpFlags.
@@ -62,13 +66,18 @@ export function markForeign(nat: NatState, entry: number, isIt: boolean): void {
 }
 
 /**
- * The entry is idle, or it had a RST that may not have been valid. A keepalive to the machine shows whether it lives.
+ * The entry is idle, or it had a RST or a FIN that may be forged. A keepalive to the machine shows whether it lives.
  */
 export const mayStillLive = (nat: NatState, entry: number): boolean => {
-  const queue = nat.queues.queueOf[entry];
-  return (
-    queue === nat.idleQueue[entry] || (queue === CLOSING && (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) === 0)
-  );
+  const state = nat.state(entry);
+  const isClosedByOneSide = (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE_ACKED)) !== 0;
+  return state === nat.idleQueue[entry] || (state === CLOSING && !isClosedByOneSide);
+};
+
+/** The machine has taken part in the connection, it has had a FIN, and one side may still send data. */
+export const isHalfClosed = (nat: NatState, entry: number): boolean => {
+  const bothClosed = FIN_INSIDE | FIN_OUTSIDE_ACKED;
+  return hasSeenMachine(nat, entry) && hasFin(nat, entry) && (nat.tcpFlags[entry]! & bothClosed) !== bothClosed;
 };
 
 /** The entry is in HOLD_RESET, and the remote sent the RST. */
@@ -140,11 +149,11 @@ const holdOf = (flags: number): number => ((flags & REMOTE_CLOSED_FIRST) !== 0 ?
 export function trackKnownAcks(nat: NatState, entry: number, inside: number, outside: number, nowMs: number): void {
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0 || !knowsSequences(nat, entry)) return;
-  if ((flags & FIN_OUTSIDE) !== 0 && covers(inside, nat.finOutside[entry]!)) flags |= FIN_OUTSIDE_ACKED;
+  if ((flags & FIN_OUTSIDE) !== 0 && (inside | 0) === nat.finOutside[entry]) flags |= FIN_OUTSIDE_ACKED;
   if ((flags & FIN_INSIDE) !== 0 && covers(outside, nat.finInside[entry]!)) flags |= FIN_INSIDE_ACKED;
   nat.tcpFlags[entry] = flags;
   const isClosed = (flags & BOTH_FINS_ACKED) === BOTH_FINS_ACKED;
-  if (isClosed && nat.queues.queueOf[entry] === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
+  if (isClosed && nat.state(entry) === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
 }
 
 /** Updates the packet's NAT entry from its TCP segment. */
@@ -152,9 +161,9 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   const { entry, inner, isFromVm } = packet;
   const { view } = packet.batch;
   const { queues } = nat;
-  const queue = queues.queueOf[entry]!; // the entry is in use, also below
+  const queue = nat.state(entry);
   const segment = inner.tcpFlags;
-  let flags = nat.tcpFlags[entry]!;
+  let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((segment & TCP_RST) !== 0) {
     trackReset(nat, packet, nowMs);
     return;
@@ -174,7 +183,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     if (isFromVm) {
       nat.ackInside[entry] = ack;
       nat.acks[entry] = (nat.acks[entry]! & ~FOREIGN) | ACK_INSIDE;
-      if ((flags & FIN_OUTSIDE) !== 0 && covers(ack, nat.finOutside[entry]!)) flags |= FIN_OUTSIDE_ACKED;
+      if ((flags & FIN_OUTSIDE) !== 0 && ack === nat.finOutside[entry]) flags |= FIN_OUTSIDE_ACKED;
     } else {
       nat.ackOutside[entry] = ack;
       nat.acks[entry]! |= ACK_OUTSIDE;
@@ -189,9 +198,10 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     if (queue !== hold || isFin) queues.move(entry, hold, nowMs);
     return;
   }
-  if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== 0) {
-    if (queue !== CLOSING) queues.move(entry, CLOSING, nowMs);
-    else queues.touch(entry, nowMs);
+  // Entries of a flood of FINs stay half-open, where their number is limited.
+  if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== 0 && (queue !== HALF_OPEN || (flags & SEEN_INSIDE) !== 0)) {
+    const mayAnswerKeepalive = isFromVm && nat.lingers(entry) && !hasTcpData(inner);
+    if (!mayAnswerKeepalive) nat.keepClosing(entry, nowMs);
     return;
   }
   if (queue === CLOSING) {
@@ -247,7 +257,7 @@ function noteFin(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket, f
     const isCrossed = (flags & FIN_OUTSIDE) !== 0 && !(hasAck && covers(ack, nat.finOutside[entry]!));
     return flags | FIN_INSIDE | (isCrossed ? REMOTE_CLOSED_FIRST : 0);
   }
-  nat.finOutside[entry] = end;
+  if ((flags & FIN_OUTSIDE_ACKED) === 0) nat.finOutside[entry] = end;
   if ((flags & FIN_OUTSIDE) !== 0) return flags;
   const isFirst = (flags & FIN_INSIDE) === 0;
   const isCrossed = !isFirst && !(hasAck && covers(ack, nat.finInside[entry]!));

@@ -10,7 +10,7 @@ import {
   type NatState,
   UDP_UNANSWERED,
 } from "../flows/nat-state.js";
-import { wasResetByRemote } from "../flows/tcp-track.js";
+import { hasFin, wasResetByRemote } from "../flows/tcp-track.js";
 
 export const FLOW_ENDS = [
   "closed by the machine first", // the machine keeps TIME-WAIT
@@ -60,7 +60,7 @@ const AS_WANTED: readonly number[] = [END_OWN_CLOSE, END_REMOTE_CLOSE, END_REPLA
 
 /** End of an entry whose lifetime is over, or whose connection is closed. */
 export function endOf(nat: NatState, entry: number): number {
-  switch (nat.queues.queueOf[entry]) {
+  switch (nat.state(entry)) {
     case HALF_OPEN:
     case UDP_UNANSWERED:
       return END_UNANSWERED;
@@ -73,7 +73,7 @@ export function endOf(nat: NatState, entry: number): number {
     case HOLD_RESET:
       return wasResetByRemote(nat, entry) ? END_REMOTE_RESET : END_OWN_RESET;
     case KEEPALIVE:
-      return END_DEAD_MACHINE;
+      return hasFin(nat, entry) ? END_HALF_CLOSED : END_DEAD_MACHINE;
     default:
       return END_IDLE;
   }

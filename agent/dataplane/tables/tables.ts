@@ -36,6 +36,9 @@ import type { SnatPorts } from "../snat/snat-ports.js";
 /** Kinds of items that decide which machine a MUX selects, and those that name the MUXes. */
 const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "rule", "table", "owner", "mux", "dip"]);
 
+/** Kinds of items that decide `hasInternalVip`. */
+const INTERNAL_VIP_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "internal", "dip"]);
+
 const NO_GROUPS: readonly string[] = [];
 
 /** Slots and records whose flows end or move with a change of the tables. */
@@ -81,6 +84,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly #nowMs: () => number;
   /** Flow hash of the site, as MUXes use it; null: not known yet. */
   #hasher: FlowHasher | null = null;
+  /** DIPs to which an internal VIP leads; null: not computed since the last change. */
+  #behindInternalVips: ReadonlySet<number> | null = null;
   #index = 0 as LogIndex;
   #generation = 0;
 
@@ -165,6 +170,20 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.internal.contains(address, this.#dipItems[slot]?.tenant ?? "");
   }
 
+  /** True if a VIP leads to the DIP whose clients keep their own addresses. */
+  hasInternalVip(dipId: number): boolean {
+    this.#behindInternalVips ??= this.#findBehindInternalVips();
+    return this.#behindInternalVips.has(dipId);
+  }
+
+  #findBehindInternalVips(): ReadonlySet<number> {
+    const dipIds = new Set<number>();
+    for (const item of this.items())
+      if (item.kind === "endpoint" && this.isInternal(this.addresses.find(item.vip), this.findDip(item.dipId)))
+        dipIds.add(item.dipId);
+    return dipIds;
+  }
+
   /**
    * True for a client outside of the region of the DIP in `slot`. False if the tenant does not name its region's
    * networks, and no VIP needs them.
@@ -204,6 +223,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.#announceGone(steps);
     if (steps.some(({ before, after }) => SELECTION_KINDS.has((after ?? before)?.kind ?? "range")))
       this.selectionVersion++;
+    if (steps.some(({ before, after }) => INTERNAL_VIP_KINDS.has((after ?? before)?.kind ?? "range")))
+      this.#behindInternalVips = null;
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { after } of steps) if (after !== null) this.#put(after);
     this.#store.commit(steps);

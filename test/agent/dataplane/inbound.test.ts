@@ -176,16 +176,16 @@ describe("UDP from outside", () => {
     expect(bench.drops()).toEqual({});
   });
 
-  it("is kept for two minutes once the machine has answered, and for 30 s before that", () => {
+  it("is kept for two minutes, whether the machine has answered or not", () => {
     const bench = new AgentBench();
     bench.fromMux(udp(CLIENT, `${VIP}:53`));
     bench.fromMux(udp("198.51.100.8:40000", `${VIP}:53`));
     bench.vm(udp(`${DIP}:53`, CLIENT));
     bench.fromMux(udp(CLIENT, `${VIP}:53`));
     expect(states(bench)).toEqual({ udp: 1, "udp-unanswered": 1 });
-    bench.elapse(31_000);
-    expect(states(bench)).toEqual({ udp: 1 });
-    bench.elapse(90_000);
+    bench.elapse(119_000);
+    expect(states(bench)).toEqual({ udp: 1, "udp-unanswered": 1 });
+    bench.elapse(2_000);
     expect(states(bench)).toEqual({});
   });
 });

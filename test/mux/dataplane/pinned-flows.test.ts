@@ -83,7 +83,7 @@ describe("an explanation", () => {
     expect(segmentTo(80)).toEqual([locatorOf(1)]);
     expect(explained()).toMatchObject({ locator: locatorOf(1), why: "the flow table has it, trusted" });
     expect(segmentTo(80, "S")).toEqual([locatorOf(2)]);
-    expect(explained()).toMatchObject({ locator: locatorOf(2) });
+    expect(explained()).toMatchObject({ locator: locatorOf(1) }); // a SYN alone does not move it
   });
 
   it("says that the rule of a known connection was removed", () => {

@@ -213,7 +213,7 @@ describe("closing", () => {
       description: "by one FIN, and then nothing",
       when: (bench) => bench.vm(own("FA", 101)),
       state: "closing",
-      then: 240_000,
+      then: 7_440_000,
     },
   ];
   it.each(rows)("$description keeps the port for $then ms", ({ when, state, then }) => {

@@ -1,0 +1,92 @@
+/**
+ * Tells the MUXes which flows of datagrams a machine does not serve any more (`dataplane/stray-flows.ts`). A former
+ * member keeps its flows, and a client that keeps its port would otherwise stay with it for ever.
+ *
+ *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
+ *     the machine answers "port unreachable"       its service has stopped
+ *     a health probe of the machine fails          `StrayFlows` walks over its entries
+ *
+ * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
+ */
+import type { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../dataplane/word-index.js";
+import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../packet/ipv4.js";
+import type { HostPacket } from "../host-packet.js";
+import type { HostParts } from "../host-parts.js";
+import type { PacketSender } from "../packet-sender.js";
+import { END_DRAINED } from "../records/flow-ends.js";
+import { REMOTE } from "../records/flow-history.js";
+import type { FlowLife } from "./flow-life.js";
+import { FlowReports } from "./flow-reports.js";
+import { INBOUND } from "./nat-state.js";
+
+/** Packets cause at most `MESSAGES_MAX` messages in this time in ms: 1,280 flows per second. */
+const PAUSE_MS = 100;
+const MESSAGES_MAX = 4;
+
+/** A MUX ends TCP flows in other ways, and pings are short. */
+const isDatagram = (protocol: number): boolean =>
+  protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_ICMP && protocol !== PROTOCOL_ICMPV6;
+
+export class DisownedFlows {
+  readonly #parts: HostParts;
+  readonly #life: FlowLife;
+  readonly #reports: FlowReports;
+  #dueMs = -Infinity;
+
+  constructor(parts: HostParts, sender: PacketSender, life: FlowLife) {
+    this.#parts = parts;
+    this.#life = life;
+    this.#reports = new FlowReports(parts, sender, "disowned");
+  }
+
+  /** True for an entry of datagrams that came through a VIP. */
+  mayDisown(entry: number): boolean {
+    const { nat, tables } = this.#parts;
+    if (nat.direction[entry] !== INBOUND || !isDatagram(nat.protocol(entry))) return false;
+    return nat.vip(entry) !== tables.address[nat.dipSlot(entry)];
+  }
+
+  /** Notes a packet from a MUX that has neither entry nor endpoint. */
+  withoutEndpoint(packet: HostPacket): void {
+    if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
+  }
+
+  /** Notes that the machine has answered a packet of the entry's flow with "unreachable". */
+  refused(entry: number, dipId: number, nowMs: number): void {
+    if (!this.mayDisown(entry)) return;
+    // A scan of ports sends one datagram to each.
+    if (this.#parts.nat.history.packets(entry, REMOTE) > 1 && this.#hasRoomFor(dipId)) this.#reports.addEntry(entry);
+    this.endIfLeft(entry, nowMs);
+  }
+
+  /** Ends a disowned flow if its machine has left the pool. It would else be reported as a stray flow, and return. */
+  endIfLeft(entry: number, nowMs: number): void {
+    const { nat, tables } = this.#parts;
+    const dipId = tables.dipId(nat.dipSlot(entry));
+    if (tables.endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId) === NOT_FOUND)
+      this.#life.end(entry, END_DRAINED, nowMs);
+  }
+
+  /** Returns the age in ms of the oldest flow that may be disowned, by DIP. Examines all entries. */
+  oldestByDip(nowMs: number): ReadonlyMap<number, number> {
+    const { nat, tables } = this.#parts;
+    const ages = new Map<number, number>();
+    for (let entry = 0; entry < nat.capacity; entry++) {
+      if (!nat.isLive(entry) || !this.mayDisown(entry)) continue;
+      const dipId = tables.dipId(nat.dipSlot(entry));
+      ages.set(dipId, Math.max(ages.get(dipId) ?? 0, nat.history.ageMs(entry, nowMs)));
+    }
+    return ages;
+  }
+
+  tick(nowMs: number, out: PacketBatch): void {
+    if (this.#reports.messages === 0 || nowMs < this.#dueMs) return;
+    this.#dueMs = nowMs + PAUSE_MS;
+    this.#reports.send(out);
+  }
+
+  #hasRoomFor(dipId: number): boolean {
+    return this.#reports.messages < MESSAGES_MAX || this.#reports.hasRoomFor(dipId);
+  }
+}
