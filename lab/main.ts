@@ -2,43 +2,78 @@
  * `npm run lab`. Exit codes: 0 all checks passed, 1 some failed or the site did not start, 2 wrong arguments, 3 this
  * machine cannot run the lab.
  */
-import { readFileSync } from "node:fs";
-import { checksFor } from "./checks/all.js";
-import { runChecks } from "./checks/check.js";
+import { randomInt } from "node:crypto";
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { separateChecks, siteChecks } from "./checks/all.js";
+import { runChecks, type Check, type Outcome } from "./checks/check.js";
 import { results } from "./checks/results.js";
 import { parseOptions, type Options } from "./options.js";
 import { missingPackages, whyNot } from "./requirements.js";
 import { CommandError } from "./site/commands.js";
-import { SITE } from "./site/plan.js";
+import { FOLDER, inFolder, SITE } from "./site/plan.js";
 import { connectionOfOperator } from "./site/site-file.js";
 import { down, downIfInterrupted, up } from "./site/site.js";
 import { muxCount } from "./site/size.js";
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
-async function check({ verb, words, all, minutes }: Options): Promise<boolean> {
-  const asked = checksFor(muxCount()).filter(
-    ({ title }) => words.length === 0 || words.some((word) => title.includes(word)),
-  );
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+
+/** Numbers of random changes of the network. */
+const CHANGES = { usual: 40, all: 200 };
+/** Folder with the logs of the last run that failed. */
+const KEPT_LOGS = `${FOLDER}-logs`;
+
+/** Returns the checks that the options choose, and names those that would need `--all`. */
+function chosenOf(checks: readonly Check[], { words, all }: Options): readonly Check[] {
+  const asked = checks.filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   const chosen = asked.filter(({ onlyWithAll }) => all || onlyWithAll === undefined);
   for (const { title, onlyWithAll } of asked.filter((known) => !chosen.includes(known)))
-    process.stdout.write(`--    ${title}: ${onlyWithAll ?? ""}, runs with --all\n`);
-  const { passed, failed } = await runChecks(chosen, {
-    siteStays: verb !== null,
-    idle: all,
-    untilMs: minutes * 60_000,
-  });
-  for (const line of results.table()) process.stdout.write(`${line}\n`);
-  process.stdout.write(`${passed} passed, ${failed} failed\n`);
-  process.stdout.write(`RESULT ${JSON.stringify({ passed, failed, ...results.keys() })}\n`);
-  return failed === 0 && chosen.length > 0;
+    print(`--    ${title}: ${onlyWithAll ?? ""}, runs with --all`);
+  return chosen;
+}
+
+function chosenSeparate(options: Options): readonly Check[] {
+  const { seed, changes, all } = options;
+  const plan = { seed: seed ?? randomInt(1_000_000), count: changes ?? (all ? CHANGES.all : CHANGES.usual) };
+  return chosenOf(separateChecks(plan), options);
+}
+
+const check = (checks: readonly Check[], { verb, all, minutes }: Options): Promise<Outcome> =>
+  runChecks(checks, { siteStays: verb !== null, idle: all, untilMs: minutes * 60_000 });
+
+/** Prints the results. Returns true if checks have run and none has failed. */
+function report(outcomes: readonly Outcome[]): boolean {
+  const sum = (key: keyof Outcome): number => outcomes.reduce((total, outcome) => total + outcome[key], 0);
+  const [passed, failed] = [sum("passed"), sum("failed")];
+  for (const line of results.table()) print(line);
+  print(`${passed} passed, ${failed} failed`);
+  print(`RESULT ${JSON.stringify({ passed, failed, ...results.keys() })}`);
+  return failed === 0 && passed > 0;
+}
+
+/** Runs checks between `prepare` and `down`. The logs stay if something fails. */
+async function checkAndRemove(checks: readonly Check[], options: Options, prepare: () => unknown): Promise<Outcome> {
+  if (checks.length === 0) return { passed: 0, failed: 0 };
+  let outcome: Outcome | null = null;
+  try {
+    await prepare();
+    outcome = await check(checks, options);
+    return outcome;
+  } finally {
+    if (outcome?.failed !== 0 && existsSync(inFolder("logs"))) {
+      cpSync(inFolder("logs"), KEPT_LOGS, { recursive: true });
+      say(`[lab] the logs are in ${KEPT_LOGS}`);
+    }
+    await down();
+  }
 }
 
 const clientShell = (): string => `ip netns exec ${SITE}-client env ${connectionOfOperator()} bash`;
 
 async function upInTime(options: Options): Promise<void> {
   const startMs = performance.now();
-  await up(options);
+  await up({ muxes: options.muxes, managers: options.managers, wiring: "switch" });
   say(`[lab] the site serves, after ${((performance.now() - startMs) / 1_000).toFixed(0)} s`);
 }
 
@@ -52,18 +87,18 @@ async function run(options: Options): Promise<boolean> {
       say(`[lab] to use it, open a shell on its client, where npx ananta, curl and others work:\n${clientShell()}`);
       return true;
     case "check":
-      return check(options);
+      return report([await check([...chosenOf(siteChecks(muxCount()), options), ...chosenSeparate(options)], options)]);
     case "down":
       await down();
       return true;
     case null:
       await down();
-      try {
-        await upInTime(options);
-        return await check(options);
-      } finally {
-        await down();
-      }
+      rmSync(KEPT_LOGS, { recursive: true, force: true });
+      // The site is gone before the other checks begin, so that it takes no processor time from them.
+      return report([
+        await checkAndRemove(chosenOf(siteChecks(options.muxes), options), options, () => upInTime(options)),
+        await checkAndRemove(chosenSeparate(options), options, () => mkdirSync(inFolder("logs"), { recursive: true })),
+      ]);
   }
 }
 

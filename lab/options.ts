@@ -10,21 +10,43 @@ export interface Options {
   readonly all: boolean;
   /** No check begins later than this after the start of the command. */
   readonly minutes: number;
+  /** Seed of the random changes of the network; null: a new one. */
+  readonly seed: number | null;
+  /** Number of these changes; null: that of `all`, or the usual one. */
+  readonly changes: number | null;
   /** Runs only checks whose title contains one of these words. */
   readonly words: readonly string[];
 }
 
 const VERBS = ["up", "check", "down", "packages"] as const;
 
+/** Least and greatest value of the options that take a number. */
+const RANGES = new Map<string, readonly [number, number]>([
+  ["--muxes", [2, MUXES_MAX]],
+  ["--managers", [1, MANAGERS_MAX]],
+  ["--seed", [0, 2 ** 32 - 1]],
+  ["--changes", [1, 500]], // more would outlast the downloads
+]);
+
 export function parseOptions(args: readonly string[]): Options | { readonly problem: string } {
-  let options: Options = { verb: null, muxes: 2, managers: MANAGERS_MAX, all: false, minutes: Infinity, words: [] };
+  let options: Options = {
+    verb: null,
+    muxes: 2,
+    managers: MANAGERS_MAX,
+    all: false,
+    minutes: Infinity,
+    seed: null,
+    changes: null,
+    words: [],
+  };
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     const verb = VERBS.find((known) => known === name);
+    const range = RANGES.get(name);
     if (verb !== undefined && at === 0) options = { ...options, verb };
     else if (name === "--all") options = { ...options, all: true };
-    else if (name === "--muxes" || name === "--managers") {
-      const [least, most] = name === "--muxes" ? [2, MUXES_MAX] : [1, MANAGERS_MAX];
+    else if (range !== undefined) {
+      const [least, most] = range;
       const text = inline ?? args[++at] ?? "";
       const count = Number(text);
       if (!/^\d+$/.test(text) || count < least || count > most)
@@ -43,6 +65,9 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
     };
   if (options.minutes !== Infinity && options.verb !== null)
     return { problem: `--minutes needs a lab that is removed afterwards; leave out "${options.verb}"` };
+  const ofChecks = args.find((arg) => /^--(seed|changes)/.test(arg));
+  if (ofChecks !== undefined && options.verb !== null && options.verb !== "check")
+    return { problem: `${options.verb} runs no checks; ${ofChecks.replace(/=.*/s, "")} belongs to check` };
   const size = args.find((arg) => /^--(muxes|managers)/.test(arg));
   if (size !== undefined && options.verb !== null && options.verb !== "up")
     return { problem: `${options.verb} uses the site as it is; ${size.replace(/=.*/s, "")} belongs to up` };

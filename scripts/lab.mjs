@@ -4,9 +4,13 @@ import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 import { printUsage, wantsHelp } from "./usage.mjs";
 
-if (wantsHelp(process.argv.slice(2))) printUsage("lab");
+const args = process.argv.slice(2);
+// The guests with other kernels are a program of their own.
+const [folder, own] = args[0] === "kernels" ? [join("lab", "kernels"), args.slice(1)] : ["lab", args];
+
+if (wantsHelp(args) && folder === "lab") printUsage("lab");
 else if (await setupOrReport()) {
-  const { code } = await runNode(join(root, "dist", "lab", "main.js"), process.argv.slice(2), {
+  const { code } = await runNode(join(root, "dist", folder, "main.js"), own, {
     cwd: root,
     nodeArgs: ["--enable-source-maps"],
   });

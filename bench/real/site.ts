@@ -1,5 +1,5 @@
 /**
- * The site of `bench:real`: the lab's client, router, cables and servers, with one machine on each of three hosts. All
+ * The site of `bench:real`: the lab's servers around one router, with one machine on each of three hosts. All
  * ways lead over the same number and kind of cables:
  *
  *     client --- router -+- (mux1) -- host1 --- web1      known flows in the kernel
@@ -110,7 +110,7 @@ export async function withSite<Result>(measure: () => Promise<Result>): Promise<
 
 async function makeSite(): Promise<void> {
   await up(
-    { muxes: 2, managers: 1 },
+    { muxes: 2, managers: 1, wiring: "star" },
     {
       machines: MACHINES,
       agents: [1, 2],

@@ -1,4 +1,5 @@
 /** All checks, in the order in which they run. */
+import { randomChanges, type Plan } from "../changes/check.js";
 import { bgpPeers } from "./bgp-peers.js";
 import { captures } from "./captures.js";
 import type { Check } from "./check.js";
@@ -10,6 +11,7 @@ import { fastPathLoad } from "./fastpath-load.js";
 import { flowRecords } from "./flow-records.js";
 import { health } from "./health.js";
 import { inbound } from "./inbound.js";
+import { layouts } from "./layouts.js";
 import { localNetwork } from "./local-network.js";
 import { manyMuxes } from "./many-muxes.js";
 import { mirrors } from "./mirrors.js";
@@ -22,11 +24,14 @@ import { regions } from "./regions.js";
 import { resets } from "./resets.js";
 import { scope } from "./scope.js";
 import { security } from "./security.js";
+import { smallSites } from "./small-sites.js";
 import { tenants } from "./tenants.js";
 
-export const checksFor = (muxes: number): readonly Check[] => [
+/** Checks of the site of the lab. */
+export const siteChecks = (muxes: number): readonly Check[] => [
   ...inbound,
   ...outbound,
+  ...layouts,
   ...dns,
   ...path,
   ...health,
@@ -46,6 +51,12 @@ export const checksFor = (muxes: number): readonly Check[] => [
   ...overload,
   localNetwork, // before the failures, which leave BIRD running beside the MUXes
   ...failures,
+];
+
+/** Checks that build networks of their own. */
+export const separateChecks = (changes: Plan): readonly Check[] => [
   ...bgpPeers,
   realServers,
+  ...smallSites,
+  randomChanges(changes),
 ];

@@ -17,7 +17,7 @@ interface Seen {
   /** Place on the way of the packet, such as "host-1 received". */
   readonly place: string;
   readonly comment: string;
-  /** Content of a UDP datagram. */
+  /** Content of the innermost UDP datagram: the tunnel's is one, too. */
   readonly text: string;
 }
 
@@ -28,7 +28,7 @@ async function seenBy(name: string): Promise<readonly Seen[]> {
   await ananta(`capture stop ${name}`);
   await ananta(`capture get ${file} ${name}`);
   const output = await shell(
-    `tshark -r ${file} -T fields -e frame.interface_name -e frame.comment -e udp.payload 2>&1`,
+    `tshark -r ${file} -T fields -E occurrence=l -e frame.interface_name -e frame.comment -e udp.payload 2>&1`,
   );
   rmSync(file);
   const lines = output.split("\n").filter((line) => line !== "" && !line.startsWith("Running as user"));

@@ -2,7 +2,8 @@
 import { ananta } from "../site/ananta.js";
 import { on, until } from "../site/commands.js";
 import { apply, pool, vip } from "../site/objects.js";
-import { hostCable, MACHINES, routerSide, serverSide, VIRTUAL_MACHINE } from "../site/plan.js";
+import { MACHINES, VIRTUAL_MACHINE } from "../site/plan.js";
+import { restoreLink } from "../site/switched.js";
 import { expect, timed, type Check } from "./check.js";
 
 /** A separate address, so that this check does not affect other VIPs. */
@@ -13,18 +14,6 @@ const CONNECTIONS = 100;
 const OUT_MS = 2_000;
 
 const HOST = VIRTUAL_MACHINE.host;
-
-/** Restores IPv6 addresses and routes, which the kernel removes when a link goes down. */
-async function linkUp(): Promise<void> {
-  const [near, far] = [routerSide(hostCable(HOST)), serverSide(hostCable(HOST))];
-  await on(
-    `host${HOST}`,
-    `ip link set eth0 up
-     ip addr replace ${far.ipv6}/64 dev eth0 nodad
-     ip route replace default via ${near.ipv4}
-     ip -6 route replace default via ${near.ipv6}`,
-  );
-}
 
 /** Opens connections one after the other. Returns the machines that answered, and "" for each failed connection. */
 const connect = async (count: number): Promise<readonly string[]> =>
@@ -50,7 +39,7 @@ const uplinkDown: Check = {
       outMs = performance.now() - startMs;
       answers = await connect(CONNECTIONS);
     } finally {
-      await linkUp();
+      await restoreLink(HOST);
     }
     const startMs = performance.now();
     await until("all members to be up again", 60, () => ananta(`pool health ${NAME}`));

@@ -2,22 +2,19 @@
 import { isReady, startAgent, startMux, type Routes } from "../site/ananta.js";
 import { on, sleep, until } from "../site/commands.js";
 import { apply, siteObjects } from "../site/objects.js";
-import { MACHINES, VIP } from "../site/plan.js";
+import { ALL_MACHINES, hostsOf, KINDS, MACHINES, VIP, vipOf } from "../site/plan.js";
 import { pidOf, signal, stopProcess } from "../site/processes.js";
 import { nextHops, startMuxDaemon, stopMuxDaemon } from "../site/router.js";
-import { muxCount } from "../site/size.js";
-import { atEnd, expect, type Check } from "./check.js";
-import { Downloads } from "./open-connections.js";
+import { muxCount, muxNumbers } from "../site/size.js";
+import { portOf, ROUTERS, useRouters } from "../site/switched.js";
+import { atEnd, expect, timed, type Check } from "./check.js";
+import { decoded, TUNNELS } from "./decoded.js";
+import { Downloads, NewConnections, useSmallWindows } from "./open-connections.js";
 import { results } from "./results.js";
 import { randomFile } from "./tools.js";
 
 const DOWNLOADS = 100;
 const BACK_SECONDS = 60;
-/**
- * Minimum, default and maximum receive buffer in bytes. They are small because data in transit does not count as
- * progress.
- */
-const SMALL_WINDOWS = "4096 16384 32768";
 
 let downloads: Downloads | null = null;
 
@@ -27,9 +24,9 @@ async function openDownloads(): Promise<Downloads> {
     return downloads;
   await downloads?.stop();
   const file = await randomFile(MACHINES, 200);
-  await on("client", `sysctl -qw net.ipv4.tcp_rmem='${SMALL_WINDOWS}'`);
+  await useSmallWindows("client");
   if (downloads === null) atEnd(closeDownloads);
-  downloads = new Downloads({ address: VIP.ipv4, path: "/200M", file, count: DOWNLOADS });
+  downloads = new Downloads({ addresses: [VIP.ipv4], path: "/200M", file, count: DOWNLOADS });
   const alive = await downloads.alive();
   if (alive < DOWNLOADS) throw new Error(`only ${alive} of ${DOWNLOADS} downloads began`);
   return downloads;
@@ -55,22 +52,92 @@ async function routeGone(action: () => void): Promise<number> {
   return performance.now() - startMs;
 }
 
-let routesNow: Routes = "bgp";
-
-/** Restarts one MUX after the other, so that the VIPs stay reachable. */
-async function useRoutes(routes: Routes): Promise<void> {
-  if (routes === routesNow) return;
+/** Restarts one MUX after the other, so that the VIPs stay reachable. `start` starts one again. */
+async function restartMuxes(start: (n: number) => Promise<void> | void): Promise<void> {
   for (let n = 1; n <= muxCount(); n++) {
     await allBack();
     await routeGone(() => signal(`mux${n}`, "SIGTERM"));
     await stopProcess(`mux${n}`);
+    await start(n);
+  }
+  await allBack();
+}
+
+let routesNow: Routes = "bgp";
+
+async function useRoutes(routes: Routes): Promise<void> {
+  if (routes === routesNow) return;
+  await restartMuxes(async (n) => {
     if (routes === "kernel") startMuxDaemon(n);
     else await stopMuxDaemon(n);
     startMux(n, { routes });
-  }
+  });
   if (routes === "kernel") atEnd(() => useRoutes("bgp"));
   routesNow = routes;
 }
+
+/** Returns the formats of the tunnels in which the packets of the downloads leave the MUXes. */
+async function formatsInUse(open: Downloads): Promise<string> {
+  const places = muxNumbers().map((n) => ({ ...portOf(`mux${n}`), filter: `-c 1000 '${TUNNELS}'` }));
+  const packets = (await decoded(places, () => open.alive())).flat();
+  const ofDownloads = packets.filter(({ destination }) => destination === `${VIP.ipv4}:80`);
+  return [...new Set(ofDownloads.map(({ tunnel }) => tunnel?.format))].join(" and ");
+}
+
+const tunnelMoves: Check = {
+  title: `The MUXes move from the UDP tunnel to IP-in-IP, to UDP and back: ${DOWNLOADS} open downloads go on`,
+  async run() {
+    const open = await openDownloads();
+    const tunnels = ["ip-in-ip", "udp", "ip-in-ip"] as const;
+    const formats: string[] = [];
+    try {
+      for (const tunnel of tunnels) {
+        await restartMuxes((n) => startMux(n, { tunnel }));
+        formats.push(await formatsInUse(open));
+      }
+    } finally {
+      await restartMuxes((n) => startMux(n));
+    }
+    const survived = await open.alive();
+    results.add({ what: "MUXes restarted with other tunnels", survived, open: DOWNLOADS, routeGoneMs: null });
+    return expect(
+      survived === DOWNLOADS && formats.join() === tunnels.join(),
+      `${survived} went on; tshark saw ${formats.join(", then ")}`,
+    );
+  },
+};
+
+/** Time in ms after the loss of a router within which new connections should work. */
+const WORKING_MS = 3_000;
+
+const routerLosses: readonly Check[] = ROUTERS.map((lost) => ({
+  title: `Of two routers, ${lost.name} is lost: ${DOWNLOADS} open downloads go on, and new connections work`,
+  async run() {
+    await allBack();
+    const open = await openDownloads();
+    const connections = new NewConnections("client", "/200M");
+    const vips = [VIP, ...KINDS.map(({ machine }) => vipOf(machine))].flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6]);
+    await connections.untilWorking(vips, BACK_SECONDS);
+    try {
+      await on("switch", `ip link set ${lost.name} down`);
+      await useRouters(
+        ROUTERS.filter((router) => router !== lost),
+        hostsOf(ALL_MACHINES),
+      );
+      const workingMs = await connections.untilWorking(vips, BACK_SECONDS);
+      const survived = await open.alive();
+      results.add({ what: `${lost.name} lost`, survived, open: DOWNLOADS, routeGoneMs: null });
+      return expect(
+        survived === DOWNLOADS,
+        `${survived} went on; new connections worked after ${timed(workingMs, WORKING_MS)}`,
+      );
+    } finally {
+      await on("switch", `ip link set ${lost.name} up`);
+      await allBack();
+      await useRouters(ROUTERS, hostsOf(ALL_MACHINES));
+    }
+  },
+}));
 
 interface MuxEnd {
   readonly what: string;
@@ -141,4 +208,11 @@ const memberChanges: Check = {
  * The pool changes before the agent's restart: for four minutes after one, a host passes no segments on to the members
  * that had their flows before (docs/data-path.md, "Second chance"), and the MUXes have lost their flow tables by then.
  */
-export const failures: readonly Check[] = [...muxEnds("bgp"), memberChanges, agentRestart, ...muxEnds("kernel")];
+export const failures: readonly Check[] = [
+  ...routerLosses,
+  tunnelMoves,
+  ...muxEnds("bgp"),
+  memberChanges,
+  agentRestart,
+  ...muxEnds("kernel"),
+];

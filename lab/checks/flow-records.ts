@@ -1,13 +1,13 @@
 /** `ananta flow` explains connections of curl and others that time out, are reset, slow, or lose packets. */
 import { resolve } from "node:path";
-import { parseIpv4 } from "../../core/address.js";
 import { answerTo } from "../diagnosis/tool.js";
 import { ananta, captureName } from "../site/ananta.js";
 import { on, Program, sleep, until } from "../site/commands.js";
 import { apply, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, vipOf } from "../site/plan.js";
 import { type Check, expect, settle } from "./check.js";
-import { listening, randomFile, silenced } from "./tools.js";
+import { inTunnelTo } from "./decoded.js";
+import { counted, listening, randomFile, silenced } from "./tools.js";
 
 const VIP = vipOf(CONTAINER).ipv4;
 /** VIP port 7000 leads to it, and no health probe uses it. */
@@ -70,28 +70,28 @@ const ownTimer: Check = {
 const DATAGRAMS = 20;
 
 const lostPackets: Check = {
-  title: `flow why counts the datagrams that a router loses between MUX and host: 2 of ${DATAGRAMS}`,
+  title: `flow why counts the datagrams that a switch loses between MUX and host: 2 of ${DATAGRAMS}`,
   async run() {
     // The kernel of the MUX does not count packets by flow, so a capture keeps these with the process.
     const name = captureName("losses");
     await ananta(`capture start --name ${name} --vip ${VIP} --snaplen 64 --for 60s`);
     const server = new Program(CONTAINER.name, `nc -4 -u -l -p ${PORT}`);
     await listening(CONTAINER.name, PORT, "udp");
-    const inTunnel = `ip protocol 4 @nh,288,32 ${parseIpv4(VIP)!}`; // the inner destination; VIP is an address
-    const drops = `${inTunnel} numgen inc mod 10 == 5 counter drop`;
-    await on("router", `nft 'table ip losses { chain path { type filter hook forward priority 0; ${drops}; }; }'`);
+    const drops = `oifname host${CONTAINER.host} ${inTunnelTo(VIP)} numgen inc mod 10 == 5 counter drop`;
+    await on("switch", `nft 'table bridge losses { chain path { type filter hook forward priority 0; ${drops}; }; }'`);
     const socket = await on(
       "client",
       `exec 3<>/dev/udp/${VIP}/7000; for i in $(seq ${DATAGRAMS}); do echo $i >&3; done; ss -Hnu dst ${VIP}`,
     );
     await settle();
-    const counted = await on("router", "nft list table ip losses; nft delete table ip losses");
+    const [dropped] = await counted("switch", "bridge losses");
+    await on("switch", "nft delete table bridge losses");
     const arrived = (await server.stop("SIGTERM")).trim().split("\n").length;
     const ledger = await why(Number(/:(\d+) /.exec(socket)?.[1]), "Packets", "udp");
     await ananta(`capture stop ${name}`);
     return expect(
       ledger === `2 of ${DATAGRAMS} packets were lost between MUX and host` &&
-        counted.includes("counter packets 2 ") &&
+        dropped === 2 &&
         arrived === DATAGRAMS - 2,
       `${ledger}; ${arrived} arrived`,
     );

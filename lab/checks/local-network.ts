@@ -1,11 +1,12 @@
 /** MUXes without a BGP router: one of them answers ARP and neighbour discovery for each VIP. */
 import { isReady, startMux } from "../site/ananta.js";
 import { on, sleep, until } from "../site/commands.js";
-import { joinLocalNetwork, leaveLocalNetwork, neighbourOfRouter } from "../site/local-network.js";
-import { MACHINES, urlHost, VIP } from "../site/plan.js";
+import { hardwareAddress } from "../site/network.js";
+import { MACHINES, urlHost, VIP, VIP_PREFIXES } from "../site/plan.js";
 import { pidOf, stopProcess } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { muxNumbers } from "../site/size.js";
+import { onRouters } from "../site/wiring.js";
 import { expect, timed, type Check } from "./check.js";
 import { Downloads } from "./open-connections.js";
 import { randomFile } from "./tools.js";
@@ -27,19 +28,31 @@ async function startMuxes(routes: "bgp" | "layer2"): Promise<void> {
   for (const n of muxNumbers()) await until(`mux${n}`, READY_SECONDS, () => isReady(`mux${n}`));
 }
 
-/** Returns the number of the MUX that has this hardware address. */
-async function muxAt(mac: string): Promise<number> {
-  for (const n of muxNumbers()) if ((await on(`mux${n}`, "cat /sys/class/net/eth0/address")).trim() === mac) return n;
-  throw new Error(`no MUX has the hardware address "${mac}"`);
+/** Makes the VIPs addresses of the servers' network ("add"), or takes them away from it ("del"). */
+const vipsOnLink = (verb: "add" | "del"): Promise<unknown> =>
+  onRouters(
+    Object.values(VIP_PREFIXES)
+      .map((prefix) => `ip route ${verb} ${prefix} dev eth0`)
+      .join("\n"),
+  );
+
+/** Returns the number of the MUX to which all routers send packets for the VIP. */
+async function muxOfVip(): Promise<number> {
+  const entries = await onRouters(`ip neigh show ${VIP.ipv4} dev eth0`);
+  for (const n of muxNumbers()) {
+    const address = await hardwareAddress({ server: `mux${n}`, card: "eth0" });
+    if (entries.every((entry) => entry.includes(address))) return n;
+  }
+  throw new Error(`the routers do not have the hardware address of one MUX: ${entries.join("")}`);
 }
 
 async function takeOver(): Promise<string> {
   await until("the VIP", READY_SECONDS, () => reaches("client"));
   const ipv6 = await on("client", `curl -sf -m 2 http://${urlHost(VIP, "IPv6")}/who`);
   const file = await randomFile(MACHINES, 200);
-  const downloads = new Downloads({ address: VIP.ipv4, path: "/200M", file, count: DOWNLOADS });
+  const downloads = new Downloads({ addresses: [VIP.ipv4], path: "/200M", file, count: DOWNLOADS });
   const before = await downloads.alive();
-  const owner = await muxAt(await neighbourOfRouter(VIP.ipv4));
+  const owner = await muxOfVip();
   const pid = pidOf(`mux${owner}`);
   const startMs = performance.now();
   process.kill(pid!, "SIGKILL"); // it answers for the VIP
@@ -47,7 +60,7 @@ async function takeOver(): Promise<string> {
   while (!(await reaches("client")));
   const goneMs = performance.now() - startMs;
   const after = await downloads.alive();
-  const successor = await muxAt(await neighbourOfRouter(VIP.ipv4));
+  const successor = await muxOfVip();
   await downloads.stop();
   return expect(
     before === DOWNLOADS && after === DOWNLOADS && successor !== owner && ipv6 !== "",
@@ -58,7 +71,7 @@ async function takeOver(): Promise<string> {
 
 /** A machine on the MUXes' network sends to the VIP's MUX directly, and not through the router. */
 async function fromTheSameNetwork(): Promise<string> {
-  const owner = await muxAt(await neighbourOfRouter(VIP.ipv4));
+  const owner = await muxOfVip();
   const neighbour = `mux${muxNumbers().find((n) => n !== owner) ?? 0}`;
   await on(neighbour, `ip route replace ${VIP.ipv4} dev eth0`);
   try {
@@ -73,14 +86,14 @@ export const localNetwork: Check = {
   title: `routes: layer2: the MUX that answers ARP for a VIP is killed, and another one serves`,
   async run() {
     await stopMuxes();
-    await joinLocalNetwork();
+    await vipsOnLink("add");
     try {
       await startMuxes("layer2");
       const seen = await takeOver();
       return `${seen}; ${await fromTheSameNetwork()}`;
     } finally {
       await stopMuxes();
-      await leaveLocalNetwork();
+      await vipsOnLink("del");
       await startMuxes("bgp");
       await until(
         "the router to use all MUXes",

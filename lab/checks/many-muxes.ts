@@ -1,5 +1,5 @@
 /**
- * The MUXes as a pool: they select the same DIPs and have the same tables, and the router spreads connections over
+ * The MUXes as a pool: they select the same DIPs and have the same tables, and the routers spread connections over
  * them.
  */
 import { writeFileSync } from "node:fs";
@@ -7,9 +7,11 @@ import { OPS_ADDRESS } from "../site/site-file.js";
 import { on, sleep, until } from "../site/commands.js";
 import { apply, siteObjects } from "../site/objects.js";
 import { CLIENT, inFolder, MACHINES, VIP } from "../site/plan.js";
+import { portOf, ROUTERS } from "../site/switched.js";
 import { expect, timed, type Check } from "./check.js";
+import { decoded, TUNNELS } from "./decoded.js";
 import { syns } from "./syns.js";
-import { captured } from "./tools.js";
+import { counted } from "./tools.js";
 
 const SYNS = 10_000;
 const CONNECTIONS = 20_000;
@@ -22,15 +24,14 @@ const sameChoice = (muxes: number): Check => ({
   async run() {
     const choices: Map<string, string>[] = [];
     for (const name of names(muxes)) {
-      const link = { from: { server: "router", interface: name }, to: { server: name, interface: "eth0" } };
+      const link = { from: { server: "router1", card: "eth0" }, to: { server: name, card: "eth0" } };
       writeFileSync(inFolder("syns.pcap"), await syns(VIP.ipv4, SYNS, link));
-      const [lines = []] = await captured([{ server: "router", interface: name, filter: "'ip proto 4'" }], () =>
-        on("router", `tcpreplay -q -i ${name} --pps 2000 ${inFolder("syns.pcap")}`),
+      const [packets = []] = await decoded([{ ...portOf(name), filter: `'${TUNNELS}'` }], () =>
+        on("router1", `tcpreplay -q -i eth0 --pps 2000 ${inFolder("syns.pcap")}`),
       );
       // A MUX's probes of hosts go through the tunnel, too.
-      const forwarded = lines.filter((line) => line.includes(`IP ${CLIENT.ipv4}.`));
-      const parts = forwarded.map((line) => / > ([\d.]+): IP (\S+) > /.exec(line));
-      choices.push(new Map(parts.map((part) => [part?.[2] ?? "", part?.[1] ?? ""])));
+      const forwarded = packets.filter(({ source }) => source.startsWith(`${CLIENT.ipv4}:`));
+      choices.push(new Map(forwarded.map(({ source, tunnel }) => [source, tunnel?.to ?? ""])));
     }
     const [first = new Map<string, string>(), ...others] = choices;
     const differing = others.flatMap((other) => [...first].filter(([source, dip]) => other.get(source) !== dip)).length;
@@ -69,24 +70,23 @@ const sameTables = (muxes: number): Check => ({
 const spread = (muxes: number): Check => ({
   title: `BIRD shows ${muxes} next hops, and ${CONNECTIONS} connections divide over the MUXes within 10 %`,
   async run() {
-    const routes = await on("router", `birdc -s ${inFolder("bird.ctl")} show route for ${VIP.ipv4}`);
-    const hops = new Set(routes.match(/via [\d.]+/g)).size;
-    const counters = names(muxes).map((name) => `oifname ${name} tcp flags == syn counter`);
-    await on(
-      "router",
-      `nft 'table ip lab { chain out { type filter hook postrouting priority 0; ${counters.join("; ")}; }; }'`,
+    const shown = await Promise.all(
+      ROUTERS.map(({ name }) => on(name, `birdc -s ${inFolder(`${name}-bird.ctl`)} show route for ${VIP.ipv4}`)),
     );
-    const counts = async (): Promise<readonly number[]> =>
-      [...(await on("router", "nft list table ip lab")).matchAll(/counter packets (\d+)/g)].map(([, count]) =>
-        Number(count),
-      );
+    const hops = Math.min(...shown.map((routes) => new Set(routes.match(/via [\d.]+/g)).size));
+    const counters = names(muxes).map((name) => `oifname ${name} ip daddr ${VIP.ipv4} tcp flags == syn counter`);
+    await on(
+      "switch",
+      `nft 'table bridge lab { chain out { type filter hook forward priority 0; ${counters.join("; ")}; }; }'`,
+    );
+    const counts = (): Promise<readonly number[]> => counted("switch", "bridge lab");
     const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
     for (let rounds = 0; sum(await counts()) < CONNECTIONS && rounds < 20; rounds++) {
       await on("client", `wrk -t 1 -c 100 -d 3 -H 'Connection: close' http://${VIP.ipv4}/who`);
       await sleep(100);
     }
     const shares = await counts();
-    await on("router", "nft delete table ip lab");
+    await on("switch", "nft delete table bridge lab");
     const fair = sum(shares) / muxes;
     const worst = Math.max(...shares.map((share) => Math.abs(share - fair) / fair));
     return expect(

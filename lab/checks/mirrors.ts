@@ -9,8 +9,8 @@ import { randomFile } from "./tools.js";
 
 const MEGABYTES = 100;
 const LOCAL_PORT = 45_100;
-/** TCP data of a full segment: the MTU of 1,500 less the headers of the tunnel, IP, and TCP with time stamps. */
-const SEGMENT_BYTES = 1_500 - 20 - 20 - 32;
+/** TCP data of a full segment: the MTU of 1,500 less the headers of the UDP tunnel, IP, and TCP with time stamps. */
+const SEGMENT_BYTES = 1_500 - 32 - 20 - 32;
 /** Gets all copies. */
 const TARGET = SECOND_CONTAINER;
 const VXLAN = "udp port 4789";

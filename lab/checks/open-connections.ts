@@ -1,13 +1,14 @@
 /** Connections of the client that stay open during a check. */
 import { resolve } from "node:path";
-import { Program, until } from "../site/commands.js";
+import type { Measured } from "../programs/new-connections.js";
+import { on, Program, until } from "../site/commands.js";
 
 const program = (name: string): string => `node ${resolve("dist", "lab", "programs", `${name}.js`)}`;
 
 /** Writes a line to the program, and resolves with its answer. */
-async function ask(running: Program, seconds: number): Promise<unknown> {
+async function ask(running: Program, seconds: number, question = ""): Promise<unknown> {
   const before = running.output.length;
-  running.write("\n");
+  running.write(`${question}\n`);
   const line = await until("an answer of the client's connections", seconds, () => {
     const text = running.output.slice(before);
     return text.endsWith("\n") ? text : null;
@@ -29,20 +30,50 @@ export class Callers {
   stop = (): Promise<string> => this.#program.stop();
 }
 
+/** Time in s for the start of a program and for its answer, on a busy machine. */
+const ANSWER_SECONDS = 20;
+
+/** Short connections that show when addresses begin to serve. They request the beginning of the file `path`. */
+export class NewConnections {
+  readonly #program: Program;
+
+  constructor(client: string, path: string) {
+    this.#program = new Program(client, `${program("new-connections")} ${path}`);
+  }
+
+  /** Returns the time in ms from now until all addresses served every connection. Throws after `seconds`. */
+  async untilWorking(addresses: readonly string[], seconds: number): Promise<number> {
+    const question = JSON.stringify({ addresses, seconds });
+    const measured = (await ask(this.#program, seconds + ANSWER_SECONDS, question)) as readonly Measured[];
+    const failures = measured.flatMap(({ address, workingMs, failure }) =>
+      workingMs === null ? [`${address}: ${failure}`] : [],
+    );
+    if (failures.length > 0)
+      throw new Error([`new connections do not work after ${seconds} s`, ...failures].join("\n"));
+    return Math.max(0, ...measured.map(({ workingMs }) => workingMs ?? 0));
+  }
+}
+
+/** Makes the receive buffers of a client small, because data that waits there would count as progress of a download. */
+export const useSmallWindows = (client: string): Promise<string> =>
+  on(client, "sysctl -qw net.ipv4.tcp_rmem='4096 16384 32768'");
+
 /** Slow downloads whose data is compared with the file. */
 export class Downloads {
   readonly #program: Program;
   readonly count: number;
 
   constructor(options: {
-    readonly address: string;
+    /** Default: "client". */
+    readonly client?: string;
+    readonly addresses: readonly string[];
     readonly path: string;
     readonly file: string;
     readonly count: number;
   }) {
-    const { address, path, file, count } = options;
+    const { client = "client", addresses, path, file, count } = options;
     this.count = count;
-    this.#program = new Program("client", `${program("downloads")} ${address} 80 ${path} ${count} ${file}`, {
+    this.#program = new Program(client, `${program("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`, {
       stays: true,
     });
   }

@@ -8,12 +8,16 @@ import {
   FAMILIES,
   KINDS,
   MACHINES,
+  muxCable,
+  serverSide,
   urlHost,
   VIP,
   VIRTUAL_MACHINE,
 } from "../site/plan.js";
+import { muxNumbers } from "../site/size.js";
+import { portOf } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
-import { captured } from "./tools.js";
+import { decoded, TUNNELS } from "./decoded.js";
 
 const PING_HEADERS = { IPv4: 28, IPv6: 48 } as const;
 
@@ -50,21 +54,19 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
 );
 
 const handshake: Check = {
-  title: "tcpdump: a SYN leaves its host as VIP:port straight to the router, and the SYN-ACK returns by a MUX",
+  title: "tshark: a SYN leaves its host as VIP:port straight to a router, and the SYN-ACK returns by a MUX",
   async run() {
-    const filter = `'tcp[tcpflags] & tcp-syn != 0 and host ${CLIENT.ipv4}'`;
-    const [syns = [], answers = []] = await captured(
-      [
-        { server: "router", interface: "host1", filter },
-        { server: "router", interface: "host1", filter: "ip proto 4" },
-      ],
-      () => on(CONTAINER.name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`),
+    const [packets = []] = await decoded([{ ...portOf("host1"), filter: `'${TUNNELS} or host ${CLIENT.ipv4}'` }], () =>
+      on(CONTAINER.name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`),
     );
-    const syn = syns.find((line) => line.includes("Flags [S]")) ?? "";
-    const answer = answers.find((line) => line.includes("Flags [S.]")) ?? "";
+    const server = `${CLIENT.ipv4}:8080`;
+    const syn = packets.find(({ destination, flags }) => destination === server && flags === "S");
+    const answer = packets.find(({ source, flags }) => source === server && flags === "AS");
+    const { from = "nowhere", to = "nowhere" } = answer?.tunnel ?? {};
+    const isByMux = muxNumbers().some((n) => serverSide(muxCable(n)).ipv4 === from);
     return expect(
-      syn.includes(`IP ${VIP.ipv4}.`) && / IP 10\.20\.\d\.2 > 10\.1\.1\.1: IP /.test(answer),
-      `${syn.slice(16, 70)} | ${answer.slice(16, 100)}`,
+      syn?.tunnel === null && syn.source.startsWith(`${VIP.ipv4}:`) && isByMux && to === CONTAINER.ipv4,
+      `SYN from ${syn?.source ?? "nowhere"}; SYN-ACK in a tunnel from ${from} to ${to}`,
     );
   },
 };

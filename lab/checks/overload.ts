@@ -6,8 +6,9 @@ import { on, Program, until } from "../site/commands.js";
 import { apply, pool, vipOnly } from "../site/objects.js";
 import { CONTAINER, inFolder, VIRTUAL_MACHINE, vipOf } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
-import { nextHops } from "../site/router.js";
+import { nextHops, routersWith } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
+import { ROUTERS } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
 import { syns } from "./syns.js";
@@ -31,7 +32,8 @@ async function restartMuxes(packetsPerSecondMax: number): Promise<void> {
   await until("all next hops", READY_SECONDS, async () => (await nextHops()).ipv4 === muxCount());
 }
 
-const routes = async (): Promise<string> => (await on("router", `ip route show ${ADDRESS}`)).trim();
+const untilAnnounced = (seconds: number): Promise<boolean> =>
+  until("the VIP at all routers", seconds, async () => (await routersWith(ADDRESS)) === ROUTERS.length);
 
 /** Connects again and again until `stop`, and returns the numbers of connections that opened and failed. */
 function otherClients(): { readonly stop: () => Promise<{ readonly opened: number; readonly failed: number }> } {
@@ -60,20 +62,20 @@ async function flood(): Promise<string> {
     pool(NAME, [CONTAINER.ipv4]),
     vipOnly(NAME, ADDRESS, RULE, `  overload: { restoreAfterSeconds: ${RESTORE_SECONDS} }\n`),
   ]);
-  await until("the VIP", 10, async () => (await routes()) !== "");
-  const link = { from: { server: "client", interface: "eth0" }, to: { server: "router", interface: "client" } };
+  await untilAnnounced(10);
+  const link = { from: { server: "client", card: "eth0" }, to: { server: "upstream", card: "client" } };
   writeFileSync(inFolder("flood.pcap"), await syns(ADDRESS, SYNS, link));
   const others = otherClients();
   const startMs = performance.now();
   const replay = new Program("client", `tcpreplay -q -i eth0 --pps ${FLOOD} --loop 0 ${inFolder("flood.pcap")}`);
-  await until("the VIP to be withdrawn", WITHDRAWN_MAX_SECONDS, async () => (await routes()) === "");
+  await until("the VIP to be withdrawn", WITHDRAWN_MAX_SECONDS, async () => (await routersWith(ADDRESS)) === 0);
   const goneMs = performance.now();
   const { cause, text } = (await answerTo(`scope tcp ${ADDRESS} 80`)) as {
     readonly cause: string;
     readonly text: string;
   };
   await replay.stop();
-  await until("the VIP to return", 2 * RESTORE_SECONDS, async () => (await routes()) !== "");
+  await untilAnnounced(2 * RESTORE_SECONDS);
   const awaySeconds = (performance.now() - goneMs) / 1_000;
   const { opened, failed } = await others.stop();
   await on("client", `curl -sSf -m 10 http://${ADDRESS}/who`);
@@ -108,7 +110,7 @@ const suddenLoad: Check = {
   title: `A new VIP needs no warming up: its first ${CONNECTIONS} connections come within a second, and all are served`,
   async run() {
     await apply([pool(NAME, [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4]), vipOnly(NAME, ADDRESS, RULE)]);
-    await until("the VIP", 10, async () => (await routes()) !== "");
+    await untilAnnounced(10);
     const callers = new Callers(ADDRESS, 80, CONNECTIONS);
     const answers = await callers.names();
     await callers.stop();

@@ -1,6 +1,6 @@
 /**
- * The path and maximum length of packets, measured with tcpdump, traceroute, ping and the counters of the router's
- * cables.
+ * The path and maximum length of packets, measured with tcpdump, traceroute, ping and the counters of the switch's
+ * ports.
  */
 import { on, Program, shell, until } from "../site/commands.js";
 import {
@@ -16,17 +16,19 @@ import {
   VIRTUAL_MACHINE,
 } from "../site/plan.js";
 import { muxNumbers } from "../site/size.js";
+import { portOf } from "../site/switched.js";
 import { expect, settle, type Check } from "./check.js";
-import { captured, listening, randomFile } from "./tools.js";
+import { decoded, TUNNELS, type Packet } from "./decoded.js";
+import { listening, randomFile } from "./tools.js";
 
 const muxNames = (): readonly string[] => muxNumbers().map((n) => `mux${n}`);
 
-/** Returns the bytes on the router's cables to the MUXes, in both directions. */
+/** Returns the bytes on the switch's ports to the MUXes, in both directions. */
 async function muxBytes(): Promise<number> {
   const files = muxNames().flatMap((name) =>
     ["rx_bytes", "tx_bytes"].map((counter) => `/sys/class/net/${name}/statistics/${counter}`),
   );
-  return (await on("router", `cat ${files.join(" ")}`))
+  return (await on("switch", `cat ${files.join(" ")}`))
     .trim()
     .split("\n")
     .map(Number)
@@ -34,29 +36,28 @@ async function muxBytes(): Promise<number> {
 }
 
 const tunnels: readonly Check[] = KINDS.map(({ kind, machine }) => ({
-  title: `tcpdump, ${kind}: protocol 4 behind the MUX with the client's packet unchanged, and no answer passes a MUX`,
+  title: `tshark, ${kind}: GRE in UDP behind the MUX with the client's packet unchanged, and no answer passes a MUX`,
   async run() {
     const vip = vipOf(machine).ipv4;
-    const muxes = muxNames().map((name) => ({
-      server: "router",
-      interface: name,
-      filter: `'ip proto 4 or host ${vip}'`,
-    }));
-    const host = { server: "router", interface: `host${machine.host}`, filter: `'src host ${vip}'` };
-    const [atHost = [], ...atMuxes] = await captured([host, ...muxes], () =>
+    const muxes = muxNames().map((name) => ({ ...portOf(name), filter: `'${TUNNELS} or host ${vip}'` }));
+    const host = { ...portOf(`host${machine.host}`), filter: `'src host ${vip}'` };
+    const [atHost = [], ...atMuxes] = await decoded([host, ...muxes], () =>
       on("client", `for i in 1 2 3 4; do curl -sS -m 10 http://${vip}/who; done`),
     );
-    const lines = atMuxes.flat();
-    const inner = (line: string): string => /IP (198\.51\.100\.2\.\d+ > [\d.]+): Flags.*/.exec(line)?.[0] ?? line;
-    const tunnelled = lines.filter((line) => / IP 10\.20\.\d+\.2 > [\d.]+: IP 198/.test(line));
-    const plain = new Set(lines.filter((line) => !tunnelled.includes(line)).map(inner));
-    const answers = lines.filter((line) => line.includes(` ${vip}.80 > `));
+    const ofClient = atMuxes
+      .flat()
+      .filter(({ source, destination }) => source.startsWith(`${CLIENT.ipv4}:`) && destination === `${vip}:80`);
+    const inner = (packet: Packet): string => JSON.stringify({ ...packet, tunnel: null });
+    const tunnelled = ofClient.filter(({ tunnel }) => tunnel !== null);
+    const plain = new Set(ofClient.filter(({ tunnel }) => tunnel === null).map(inner));
+    const formats = [...new Set(tunnelled.map(({ tunnel }) => tunnel?.format))].join(" and ");
+    const answers = atMuxes.flat().filter(({ source }) => source === `${vip}:80`);
     return expect(
-      tunnelled.length > 0 &&
-        tunnelled.every((line) => plain.has(inner(line))) &&
+      formats === "udp" &&
+        tunnelled.every((packet) => plain.has(inner(packet))) &&
         answers.length === 0 &&
         atHost.length > 0,
-      `${tunnelled.length} packets encapsulated, ${answers.length} answers at MUXes, ${atHost.length} from the host`,
+      `${tunnelled.length} packets in ${formats}, ${answers.length} answers at MUXes, ${atHost.length} from the host`,
     );
   },
 }));
@@ -102,8 +103,8 @@ const directReturn: Check = {
   },
 };
 
-/** The outer header has the address family of the machine. */
-const TUNNEL_BYTES = { IPv4: 20, IPv6: 40 } as const;
+/** Length of the headers of the UDP tunnel. The outer one has the address family of the machine. */
+const TUNNEL_BYTES = { IPv4: 32, IPv6: 52 } as const;
 
 const pathMtuIn: readonly Check[] = FAMILIES.map((family) => ({
   title: `Path MTU, ${family}, to the machine: a datagram that the tunnel has no room for is refused with the size that fits`,
@@ -133,16 +134,16 @@ const pathMtuIn: readonly Check[] = FAMILIES.map((family) => ({
 }));
 
 const pathMtuOut: readonly Check[] = FAMILIES.map((family) => ({
-  title: `Path MTU, ${family}, to the client: over a link of 1,400 bytes behind the router, 10 MB arrive`,
+  title: `Path MTU, ${family}, to the client: over a link of 1,400 bytes behind the routers, 10 MB arrive`,
   async run() {
     const file = await randomFile([VIRTUAL_MACHINE], 10);
-    await on("router", "ip link set client mtu 1400");
+    await on("upstream", "ip link set client mtu 1400");
     try {
       const got = inFolder("got");
       await on("client", `curl -sS -m 20 -o ${got} http://${urlHost(vipOf(VIRTUAL_MACHINE), family)}/10M`);
       await shell(`cmp ${file} ${got}; rm ${got}`);
     } finally {
-      await on("router", "ip link set client mtu 1500");
+      await on("upstream", "ip link set client mtu 1500");
     }
     const learned = await on(VIRTUAL_MACHINE.name, `ip route get ${addressOf(CLIENT, family)}`);
     return expect(learned.includes("mtu 1400"), `${/mtu \d+/.exec(learned)?.[0] ?? "no mtu"} at the machine`);

@@ -4,7 +4,7 @@ import { on, Program, until } from "../site/commands.js";
 import { apply, pool, vip } from "../site/objects.js";
 import { CONTAINER, MACHINES, VIRTUAL_MACHINE, type Machine } from "../site/plan.js";
 import { signal } from "../site/processes.js";
-import { nextHops } from "../site/router.js";
+import { nextHops, routersWith } from "../site/router.js";
 import { muxCount } from "../site/size.js";
 import { expect, settle, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
@@ -121,10 +121,10 @@ const deleteRule: Check = {
 };
 
 const cleanUp: Check = {
-  title: "Deleted VIPs are gone from the router",
+  title: "Deleted VIPs are gone from the routers",
   async run() {
     await remove();
-    await until("the route to be gone", 10, async () => (await on("router", `ip route show ${ADDRESS}`)).trim() === "");
+    await until("the route to be gone", 10, async () => (await routersWith(ADDRESS)) === 0);
     return ADDRESS;
   },
 };

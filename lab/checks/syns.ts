@@ -3,7 +3,7 @@ import { parseIpv4 } from "../../core/address.js";
 import { buildTcpPacket } from "../../packet/build.js";
 import { pcapFileHeader, pcapRecord } from "../../packet/pcap.js";
 import { TCP_SYN } from "../../packet/tcp.js";
-import { on } from "../site/commands.js";
+import { hardwareAddress, type End } from "../site/network.js";
 import { CLIENT } from "../site/plan.js";
 
 const LINKTYPE_ETHERNET = 1;
@@ -11,19 +11,13 @@ const LINKTYPE_ETHERNET = 1;
 const LINKTYPE_AT = 20;
 const FIRST_PORT = 1_024;
 
-interface End {
-  readonly server: string;
-  readonly interface: string;
-}
-
 /** Returns a capture file with one SYN to port 80 of a VIP from each of `count` ports, for a cable of the site. */
 export async function syns(
   vip: string,
   count: number,
   { from, to }: { readonly from: End; readonly to: End },
 ): Promise<Buffer> {
-  const mac = async ({ server, interface: link }: End): Promise<string> =>
-    (await on(server, `cat /sys/class/net/${link}/address`)).trim().replaceAll(":", "");
+  const mac = async (end: End): Promise<string> => (await hardwareAddress(end)).replaceAll(":", "");
   const ethernet = Buffer.from(`${await mac(to)}${await mac(from)}0800`, "hex");
   const [source, destination] = [parseIpv4(CLIENT.ipv4)!, parseIpv4(vip)!]; // both are addresses
   const packets = Array.from({ length: count }, (_, at) =>

@@ -1,7 +1,7 @@
 /** Machines start, stop and move while their hosts run. Two tenants use the same private address. */
 import { ananta, useMachines } from "../site/ananta.js";
 import { on, shell, until } from "../site/commands.js";
-import { connectMachine, makeMachine } from "../site/network.js";
+import { connectMachine, makeMachine } from "../site/machines.js";
 import { apply, pool, vipOnly } from "../site/objects.js";
 import { CLIENT, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";

@@ -1,8 +1,9 @@
 /** Functions that several checks use. */
 import { existsSync, mkdirSync } from "node:fs";
 import { on, Program, shell, until } from "../site/commands.js";
-import { inFolder, type Machine } from "../site/plan.js";
-import { servedFile } from "../site/services.js";
+import type { End } from "../site/network.js";
+import { inFolder } from "../site/plan.js";
+import { servedFile, type Server } from "../site/services.js";
 import { settle } from "./check.js";
 
 /** Resolves once a program on this server listens on the port. */
@@ -12,9 +13,7 @@ export const listening = (server: string, port: number, protocol: "tcp" | "udp" 
     return sockets === "" ? null : sockets;
   });
 
-export interface Capture {
-  readonly server: string;
-  readonly interface: string;
+export interface Capture extends End {
   /** Filter and options of tcpdump. */
   readonly filter: string;
 }
@@ -25,23 +24,35 @@ export interface Capture {
  */
 const TCPDUMP = "tcpdump -lnnS --immediate-mode -s 200 -B 16384";
 
+/** Runs tcpdump at each place while `action` runs, and returns the outputs. */
+export async function whileCapturing(
+  captures: readonly Capture[],
+  action: () => Promise<unknown>,
+): Promise<readonly string[]> {
+  const dumps = captures.map(({ server, card, filter }) => new Program(server, `${TCPDUMP} -i ${card} ${filter}`));
+  for (const dump of dumps) await until("tcpdump", 20, () => dump.output.includes("listening on"));
+  await action();
+  await settle();
+  return Promise.all(dumps.map((dump) => dump.stop()));
+}
+
 /** Returns the lines that tcpdump prints at each place while `action` runs. */
 export async function captured(
   captures: readonly Capture[],
   action: () => Promise<unknown>,
 ): Promise<readonly (readonly string[])[]> {
-  const dumps = captures.map(
-    ({ server, interface: name, filter }) => new Program(server, `${TCPDUMP} -i ${name} ${filter}`),
-  );
-  for (const dump of dumps) await until("tcpdump", 20, () => dump.output.includes("listening on"));
-  await action();
-  await settle();
-  const outputs = await Promise.all(dumps.map((dump) => dump.stop()));
+  const outputs = await whileCapturing(captures, action);
   return outputs.map((output) => output.split("\n").filter((line) => /^\d\d:\d\d:\d\d/.test(line)));
 }
 
+/** Returns the packets that the counters of a table of nftables, such as "ip lab", have counted. */
+export async function counted(server: string, table: string): Promise<readonly number[]> {
+  const rules = await on(server, `nft list table ${table}`);
+  return (rules.match(/(?<=counter packets )\d+/g) ?? []).map(Number);
+}
+
 /** Creates a file of random bytes that the machines serve under the same name. */
-export async function randomFile(machines: readonly Machine[], megabytes: number): Promise<string> {
+export async function randomFile(machines: readonly Server[], megabytes: number): Promise<string> {
   const file = inFolder("random", `${megabytes}M`);
   if (!existsSync(file)) {
     mkdirSync(inFolder("random"), { recursive: true });
@@ -52,6 +63,27 @@ export async function randomFile(machines: readonly Machine[], megabytes: number
     if (!existsSync(served)) await shell(`ln ${file} ${served}`);
   }
   return file;
+}
+
+const TRANSFER_MEGABYTES = 10;
+
+/** Downloads and uploads a file through the VIP of one machine. Throws unless both copies equal it. */
+export async function transfer(client: string, urlHost: string, machine: Server): Promise<string> {
+  const file = await randomFile([machine], TRANSFER_MEGABYTES);
+  const uploaded = servedFile(machine, "upload");
+  await on(
+    client,
+    `curl -sSf -m 25 http://${urlHost}/${TRANSFER_MEGABYTES}M | cmp - ${file}
+     curl -sSf -m 25 -T ${file} http://${urlHost}/upload
+     cmp ${file} ${uploaded}; rm ${uploaded}`,
+  );
+  return `${TRANSFER_MEGABYTES} MB each way`;
+}
+
+/** Makes `count` requests, each of which must be answered. Returns the different answers: "CLIENT MACHINE". */
+export async function whoAnswers(client: string, urlHost: string, count: number): Promise<readonly string[]> {
+  const answers = await on(client, `for i in $(seq ${count}); do curl -sSf -m 10 http://${urlHost}/who; done`);
+  return [...new Set(answers.trim().split("\n"))].sort();
 }
 
 /** Runs `action` while a server's own firewall drops all packets to one of its TCP ports. */

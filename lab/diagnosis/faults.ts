@@ -4,7 +4,7 @@ import { listening, randomFile } from "../checks/tools.js";
 import { ananta, startMux } from "../site/ananta.js";
 import { on, Program, sleep, until } from "../site/commands.js";
 import { apply, group, pool, siteObjects, vipOnly } from "../site/objects.js";
-import { CLIENT, inFolder, MACHINES, VIP, vipOf, type Machine } from "../site/plan.js";
+import { CLIENT, inFolder, MACHINES, VIP, VIP_PREFIXES, vipOf, type Machine } from "../site/plan.js";
 import { signal, startProcess, stopProcess } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { startWeb } from "../site/services.js";
@@ -211,17 +211,16 @@ const asymmetricRoute: Fault = {
   hops: ["network behind the host"],
   async inject(random) {
     const machine = oneOf(random, MACHINES);
-    // The route to the VIP leads to the MUXes, so a strict filter drops answers that come from the host.
-    const filter = (value: number): Promise<string> =>
-      on("router", `sysctl -qw net.ipv4.conf.host${machine.host}.rp_filter=${value}`);
+    // The routes to VIPs lead to the MUXes, so a source guard at the host's port of the switch drops its answers.
+    const guard = `iifname host${machine.host} ip saddr ${VIP_PREFIXES.ipv4} drop`;
     await serve(machine);
-    await filter(1);
+    await on("switch", `nft 'table bridge guard { chain in { type filter hook prerouting priority 0; ${guard}; }; }'`);
     return {
       where: `host${machine.host}`,
       command: SCOPE,
       healthy: MACHINES.filter(({ host }) => host !== machine.host),
       repair: async () => {
-        await filter(0);
+        await on("switch", "nft delete table bridge guard");
         await remove();
       },
     };
@@ -242,7 +241,7 @@ const mtuBlackHole: Fault = {
     await randomFile([machine], 10);
     const vip = vipOf(machine).ipv4;
     await on(
-      "router",
+      "upstream",
       `nft add table ip hole
        nft add chain ip hole path '{ type filter hook forward priority 0; }'
        nft add rule ip hole path ip saddr ${vip} ip length '>' ${HOLE_BYTES} drop`,
@@ -257,7 +256,7 @@ const mtuBlackHole: Fault = {
       healthy: except(machine),
       repair: async () => {
         await hanging.stop();
-        await on("router", "nft delete table ip hole");
+        await on("upstream", "nft delete table ip hole");
       },
     };
   },

@@ -110,7 +110,7 @@ downIfInterrupted();
 await down();
 let isGood = false;
 try {
-  await up({ muxes: 2, managers: 1 });
+  await up({ muxes: 2, managers: 1, wiring: "switch" });
   isGood = await run(chosen, seed);
 } catch (caught) {
   process.stderr.write(`ananta: ${caught instanceof Error ? caught.message : String(caught)}\n`);

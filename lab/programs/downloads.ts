@@ -1,17 +1,17 @@
 /**
- * `downloads ADDRESS PORT PATH COUNT FILE` keeps slow downloads of PATH open, and compares the received data with FILE.
- * For each line on stdin it prints one line of JSON, `{ open, moved }`: how many are open, and how many of them got new
- * data since the last line.
+ * `downloads ADDRESSES PORT PATH COUNT FILE` keeps slow downloads of PATH open, and compares the received data with
+ * FILE. They go to the addresses, which commas separate, in turn. For each line on stdin it prints one line of JSON,
+ * `{ open, moved }`: how many are open, and how many of them got new data since the last line.
  */
 import { readFileSync } from "node:fs";
-import { connect } from "node:net";
+import { connect, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 
 /** Bytes that one download reads in each interval. */
 const BYTES = 16_384;
 const INTERVAL_MS = 250;
 
-const [address = "", port = "", path = "", count = "", file = ""] = process.argv.slice(2);
+const [addresses = "", port = "", path = "", count = "", file = ""] = process.argv.slice(2);
 const expected = readFileSync(file);
 
 class Download {
@@ -20,9 +20,10 @@ class Download {
   receivedBefore = 0;
   isOpen = true;
   #isInBody = false;
-  readonly #socket = connect({ host: address, port: Number(port) });
+  readonly #socket: Socket;
 
-  constructor() {
+  constructor(host: string) {
+    this.#socket = connect({ host, port: Number(port) });
     const end = (): void => {
       this.isOpen = false;
     };
@@ -42,7 +43,8 @@ class Download {
   }
 }
 
-const downloads = Array.from({ length: Number(count) }, () => new Download());
+const hosts = addresses.split(",");
+const downloads = Array.from({ length: Number(count) }, (_, at) => new Download(hosts[at % hosts.length] ?? ""));
 setInterval(() => {
   for (const download of downloads) download.read();
 }, INTERVAL_MS);

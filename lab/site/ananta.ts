@@ -3,11 +3,11 @@ import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Settings } from "../../cli/site/site-schema.js";
 import { on, until } from "./commands.js";
-import { GATEWAY, inFolder, MACHINES, type Machine } from "./plan.js";
+import { ALL_MACHINES, BRIDGE, GATEWAY, inFolder, type Machine } from "./plan.js";
 import { signal, startProcess } from "./processes.js";
 import { connectionOfOperator, OPS_ADDRESS, settingsOn } from "./site-file.js";
 
-const program = (role: string): string => resolve("dist", role, "main.js");
+export const program = (role: string): string => resolve("dist", role, "main.js");
 
 const settingsFile = (name: string): string => inFolder(`${name}.json`);
 
@@ -33,15 +33,17 @@ export interface MuxOptions {
   readonly bfd?: boolean;
   readonly fast?: boolean;
   readonly packetsPerSecondMax?: number;
+  readonly tunnel?: "udp" | "ip-in-ip";
 }
 
 /** MUX 2 uses XDP, as on a network card. */
 export function startMux(
   n: number,
-  { routes = "bgp", bfd = true, fast = true, packetsPerSecondMax = 0 }: MuxOptions = {},
+  { routes = "bgp", bfd = true, fast = true, packetsPerSecondMax = 0, tunnel }: MuxOptions = {},
 ): void {
   const own = {
     packetsPerSecondMax,
+    ...(tunnel === undefined ? {} : { tunnel }),
     io: { fast, hook: n === 2 ? "xdp" : "auto" },
     routes: { kind: routes, ...(routes === "bgp" && bfd ? { bfd: {} } : {}) },
   };
@@ -54,7 +56,8 @@ const agentSettings = (n: number, machines: readonly Machine[], fast = true, flo
     ...(flowRecords === undefined ? {} : { flowRecords }),
     io: { gateways: [GATEWAY.ipv4, GATEWAY.ipv6], fast },
     dips: machines.flatMap(({ name, cable, ipv4, ipv6, tenant, locator }) => {
-      const common = { ...(tenant === undefined ? {} : { tenant }), ...(cable === null ? {} : { nic: name }) };
+      const nic = cable === "bridge" ? BRIDGE.name : name;
+      const common = { ...(tenant === undefined ? {} : { tenant }), ...(cable === null ? {} : { nic }) };
       return [
         { address: ipv4, ...(locator === undefined ? {} : { locator }), ...common },
         { address: ipv6, ...common },
@@ -70,7 +73,7 @@ interface AgentVariant {
 
 export function startAgent(
   n: number,
-  all: readonly Machine[] = MACHINES,
+  all: readonly Machine[] = ALL_MACHINES,
   { fast = true, flowRecords }: AgentVariant = {},
 ): void {
   const machines = all.filter(({ host }) => host === n);

@@ -3,12 +3,21 @@ import { writeFileSync } from "node:fs";
 import { ananta } from "./ananta.js";
 import { inFolder, MACHINES, VIP, vipOf, type Addresses, type Machine } from "./plan.js";
 
-/** Prefixes within which machines communicate without translation. */
+/** Prefixes within which machines communicate without translation: containers and virtual machines, host3 and host5. */
+const ADDRESS_SPACES = [
+  "10.1.0.0/16",
+  "fd00:1::/32",
+  "10.20.13.0/30",
+  "fd00:20::13:0/112",
+  "10.20.15.0/30",
+  "fd00:20::15:0/112",
+];
+
 export const TENANT = `
 apiVersion: ananta/v1
 kind: Tenant
 metadata: { name: default }
-spec: { addressSpaces: ["10.1.0.0/16", "10.20.13.0/30", "fd00:1::/32", "fd00:20:13::/64"] }
+spec: { addressSpaces: ${JSON.stringify(ADDRESS_SPACES)} }
 `;
 
 /** `probe` and `more` are fields of the manifest. */
@@ -66,7 +75,7 @@ ${rules
 export function service(
   name: string,
   addresses: Addresses,
-  machines: readonly Machine[],
+  machines: readonly Addresses[],
   outbound: boolean,
 ): readonly string[] {
   const leave = (poolName: string): string => (outbound ? `  outbound: { pools: [${poolName}] }\n` : "");

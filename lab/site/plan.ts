@@ -2,14 +2,16 @@
  * The servers of the site, their connections and addresses. Each server is a network namespace of this machine, named
  * `lab-NAME`.
  *
- *     client --- router (BIRD) --- mux1, mux2, ...           one cable each; that of mux2 has four queues
- *                  |    \--------- managers                  five Manager replicas
- *                  |\------------- host1 --- container1, container2     machines behind veth cables
- *                  |\------------- host2 --- vm                         a machine behind a tap device
- *                  \-------------- host3                                the server itself is the machine
+ *                         +- router1 -+          +- mux1, mux2, ...    the card of mux2 has four queues
+ *     client -- upstream -+           +- switch -+- managers           five Manager replicas
+ *                  |      +- router2 -+          +- neighbour          a client on the servers' own network
+ *                  |                             +- host1              container1, container2 behind veth cables
+ *                  |                             +- host2              vm behind a tap device
+ *                  |                             +- host3              the server itself is the machine
+ *                  |                             +- host4              app and db, containers on one bridge
+ *                  +------- second card ---------+- host5              its default route leaves by the second card
  *
- * Cable N from the router has 10.20.N.0/30 and fd00:20:N::/64, with the router at .1 and ::1 and the server at .2 and
- * ::2.
+ * The switch has 10.20.0.0/16 and fd00:20::/64. The server at cable N has 10.20.N.2 and fd00:20::N:2.
  */
 import { join, resolve } from "node:path";
 
@@ -25,7 +27,7 @@ export const FAMILIES: readonly Family[] = ["IPv4", "IPv6"];
 export interface Machine extends Addresses {
   readonly name: string;
   readonly host: number;
-  readonly cable: "veth" | "tap" | null;
+  readonly cable: "veth" | "tap" | "bridge" | null;
   /** Default: "default". */
   readonly tenant?: string;
   /** Address that leads to the machine through the site. Needed if another tenant uses the same IPv4 address. */
@@ -52,14 +54,18 @@ export const muxQueues = (n: number): number => (n === 2 ? 4 : 1);
 
 export const muxCable = (n: number): number => n;
 export const hostCable = (n: number): number => 10 + n;
+export const NEIGHBOUR_CABLE = 80;
 export const MANAGERS_CABLE = 90;
 
 /** Managers have addresses of their own, behind one cable. */
 export const MANAGERS_PREFIX = "10.20.91.0/24";
 export const managerAddress = (n: number): string => `10.20.91.${n}`;
 
-export const routerSide = (cable: number): Addresses => ({ ipv4: `10.20.${cable}.1`, ipv6: `fd00:20:${cable}::1` });
-export const serverSide = (cable: number): Addresses => ({ ipv4: `10.20.${cable}.2`, ipv6: `fd00:20:${cable}::2` });
+export const serverSide = (cable: number): Addresses => ({ ipv4: `10.20.${cable}.2`, ipv6: `fd00:20::${cable}:2` });
+export const NEIGHBOUR: Addresses = serverSide(NEIGHBOUR_CABLE);
+
+/** Networks that VIPs come from. */
+export const VIP_PREFIXES: Addresses = { ipv4: "203.0.113.0/24", ipv6: "2001:db8:113::/64" };
 
 /** Link-local addresses of every host towards its machines, so that no machine needs its own subnet. */
 export const GATEWAY: Addresses = { ipv4: "169.254.1.1", ipv6: "fe80::1" };
@@ -74,6 +80,7 @@ export const SECOND_CONTAINER: Machine = {
 };
 export const VIRTUAL_MACHINE: Machine = { name: "vm", host: 2, cable: "tap", ipv4: "10.1.2.1", ipv6: "fd00:1:2::1" };
 export const SERVER: Machine = { name: "host3", host: 3, cable: null, ...serverSide(hostCable(3)) };
+/** Members of the common VIP. */
 export const MACHINES: readonly Machine[] = [CONTAINER, SECOND_CONTAINER, VIRTUAL_MACHINE, SERVER];
 /** One machine of each kind. */
 export const KINDS: readonly { readonly kind: string; readonly machine: Machine }[] = [
@@ -82,11 +89,18 @@ export const KINDS: readonly { readonly kind: string; readonly machine: Machine 
   { kind: "the server itself", machine: SERVER },
 ];
 
-/** VIP of all machines. */
+/** The bridge of a host, and its addresses: the gateway of its containers. */
+export const BRIDGE = { name: "br0", ipv4: "10.1.4.254", ipv6: "fd00:1:4::254" } as const;
+export const APP: Machine = { name: "app", host: 4, cable: "bridge", ipv4: "10.1.4.1", ipv6: "fd00:1:4::1" };
+export const DATABASE: Machine = { name: "db", host: 4, cable: "bridge", ipv4: "10.1.4.2", ipv6: "fd00:1:4::2" };
+export const TWO_CARDS: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
+export const ALL_MACHINES: readonly Machine[] = [...MACHINES, APP, DATABASE, TWO_CARDS];
+
+/** VIP of all `MACHINES`. */
 export const VIP: Addresses = { ipv4: "203.0.113.10", ipv6: "2001:db8:113::10" };
 /** Returns the VIP of one machine. */
 export const vipOf = (machine: Machine): Addresses => {
-  const last = 11 + MACHINES.indexOf(machine);
+  const last = 11 + ALL_MACHINES.indexOf(machine);
   return { ipv4: `203.0.113.${last}`, ipv6: `2001:db8:113::${last}` };
 };
 

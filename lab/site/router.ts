@@ -1,22 +1,25 @@
 /**
- * The router: BIRD learns VIPs from the MUXes by BGP, and the router spreads packets over all MUXes that announce a
+ * The routers: BIRD learns VIPs from the MUXes by BGP, and each router spreads packets over all MUXes that announce a
  * VIP.
  */
 import { writeFileSync } from "node:fs";
-import { on } from "./commands.js";
-import { inFolder, muxCable, routerSide, serverSide, VIP, type Addresses } from "./plan.js";
+import { on, until } from "./commands.js";
+import { inFolder, muxCable, serverSide, VIP, VIP_PREFIXES, type Addresses } from "./plan.js";
 import { startProcess, stopProcess } from "./processes.js";
+import { muxNumbers } from "./size.js";
+import { wiring } from "./wiring.js";
 
 export const ROUTER_ASN = 64512;
 export const MUX_ASN = 64513;
 export const BGP_PASSWORD = "s3cret";
+const AGREE_SECONDS = 60;
 
-/** Configuration that an operator writes for a router with BIRD. */
-const configuration = (muxes: number): string => `
-router id ${routerSide(muxCable(1)).ipv4};
-log "${inFolder("logs", "bird-routes.log")}" all;
+/** Configuration that an operator writes for a router with BIRD. `muxes` are the addresses of its neighbours. */
+const configuration = (router: string, id: string, muxes: readonly string[]): string => `
+router id ${id};
+log "${inFolder("logs", `${router}-routes.log`)}" all;
 protocol device { scan time 2; }
-protocol bfd { interface "mux*" { min rx interval 300 ms; min tx interval 300 ms; multiplier 5; }; }
+protocol bfd { interface "*" { min rx interval 300 ms; min tx interval 300 ms; multiplier 5; }; }
 protocol kernel { scan time 2; merge paths on; ipv4 { export where source = RTS_BGP; }; }
 protocol kernel { scan time 2; merge paths on; ipv6 { export where source = RTS_BGP; }; }
 
@@ -29,14 +32,20 @@ template bgp muxes {
   error wait time 1, 3;
   error forget time 10;
   # Host routes of the range that VIPs come from, and nothing else.
-  ipv4 { import where net ~ [ 203.0.113.0/24{32,32} ]; export none; };
-  ipv6 { import where net ~ [ 2001:db8:113::/64{128,128} ]; export none; };
+  ipv4 { import where net ~ [ ${VIP_PREFIXES.ipv4}{32,32} ]; export none; };
+  ipv6 { import where net ~ [ ${VIP_PREFIXES.ipv6}{128,128} ]; export none; };
 }
-${Array.from({ length: muxes }, (_, at) => `protocol bgp mux${at + 1} from muxes { neighbor ${serverSide(muxCable(at + 1)).ipv4} as ${MUX_ASN}; }`).join("\n")}
+${muxes.map((address, at) => `protocol bgp mux${at + 1} from muxes { neighbor ${address} as ${MUX_ASN}; }`).join("\n")}
 `;
 
-export function startRouter(muxes: number): void {
-  startBird("bird", "router", configuration(muxes));
+export function startRouter(router: string, id: string, muxes: readonly string[]): void {
+  startBird(`${router}-bird`, router, configuration(router, id, muxes));
+}
+
+export function startRouters(): void {
+  const { routers, gateways } = wiring();
+  const muxes = muxNumbers().map((n) => serverSide(muxCable(n)).ipv4);
+  for (const [at, { ipv4 }] of gateways(muxCable(1)).entries()) startRouter(routers[at]!, ipv4, muxes); // one each
 }
 
 /**
@@ -49,9 +58,8 @@ protocol device { scan time 1; }
 protocol kernel { learn; ipv4 { import all; export none; }; }
 protocol kernel { learn; ipv6 { import all; export none; }; }
 protocol bfd { interface "eth0" { min rx interval 300 ms; min tx interval 300 ms; multiplier 5; }; }
-protocol bgp uplink {
+template bgp routers {
   local as ${MUX_ASN};
-  neighbor ${routerSide(muxCable(n)).ipv4} as ${ROUTER_ASN};
   password "${BGP_PASSWORD}";
   bfd;
   connect delay time 1;
@@ -60,6 +68,10 @@ protocol bgp uplink {
   ipv4 { import none; export where ifname = "ananta-vips"; };
   ipv6 { import none; export where ifname = "ananta-vips"; next hop address ${serverSide(muxCable(n)).ipv6}; };
 }
+${wiring()
+  .gateways(muxCable(n))
+  .map(({ ipv4 }) => `protocol bgp from routers { neighbor ${ipv4} as ${ROUTER_ASN}; }`)
+  .join("\n")}
 `;
 
 export function startMuxDaemon(n: number): void {
@@ -73,12 +85,26 @@ function startBird(name: string, server: string, text: string): void {
   startProcess(name, server, ["bird", "-f", "-c", inFolder(`${name}.conf`), "-s", inFolder(`${name}.ctl`)]);
 }
 
-/** Returns the number of MUXes to which the router sends packets for this VIP. */
-export async function nextHops(vip: Addresses = VIP): Promise<{ readonly ipv4: number; readonly ipv6: number }> {
-  const count = (routes: string): number => routes.match(/\bvia\b/g)?.length ?? 0;
-  const [ipv4, ipv6] = await Promise.all([
-    on("router", `ip route show ${vip.ipv4}`),
-    on("router", `ip -6 route show ${vip.ipv6}`),
-  ]);
-  return { ipv4: count(ipv4), ipv6: count(ipv6) };
+/** Returns the addresses to which a router sends packets for this address. */
+export async function nextHopsAt(router: string, address: string): Promise<readonly string[]> {
+  const routes = await on(router, `ip ${address.includes(":") ? "-6" : "-4"} route show ${address}`);
+  return (routes.match(/(?<=\bvia )\S+/g) ?? []).sort();
+}
+
+/** Returns the number of MUXes to which the routers send packets for this VIP, as soon as they agree. */
+export const nextHops = (vip: Addresses = VIP): Promise<{ readonly ipv4: number; readonly ipv6: number }> =>
+  until("the routers to have the same number of next hops", AGREE_SECONDS, async () => {
+    const [ipv4 = null, ipv6 = null] = await Promise.all([vip.ipv4, vip.ipv6].map(commonCount));
+    return ipv4 === null || ipv6 === null ? null : { ipv4, ipv6 };
+  });
+
+async function commonCount(address: string): Promise<number | null> {
+  const [first = [], ...others] = await Promise.all(wiring().routers.map((router) => nextHopsAt(router, address)));
+  return others.every(({ length }) => length === first.length) ? first.length : null;
+}
+
+/** Returns the number of routers that have a route to this VIP. */
+export async function routersWith(address: string): Promise<number> {
+  const hops = await Promise.all(wiring().routers.map((router) => nextHopsAt(router, address)));
+  return hops.filter(({ length }) => length > 0).length;
 }

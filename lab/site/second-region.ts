@@ -1,18 +1,18 @@
 /**
- * A second region behind the same router: one server "east" with its own Manager, a name server and a service. It
+ * A second region behind the upstream router: one server "east" with its own Manager, a name server and a service. It
  * shares nothing with the site of the lab, the region "west", but the file with the global endpoints.
  */
 import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { ananta, raiseLevel, startManager } from "./ananta.js";
 import { on, shell } from "./commands.js";
-import { connect, makeServer } from "./network.js";
-import { inFolder, managerAddress, routerSide, serverSide, SITE, type Addresses } from "./plan.js";
+import { connect, makeServer, useGateways } from "./network.js";
+import { inFolder, managerAddress, SITE, type Addresses } from "./plan.js";
 import { startProcess, stopProcess } from "./processes.js";
 import { startWeb } from "./services.js";
 
-const CABLE = 95;
-export const EAST: Addresses & { readonly name: string } = { name: "east", ...serverSide(CABLE) };
+const EAST_ROUTER: Addresses = { ipv4: "10.21.0.1", ipv6: "fd00:21::1" };
+export const EAST: Addresses & { readonly name: string } = { name: "east", ipv4: "10.21.0.2", ipv6: "fd00:21::2" };
 /** Manager of the west that is a name server and shows the health of VIPs. */
 const WEST_MANAGER = 1;
 export const WEST_DNS = managerAddress(WEST_MANAGER);
@@ -40,7 +40,8 @@ export const anantaOfEast = (words: string): Promise<string> =>
 
 export async function startSecondRegion(): Promise<void> {
   await makeServer(EAST.name);
-  await connect(EAST.name, routerSide(CABLE), EAST);
+  await connect({ server: "upstream", card: EAST.name, ...EAST_ROUTER }, { server: EAST.name, card: "eth0", ...EAST });
+  await useGateways(EAST.name, [EAST_ROUTER]);
   startWeb(EAST);
   const settings = {
     nodeId: 1,

@@ -9,18 +9,18 @@ import { readSite } from "../../cli/site/site-file.js";
 import type { Settings } from "../../cli/site/site-schema.js";
 import { shell } from "./commands.js";
 import {
+  ALL_MACHINES,
   CLUSTER_ID,
   hostCable,
   hostsOf,
   inFolder,
-  MACHINES,
   managerAddress,
   muxCable,
-  routerSide,
   serverSide,
 } from "./plan.js";
 import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
 import { managerNumbers, muxNumbers } from "./size.js";
+import { wiring } from "./wiring.js";
 
 /** Address at which MUX and agent report health and metrics, on their own server. */
 export const OPS_ADDRESS = "127.0.0.1:41100";
@@ -33,6 +33,21 @@ const OPERATOR_CERTIFICATES = inFolder("operator");
 
 /** Settings of one process that differ from those of the others, by the name of its server. */
 type Own = Readonly<Record<string, Settings>>;
+
+/** Returns an entry for each address of a router, with the MUXes that have it as their gateway. */
+function routers(): readonly object[] {
+  const gatewaysOf = (mux: number): readonly string[] =>
+    wiring()
+      .gateways(muxCable(mux))
+      .map(({ ipv4 }) => ipv4);
+  return [...new Set(muxNumbers().flatMap(gatewaysOf))].map((address, at) => ({
+    name: `router-${at + 1}`,
+    address,
+    asn: ROUTER_ASN,
+    passwordFile: PASSWORD_FILE,
+    muxes: muxNumbers().flatMap((n) => (gatewaysOf(n).includes(address) ? [`mux-${n}`] : [])),
+  }));
+}
 
 function siteFiles(own: Own): readonly RenderedFile[] {
   const numbered = (prefix: string, role: string, numbers: readonly number[], address: (n: number) => string) =>
@@ -51,13 +66,7 @@ function siteFiles(own: Own): readonly RenderedFile[] {
     },
     muxes: { opsAddress: OPS_ADDRESS, routes: { asn: MUX_ASN } },
     hosts: { opsAddress: OPS_ADDRESS },
-    routers: muxNumbers().map((n) => ({
-      name: `router-${n}`,
-      address: routerSide(muxCable(n)).ipv4,
-      asn: ROUTER_ASN,
-      passwordFile: PASSWORD_FILE,
-      muxes: [`mux-${n}`],
-    })),
+    routers: routers(),
     servers: [
       ...numbered("manager-", "manager", managerNumbers(), managerAddress).map((server, at) => ({
         ...server,
@@ -65,7 +74,7 @@ function siteFiles(own: Own): readonly RenderedFile[] {
         manager: { opsAddress: `127.0.0.1:${MANAGER_OPS_PORT + at}` }, // they share a namespace
       })),
       ...numbered("mux-", "mux", muxNumbers(), (n) => serverSide(muxCable(n)).ipv4),
-      ...numbered("host-", "host", hostsOf(MACHINES), (n) => serverSide(hostCable(n)).ipv4),
+      ...numbered("host-", "host", hostsOf(ALL_MACHINES), (n) => serverSide(hostCable(n)).ipv4),
     ],
   };
   const read = readSite("site.yaml", JSON.stringify(site));

@@ -2,15 +2,16 @@
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { ananta, isReady, startAgent, startManager, startMux } from "./ananta.js";
 import { until } from "./commands.js";
+import { makeMachine } from "./machines.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
-import { makeNetwork } from "./network.js";
 import { apply, siteObjects } from "./objects.js";
-import { CLIENT, FOLDER, hostsOf, inFolder, MACHINES, VIP, type Addresses, type Machine } from "./plan.js";
+import { ALL_MACHINES, CLIENT, FOLDER, hostsOf, inFolder, VIP, type Addresses, type Machine } from "./plan.js";
 import { fallen, lastLines } from "./processes.js";
-import { nextHops, startRouter } from "./router.js";
+import { nextHops, startRouters } from "./router.js";
 import { makeCertificate, startServices } from "./services.js";
 import { writeSite } from "./site-file.js";
 import { managerNumbers, muxNumbers, saveSize, type Size } from "./size.js";
+import { wiring } from "./wiring.js";
 
 const READY_SECONDS = 180;
 
@@ -27,8 +28,8 @@ export interface Site {
 }
 
 const LAB: Site = {
-  machines: MACHINES,
-  agents: hostsOf(MACHINES),
+  machines: ALL_MACHINES,
+  agents: hostsOf(ALL_MACHINES),
   startMux,
   startAgent,
   manifests: siteObjects(),
@@ -46,9 +47,10 @@ export async function up(size: Size, site: Site = LAB): Promise<void> {
   mkdirSync(inFolder("logs"), { recursive: true });
   saveSize(size);
   await makeCertificate();
-  await makeNetwork(size.muxes, site.machines);
+  await wiring().make(hostsOf(site.machines));
+  for (const machine of site.machines) await makeMachine(machine);
   await writeSite();
-  startRouter(size.muxes);
+  startRouters();
   for (const n of managerNumbers()) startManager(n);
   for (const machine of site.machines) startServices(machine);
   startServices({ name: "client", ...CLIENT });
@@ -64,7 +66,7 @@ async function untilServing({ muxes }: Size, { agents, manifests, vip }: Site): 
     return length >= servers.length;
   });
   await apply(manifests);
-  await running(`${muxes} next hops at the router`, READY_SECONDS, async () => {
+  await running(`${muxes} next hops at the routers`, READY_SECONDS, async () => {
     const { ipv4, ipv6 } = await nextHops(vip);
     return ipv4 === muxes && ipv6 === muxes;
   });
@@ -83,7 +85,7 @@ async function explained(action: () => Promise<void>): Promise<void> {
     await action();
   } catch (caught) {
     const ended = fallen();
-    const names = ended.length > 0 ? ended : ["manager1", "mux1", "host1", "bird"];
+    const names = ended.length > 0 ? ended : ["manager1", "mux1", "host1"];
     const logs = names.map((name) => `--- ${name}${ended.length > 0 ? ", which has ended" : ""}\n${lastLines(name)}`);
     throw new Error([String(caught), ...logs].join("\n"), { cause: caught });
   }

@@ -1,10 +1,12 @@
-/** Number of MUXes and Managers of the site. `up` stores it for later commands. */
+/** Number of MUXes and Managers of the site, and its kind of network. `up` stores them for later commands. */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { inFolder } from "./plan.js";
 
 export interface Size {
   readonly muxes: number;
   readonly managers: number;
+  /** "switch": the lab's own network. "star": one router with a cable to each server, for benchmarks. */
+  readonly wiring: "switch" | "star";
 }
 
 const file = inFolder("size.json");

@@ -7,3 +7,9 @@ test("the lab refuses a number of MUXes for a site that is up already", () => {
     problem: "check uses the site as it is; --muxes belongs to up",
   });
 });
+
+test("the lab takes a seed and a number of changes only where it runs checks", () => {
+  expect(parseOptions(["random", "--seed", "0", "--changes=200"])).toMatchObject({ seed: 0, changes: 200 });
+  expect(parseOptions(["up", "--seed=7"])).toEqual({ problem: "up runs no checks; --seed belongs to check" });
+  expect(parseOptions(["--changes", "0"])).toEqual({ problem: '--changes needs a whole number in 1..500, not "0"' });
+});

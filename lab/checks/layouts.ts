@@ -1,0 +1,115 @@
+/** Clients and servers as sites have them: on the MUXes' own network, on a bridge, and with two cards. */
+import { ananta } from "../site/ananta.js";
+import { on, until } from "../site/commands.js";
+import { apply, pool, service, vipOnly } from "../site/objects.js";
+import {
+  addressOf,
+  APP,
+  CLIENT,
+  DATABASE,
+  FAMILIES,
+  KINDS,
+  NEIGHBOUR,
+  TWO_CARDS,
+  urlHost,
+  vipOf,
+  type Addresses,
+  type Family,
+  type Machine,
+} from "../site/plan.js";
+import { expect, type Check } from "./check.js";
+import { transfer, whoAnswers } from "./tools.js";
+
+const REQUESTS = 20;
+const READY_SECONDS = 30;
+
+interface Call {
+  readonly from: string;
+  readonly vip: Addresses;
+  readonly family: Family;
+  readonly machine: Machine;
+  /** Source address that the machine must see. */
+  readonly seenAs: Addresses;
+}
+
+/** Every request must be answered, and a file must pass each way. */
+async function call({ from, vip, family, machine, seenAs }: Call): Promise<string> {
+  const host = urlHost(vip, family);
+  const answers = (await whoAnswers(from, host, REQUESTS)).join(", ");
+  expect(answers === `${addressOf(seenAs, family)} ${machine.name}`, answers);
+  return `${answers}, ${await transfer(from, host, machine)}`;
+}
+
+/** Runs calls through VIPs that exist only meanwhile. */
+async function withObjects(manifests: readonly string[], calls: readonly Call[]): Promise<string> {
+  await apply(manifests);
+  try {
+    const seen: string[] = [];
+    for (const one of calls) {
+      await until("the new VIP", READY_SECONDS, () => whoAnswers(one.from, urlHost(one.vip, one.family), 1));
+      seen.push(await call(one));
+    }
+    return seen.join("; ");
+  } finally {
+    const names = manifests.map(
+      (text) => `${text.includes("kind: Vip") ? "vip" : "pool"}/${/name: ([\w-]+)/.exec(text)?.[1] ?? ""}`,
+    );
+    await ananta(`delete ${names.toReversed().join(" ")}`);
+  }
+}
+
+const neighbour: readonly Check[] = FAMILIES.map((family) => ({
+  title: `A client on the servers' own network, ${family}: each kind of machine answers all its requests`,
+  async run() {
+    const seen: string[] = [];
+    for (const { machine } of KINDS)
+      seen.push(await call({ from: "neighbour", vip: vipOf(machine), family, machine, seenAs: NEIGHBOUR }));
+    return seen.join("; ");
+  },
+}));
+
+const fromOutside = (machine: Machine): readonly Call[] =>
+  FAMILIES.map((family) => ({ from: "client", vip: vipOf(machine), family, machine, seenAs: CLIENT }));
+
+const between = (from: Machine, machine: Machine, seenAs: Addresses): readonly Call[] =>
+  FAMILIES.map((family) => ({ from: from.name, vip: vipOf(machine), family, machine, seenAs }));
+
+const publicBridge: Check = {
+  title: "Containers on one bridge serve the client, and call each other through their public VIPs",
+  run: () =>
+    withObjects(
+      [APP, DATABASE].flatMap((machine) => service(machine.name, vipOf(machine), [machine], true)),
+      [...fromOutside(APP), ...between(APP, DATABASE, vipOf(APP)), ...between(DATABASE, APP, vipOf(DATABASE))],
+    ),
+};
+
+const internalBridge: Check = {
+  title: "A container calls its neighbour on the bridge through an internal VIP",
+  run: () =>
+    withObjects(
+      FAMILIES.flatMap((family) => {
+        const name = `inside-${family.toLowerCase()}`;
+        const rule = `{ name: http, protocol: tcp, port: 80, pool: ${name}, backendPort: 8080 }`;
+        return [
+          pool(name, [addressOf(DATABASE, family)]),
+          vipOnly(name, addressOf(vipOf(DATABASE), family), rule, "  scope: internal\n"),
+        ];
+      }),
+      between(APP, DATABASE, APP),
+    ),
+};
+
+const twoCards: Check = {
+  title: "A server with two cards, whose default route leaves by the other one, serves the client and a neighbour",
+  async run() {
+    const route = await on(TWO_CARDS.name, `ip route get ${CLIENT.ipv4}`);
+    expect(route.includes("dev eth1"), route);
+    const calls = fromOutside(TWO_CARDS);
+    return withObjects(service(TWO_CARDS.name, vipOf(TWO_CARDS), [TWO_CARDS], false), [
+      ...calls,
+      ...calls.map((one) => ({ ...one, from: "neighbour", seenAs: NEIGHBOUR })),
+    ]);
+  },
+};
+
+export const layouts: readonly Check[] = [...neighbour, publicBridge, internalBridge, twoCards];

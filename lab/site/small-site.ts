@@ -1,0 +1,190 @@
+/**
+ * A site that one check builds for itself: a switch with 10.0.0.0/24 and fd00::/64, one Manager, and settings that are
+ * written by hand. It shares nothing with the site of the lab.
+ */
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { program } from "./ananta.js";
+import { CommandError, on, until } from "./commands.js";
+import { namespaces, removeNamespaces } from "./namespaces.js";
+import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
+import { CLIENT, CLIENT_ROUTER, CLUSTER_ID, inFolder, SITE, type Addresses } from "./plan.js";
+import { lastLines, logFile, startProcess } from "./processes.js";
+import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
+import { makeCertificate, startWeb, type Server } from "./services.js";
+
+const READY_SECONDS = 120;
+/** Exit code of `ananta` when it finds something wrong with the site. */
+const UNHEALTHY = 3;
+
+/** Returns the addresses of the server with this number. */
+export const onSwitch = (n: number): Addresses => ({ ipv4: `10.0.0.${n}`, ipv6: `fd00::${n}` });
+export const ROUTER = onSwitch(1);
+/** The Manager runs on the server with these addresses. */
+export const MANAGER = onSwitch(12);
+const MANAGER_API = `${MANAGER.ipv4}:7400`;
+
+/** Returns the setting `routes` of a MUX that speaks BGP and BFD with these routers. */
+export const bgpWith = (routers: readonly Addresses[]): object => ({
+  kind: "bgp",
+  asn: MUX_ASN,
+  bfd: {},
+  routers: routers.map(({ ipv4 }) => ({ address: ipv4, asn: ROUTER_ASN, password: BGP_PASSWORD })),
+});
+
+const ENDED = "ended with exit code";
+/** Runs a command again a second after it has failed, as the units of systemd do. */
+const RESTARTING = ["sh", "-c", `until "$@"; do echo "${ENDED} $?"; sleep 1; done`, "sh"];
+
+export class SmallSite {
+  readonly #name: string;
+  #managerServer = "";
+  /** Number of MUXes and agents that were started. */
+  #followers = 0;
+  readonly #processes: string[] = [];
+
+  private constructor(name: string) {
+    this.#name = name;
+  }
+
+  /** Creates a site with only a switch, runs `check`, and removes the site. */
+  static async run(name: string, check: (site: SmallSite) => Promise<string>): Promise<string> {
+    const site = new SmallSite(name);
+    await site.#remove();
+    try {
+      for (const folder of [name, "logs"]) mkdirSync(inFolder(folder), { recursive: true });
+      await makeCertificate();
+      await makeSwitch(site.server("switch"));
+      return await check(site);
+    } finally {
+      await site.#remove();
+    }
+  }
+
+  /** Returns the name of a server among all servers of the lab. */
+  server(name: string): string {
+    return `${this.#name}-${name}`;
+  }
+
+  card(name: string, card = "eth0"): End {
+    return { server: this.server(name), card };
+  }
+
+  on(name: string, script: string): Promise<string> {
+    return on(this.server(name), script);
+  }
+
+  /** Connects `eth0` of a server to the port of the switch that has its name. */
+  async plugIn(name: string, addresses: Addresses): Promise<void> {
+    await plugIn(this.card("switch", name), this.card(name));
+    await addAddresses({ ...this.card(name), ...addresses });
+  }
+
+  /** Creates a server on the switch. Without gateways it has no default route. */
+  async addServer(name: string, addresses: Addresses, gateways: readonly Addresses[] = []): Promise<void> {
+    await makeServer(this.server(name));
+    await this.plugIn(name, addresses);
+    if (gateways.length > 0) await useGateways(this.server(name), gateways);
+  }
+
+  /** Creates "router" on the switch, and "client" behind it. */
+  async addRouterAndClient(): Promise<void> {
+    await makeRouter(this.server("router"));
+    await this.plugIn("router", ROUTER);
+    await makeServer(this.server("client"));
+    await connect({ ...this.card("router", "client"), ...CLIENT_ROUTER }, { ...this.card("client"), ...CLIENT });
+    await useGateways(this.server("client"), [CLIENT_ROUTER]);
+  }
+
+  /** Starts nginx on a server or container. */
+  startWeb(name: string, addresses: Addresses): Server {
+    const server = { ...addresses, name: this.server(name) };
+    startWeb(server);
+    return server;
+  }
+
+  startManager(name: string): void {
+    this.#managerServer = name;
+    this.#start(name, "manager", {
+      nodeId: 1,
+      dataFolder: inFolder(this.#name, "manager"),
+      bootstrap: true,
+      insecure: true,
+      replicas: [{ nodeId: 1, raftAddress: `${MANAGER.ipv4}:7100`, apiAddress: MANAGER_API }],
+    });
+  }
+
+  startMux(name: string, routes: object, hook = "auto"): void {
+    this.#followers++;
+    this.#start(name, "mux", { name, managers: [MANAGER_API], io: { kind: "xdp", interface: "eth0", hook }, routes });
+  }
+
+  /** Starts the agent of a host with one machine. Without `nic`, that is the server itself. */
+  startAgent(name: string, { ipv4, ipv6 }: Addresses, nic?: string): void {
+    const dips = [ipv4, ipv6].map((address) => ({ address, nic }));
+    this.#followers++;
+    const dataFolder = inFolder(this.#name, name);
+    this.#start(name, "agent", {
+      name,
+      managers: [MANAGER_API],
+      dataFolder,
+      dips,
+      io: { kind: "linux", interface: "eth0" },
+    });
+  }
+
+  /** Applies manifests when all MUXes and agents have joined. */
+  async apply(manifests: readonly string[]): Promise<void> {
+    await until(`${this.#followers} MUXes and hosts at the Manager`, READY_SECONDS, async () => {
+      if (this.#ended().length > 0) return true;
+      const { length } = (await this.#ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
+      return length >= this.#followers;
+    });
+    const [ended] = this.#ended();
+    if (ended !== undefined) throw new Error(`${ended} does not start:\n${lastLines(ended)}`);
+    const file = inFolder(this.#name, "apply.yaml");
+    writeFileSync(file, manifests.join("---"));
+    await this.#ananta(`apply -f ${file}`);
+  }
+
+  /** Returns the names of the processes of Ananta that have ended at least once. */
+  #ended(): readonly string[] {
+    return this.#processes.filter((name) => readFileSync(logFile(name), "utf8").includes(ENDED));
+  }
+
+  /** Returns the problems that `ananta status` names; none if the site is healthy. */
+  async problems(): Promise<readonly string[]> {
+    const output = await this.#ananta(`status -o json || test $? = ${UNHEALTHY}`);
+    const { health, problems } = JSON.parse(output) as {
+      readonly health: string;
+      readonly problems: readonly string[];
+    };
+    return health === "healthy" ? [] : [health, ...problems];
+  }
+
+  async untilHealthy(seconds = READY_SECONDS): Promise<void> {
+    await until("ananta status to be healthy", seconds, async () => {
+      const problems = await this.problems();
+      if (problems.length > 0) throw new CommandError("ananta status", problems.join("\n"), "not healthy");
+      return true;
+    });
+  }
+
+  #ananta(words: string): Promise<string> {
+    return this.on(this.#managerServer, `ANANTA_ENDPOINTS=${MANAGER_API} node ${program("cli")} ${words}`);
+  }
+
+  #start(name: string, role: string, settings: object): void {
+    const file = inFolder(this.#name, `${name}-${role}.json`);
+    writeFileSync(file, JSON.stringify({ clusterId: CLUSTER_ID, ...settings }));
+    const server = this.server(name);
+    const processName = `${server}-${role}`;
+    rmSync(logFile(processName), { force: true });
+    this.#processes.push(processName);
+    startProcess(processName, server, [...RESTARTING, "node", program(role), "--config", file]);
+  }
+
+  async #remove(): Promise<void> {
+    await removeNamespaces((await namespaces()).filter((name) => name.startsWith(`${SITE}-${this.#name}-`)));
+    rmSync(inFolder(this.#name), { recursive: true, force: true });
+  }
+}
