@@ -76,7 +76,7 @@ await runBenchmark({
         atRate.missed += after.missed - before.missed;
       }
     };
-    await withSite(async () => {
+    await withSite("udp", async () => {
       await raiseLevel();
       await dropCopies();
       for (let round = 0; round < rounds; round++) {

@@ -94,18 +94,20 @@ await runBenchmark({
     requests: option("0: without requests", 1, 0, 1),
     bytes: option("0: without throughput", 1, 0, 1),
     pipeline: option("0: without the way that leads all packets through the pipelines", 1, 0, 1),
+    udp: option("0: IP-in-IP instead of the tunnel in UDP", 1, 0, 1),
     upgrade: option("0: without upgrades", 1, 0, 1),
     records: option("1: compare with hosts that keep no records of flows, too", 0, 0, 1),
   },
   run: async (options) => {
     const { rounds, seconds, upgrade, records } = options;
+    const tunnel = options.udp === 1 ? "udp" : "ip-in-ip";
     await expectRoomForSite();
     const programs = measurePrograms(50);
     const [xdp, minimal] = [median(programs.mux), median(programs.minimal)];
     print(`the MUX's XDP program: ${xdp} ns per packet; a minimal encapsulation: ${minimal} ns`);
-    const { measured, recordsRatio, upgradeGapMs } = await withSite(async () => ({
+    const { measured, recordsRatio, upgradeGapMs } = await withSite(tunnel, async () => ({
       measured: await measureWays(options),
-      upgradeGapMs: upgrade === 1 ? await measureUpgrades() : Number.NaN,
+      upgradeGapMs: upgrade === 1 ? await measureUpgrades(tunnel) : Number.NaN,
       recordsRatio: records === 1 ? await compareRecords(rounds, seconds) : null, // last: it changes the ways
     }));
     printTable(measured, rounds, seconds);

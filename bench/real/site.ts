@@ -18,6 +18,8 @@ import { progress } from "../measure/benchmark.js";
 
 export type WayName = "direct" | "kernel" | "pipeline" | "nftables";
 
+export type Tunnel = "udp" | "ip-in-ip";
+
 export interface Way {
   readonly name: WayName;
   readonly title: string;
@@ -97,24 +99,24 @@ export async function expectRoomForSite(): Promise<void> {
 }
 
 /** Makes the site, runs the measurements, and removes it again. */
-export async function withSite<Result>(measure: () => Promise<Result>): Promise<Result> {
+export async function withSite<Result>(tunnel: Tunnel, measure: () => Promise<Result>): Promise<Result> {
   downIfInterrupted();
   try {
     progress("making the site");
-    await makeSite();
+    await makeSite(tunnel);
     return await measure();
   } finally {
     await down();
   }
 }
 
-async function makeSite(): Promise<void> {
+async function makeSite(tunnel: Tunnel): Promise<void> {
   await up(
     { muxes: 2, managers: 1, wiring: "star" },
     {
       machines: MACHINES,
       agents: [1, 2],
-      startMux: (n) => startMux(n, { fast: n === 1 }),
+      startMux: (n) => startMux(n, { fast: n === 1, tunnel }),
       startAgent: (n) => startAgent(n, MACHINES, { fast: n === 1 }),
       manifests: [TENANT, ...[1, 2].flatMap((n) => service(`web${n}`, vipOf(n), [machineOn(n)], false))],
       vip: vipOf(1),

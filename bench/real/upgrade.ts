@@ -9,7 +9,7 @@ import { on, Program, until } from "../../lab/site/commands.js";
 import { stopProcess } from "../../lab/site/processes.js";
 import { nextHops } from "../../lab/site/router.js";
 import { print, progress } from "../measure/benchmark.js";
-import { MACHINES, UPGRADED } from "./site.js";
+import { MACHINES, type Tunnel, UPGRADED } from "./site.js";
 
 const CONNECTIONS = 20;
 /** Time in ms for which connections are watched without an upgrade, and after each one. */
@@ -21,7 +21,7 @@ interface Waits {
 }
 
 /** Returns the longest wait in ms of any connection. Throws if a connection has ended. */
-export async function measureUpgrades(): Promise<number> {
+export async function measureUpgrades(tunnel: Tunnel): Promise<number> {
   // Both MUXes announce the VIP, so that its connections can move to the other one.
   await on("router", `ip route del ${UPGRADED.ipv4}/32 metric 1`);
   const script = resolve("dist", "lab", "programs", "steady-client.js");
@@ -41,7 +41,7 @@ export async function measureUpgrades(): Promise<number> {
     const measured = new Map<string, number>([["no upgrade", idle.longestMs]]);
     for (const [name, start] of [
       ["host1", () => startAgent(1, MACHINES)],
-      ["mux1", () => startMux(1)],
+      ["mux1", () => startMux(1, { tunnel })],
     ] as const) {
       progress(`upgrading ${name}`);
       await stopProcess(name);

@@ -252,7 +252,12 @@ describe("an invalid message is refused, and counted by reason", () => {
     for (let count = 0; count < 2_000; count++, pool.nowMs++) {
       const bytes = new Uint8Array(2 * PEER_MESSAGE_BYTES);
       const numbers = { incarnation: odd(), sequence: odd(), clusterEpoch: odd(), index: odd() };
-      writePeerMessage(bytes, { ...STATUS, from: 3, to: 2, ...numbers }, processMark("boot-2"), peerChannelKey(MASTER));
+      writePeerMessage(
+        bytes,
+        { ...STATUS, from: 3, to: 2, lapse: odd(), knownLapse: odd(), ...numbers },
+        processMark("boot-2"),
+        peerChannelKey(MASTER),
+      );
       const length = random.below(4) === 0 ? random.below(bytes.length) : PEER_MESSAGE_BYTES;
       pool.takes(2, udp(`192.0.2.3:${PEER_PORT}`, `192.0.2.2:${PEER_PORT}`, bytes.subarray(0, length)));
     }
