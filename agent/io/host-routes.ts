@@ -32,6 +32,8 @@ const TABLE_MAX = ROUTES_MAX - 4_096;
 const PAUSE_FACTOR = 20;
 /** Time in ms after which the table is read although no change was announced: the kernel does not announce all. */
 const REREAD_MS = 10_000;
+/** Maximum number of routers that are asked every second. The kernel alone looks after further ones. */
+const WATCHED_MAX = 64;
 const NOWHERE: AddressWords = [0, 0, 0, 0];
 const DEFAULTS = { ipv4: "0.0.0.0/0", ipv6: "::/0" } as const;
 
@@ -130,7 +132,9 @@ export class HostRoutes {
     const facts = view.facts(uplink.index);
     const router = this.#routerOf(family);
     const anywhere: PathQuery = { destination: ELSEWHERE[family], source: facts?.[family][0] };
-    const byUplink: PathQuery = { ...anywhere, interface: uplink.name, router };
+    // With a source, the kernel takes the interface of an IPv6 look-up only as a wish.
+    const bySource: PathQuery = { ...anywhere, interface: uplink.name, router };
+    const byUplink = candidatesOf(bySource, view).hops.length > 0 ? bySource : { ...bySource, source: undefined };
     const isShared = candidatesOf(anywhere, view).hops.some(({ link }) => link.index === uplink.index);
     const queries = router !== undefined ? [byUplink] : isShared ? [anywhere] : [byUplink, anywhere];
     const options = queries
@@ -184,13 +188,14 @@ export class HostRoutes {
     return outer;
   }
 
-  /** (R2) */
+  /** Leaves out silent routers (R2). Watching a router also finds its new hardware address within seconds. */
   #answering(ways: readonly Way[]): readonly Way[] {
-    if (ways.length < 2) return ways;
-    const live = ways.filter(
-      ({ address, link }) =>
-        address === null || this.#follow({ destination: address, interface: link.name }).current.problem === null,
-    );
+    const live = ways.filter(({ address, link }) => {
+      if (address === null) return true;
+      const query = { destination: address, interface: link.name };
+      const isWatched = this.#followed.size < WATCHED_MAX || this.#followed.has(JSON.stringify(query));
+      return !isWatched || this.#follow(query).current.problem === null;
+    });
     return live.length > 0 ? live : ways;
   }
 

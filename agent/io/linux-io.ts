@@ -293,7 +293,7 @@ export class LinuxIo implements PacketIo {
 
   #checkSoon(): void {
     if (this.#next?.isSoon === true) return;
-    this.#checkAfter(Math.min(CHECK_MS / 2, Math.max(SETTLE_MS, this.#checkTookMs * PAUSE_FACTOR)), true);
+    this.#checkAfter(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.#checkTookMs * PAUSE_FACTOR)), true);
   }
 
   #checkAfter(delayMs: number, isSoon: boolean): void {

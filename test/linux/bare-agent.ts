@@ -3,7 +3,7 @@ import type { DipConfig, LinuxIoConfig } from "../../agent/config.js";
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
 import { Health } from "../../agent/health/health.js";
 import { LinuxIo } from "../../agent/io/linux-io.js";
-import type { LogIndex } from "../../core/brands.js";
+import type { IpAddress, LogIndex } from "../../core/brands.js";
 import type { HostItem } from "../../dataplane/host-items.js";
 import { HOST_LINK, PacketBatch } from "../../dataplane/packet-batch.js";
 import { type HookKind, hookKind } from "../../linux/bpf/tc-hook.js";
@@ -19,6 +19,7 @@ export interface BareAgentOptions {
   readonly items: readonly HostItem[];
   readonly hooks?: HookKind;
   readonly log?: Log;
+  readonly addressChanged?: (address: IpAddress) => void;
 }
 
 export class BareAgent {
@@ -31,10 +32,10 @@ export class BareAgent {
   #index = 0;
   #timer: Timer | null = null;
 
-  private constructor({ config, dips, items, hooks = hookKind(), log }: BareAgentOptions) {
+  private constructor({ config, dips, items, hooks = hookKind(), log, ...rest }: BareAgentOptions) {
     this.#clock = env.clock;
     this.#dips = dips;
-    this.io = new LinuxIo({ config, dips, managers: [], clock: env.clock, log: log ?? env.log, hooks });
+    this.io = new LinuxIo({ config, dips, managers: [], clock: env.clock, log: log ?? env.log, hooks, ...rest });
     this.dataplane = createAgentDataplane({
       random: env.random.fork(),
       kernel: this.io.kernel,

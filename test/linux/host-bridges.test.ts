@@ -1,0 +1,176 @@
+/**
+ * Machines on a bridge that call each other, directly and through VIPs. `app` and `db` are DIPs, `other` is not.
+ *
+ *     outside --- eth0, host, br0 --+-- app          as Docker, Podman and libvirt set it up
+ *     outside --- eth0 -- br0, host +-- db, other    as Proxmox does: the bridge is the uplink
+ */
+import { execFileSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { existsSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
+import { removeFromInterfaces } from "../../agent/io/removal.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../core/brands.js";
+import type { HostItem } from "../../dataplane/host-items.js";
+import { HostNetwork } from "../../linux/network/host-network.js";
+import { BareAgent } from "./bare-agent.js";
+import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
+import { ip, isRoot, needsRoot, Network } from "./namespace.js";
+
+const BYTES = new Uint8Array(500_000).fill(7);
+const HASH = createHash("sha256").update(BYTES).digest("hex");
+const PATIENCE = { timeout: 60_000, interval: 20 };
+const NUMBERS = { app: 51, db: 52, other: 53 } as const;
+type Name = keyof typeof NUMBERS;
+const DIP_NAMES = ["app", "db"] as const;
+
+const run = (where: Network, ...commands: readonly string[]): void =>
+  where.run(() => void execFileSync("ip", ["-batch", "-"], { input: commands.join("\n") }));
+
+const vipOf = (name: Name, family: Family): IpAddress =>
+  `${family === "ipv4" ? "203.0.113." : "2001:db8:113::"}${NUMBERS[name]}` as IpAddress;
+
+describe.skipIf(!isRoot).each([
+  { layout: "behind the server", isUplink: false, hooks: "tcx", subnet: { ipv4: "10.5.0.", ipv6: "fd00:5::" } },
+  { layout: "that is the uplink", isUplink: true, hooks: "classic", subnet: { ipv4: "10.9.0.", ipv6: "fd00:9::" } },
+] as const)(`machines on a bridge $layout (${needsRoot})`, ({ isUplink, hooks, subnet }) => {
+  let site: HostSite;
+  let agent: BareAgent;
+  const machines = new Map<Name, Network>();
+  const at = (name: Name): Network => machines.get(name)!;
+  const addressOf = (name: Name, family: Family): IpAddress => `${subnet[family]}${NUMBERS[name]}` as IpAddress;
+  const dips = DIP_NAMES.flatMap((name) => FAMILIES.map((family) => ({ name, family, address: addressOf(name, family) })));
+
+  /** The VIPs are internal addresses, so machines call them with their own. Only `app` has outbound NAT. */
+  const view = (): readonly HostItem[] => [
+    ...items().filter(({ kind }) => kind === "mux" || kind === "site"),
+    ...["10.0.0.0/8", "fd00::/16", "203.0.113.0/24", "2001:db8:113::/48"].map((prefix) => ({ kind: "internal", prefix }) as const),
+    ...dips.flatMap(({ name, family, address }, place): HostItem[] => {
+      const ids = { dipId: (place + 1) as DipId, vipId: (place + 1) as VipId, vip: vipOf(name, family) };
+      const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
+      const outbound: HostItem[] = [{ kind: "outbound", ...ids }, { kind: "range", ...ids, protocol: 6, range: 200 }];
+      return [
+        { kind: "dip", dipId: ids.dipId, address, locator: address, tenant: "default" },
+        { kind: "probe", poolId: (place + 1) as PoolId, dipId: ids.dipId, protocol: "tcp", port: SERVICE, ...times },
+        ...([6, 17] as const).map((protocol) => ({ kind: "endpoint", ...ids, protocol, port: 80, dipPort: SERVICE }) as const),
+        ...(name === "app" ? outbound : []),
+      ];
+    }),
+  ];
+
+  /** Connects a machine to the bridge. Its gateway is the router if that is on the bridge, else the server. */
+  function plug(name: Name): void {
+    ip("link", "add", name, "up", "master", "br0", "type", "veth", "peer", "name", "far");
+    at(name).take("far");
+    // The outside is router and MUX in one, and would advise the machines to send packets for VIPs to each other.
+    for (const setting of ["ipv4/conf/all", "ipv4/conf/far", "ipv6/conf/far"])
+      at(name).run(() => writeFileSync(`/proc/sys/net/${setting}/accept_redirects`, "0"));
+    run(
+      at(name),
+      "link set far name eth0",
+      `link set eth0 address 02:00:00:00:00:${NUMBERS[name]} up`,
+      `addr add ${addressOf(name, "ipv4")}/24 dev eth0`,
+      `addr add ${addressOf(name, "ipv6")}/64 dev eth0 nodad`,
+      ...FAMILIES.map((family) => `route add default via ${subnet[family]}1`),
+    );
+  }
+
+  beforeAll(async () => {
+    HostNetwork.shared.close(); // it belongs to the network namespace of the layout before
+    site = new HostSite();
+    run(site.host, "link add br0 address 02:00:00:00:00:99 up type bridge mcast_snooping 0");
+    for (const name of ["iptables", "ip6tables"].map((table) => `/proc/sys/net/bridge/bridge-nf-call-${table}`))
+      if (existsSync(name)) writeFileSync(name, "1");
+    // Connections are tracked. A strict firewall also drops bridged packets that belong to none.
+    const rule = `ct state invalid ${isUplink ? "accept" : "drop"}`;
+    execFileSync("nft", [`add table inet host { chain forward { type filter hook forward priority 0; ${rule}; }; }`]);
+    if (isUplink) run(site.host, "addr flush dev eth0", "link set eth0 master br0");
+    const own = isUplink ? 2 : 1;
+    run(site.host, `addr add ${subnet.ipv4}${own}/24 dev br0`, `addr add ${subnet.ipv6}${own}/64 dev br0 nodad`);
+    if (isUplink) run(site.host, "route replace default via 10.9.0.1", "route replace default via fd00:9::1");
+    else run(site.outside, "route add 10.5.0.0/24 via 10.9.0.2", "route add fd00:5::/64 via fd00:9::2");
+    for (const name of Object.keys(NUMBERS) as Name[]) {
+      machines.set(name, Network.create());
+      plug(name);
+      await site.serve(at(name), { ipv4: addressOf(name, "ipv4"), ipv6: addressOf(name, "ipv6") });
+    }
+    for (const { name, family, address } of dips) {
+      site.lead(vipOf(name, family), address);
+      // A MUX sends tunnel packets to the hardware address of a machine in its subnet.
+      if (isUplink) run(site.outside, `route add ${vipOf(name, family)} via ${address} src ${CLIENT[family]} mtu 1500`);
+    }
+    await site.serve(site.outside, CLIENT);
+    agent = await BareAgent.start({
+      config: { ...CONFIG, interface: isUplink ? "br0" : "eth0" },
+      dips: dips.map(({ address }) => ({ tenant: "default", address, locator: address, nic: "br0" })),
+      items: view(),
+      hooks,
+    });
+  });
+  afterAll(() => {
+    agent.stop();
+    site.close();
+    for (const network of machines.values()) network.close();
+  });
+
+  describe.each(FAMILIES)("%s", (family) => {
+    it("answer clients through their VIPs", async () => {
+      const call = await site.call(site.outside, vipOf("db", family), 80);
+      expect(call.peer.address).toBe(CLIENT[family]);
+      expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+      expect(await site.ask(site.outside, vipOf("db", family), 80)).toBe(CLIENT[family]);
+    });
+
+    it.each(["app", "other"] as const)("see the address of their neighbour %s that calls a VIP", async (name) => {
+      const call = await site.call(at(name), vipOf("db", family), 80);
+      expect(call.peer.address).toBe(addressOf(name, family));
+      expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+      expect(await site.ask(at(name), vipOf("db", family), 80)).toBe(addressOf(name, family));
+    });
+
+    it("are reached through a VIP by their own server", async () => {
+      const call = await site.call(site.host, vipOf("db", family), 80);
+      expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+    });
+
+    it("call each other directly as without an agent", async () => {
+      const call = await site.call(at("app"), addressOf("db", family), SERVICE);
+      expect(call.peer.address).toBe(addressOf("app", family));
+      expect(await site.ask(at("db"), addressOf("other", family), SERVICE)).toBe(addressOf("db", family));
+    });
+
+    it("reach the outside with outbound NAT", async () => {
+      expect((await site.call(at("app"), CLIENT[family], SERVICE)).peer.address).toBe(vipOf("app", family));
+    });
+  });
+
+  it("keep a connection through a VIP when the neighbour calls them directly from the same port", async () => {
+    const from = (host: string, port: number) => at("app").open(() => connect({ host, port, localPort: 21_000 }));
+    const first = await from(vipOf("db", "ipv4"), 80);
+    await once(first, "connect");
+    const call = new Call(first);
+    await call.greet();
+    const second = (await from(addressOf("db", "ipv4"), SERVICE)).on("error", () => undefined);
+    expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+    for (const socket of [first, second]) socket.destroy();
+  });
+
+  it("pass their health probes", async () => {
+    await vi.waitFor(() => {
+      expect(agent.health.states().map(({ healthy }) => healthy)).toEqual(dips.map(() => true));
+    }, PATIENCE);
+  });
+
+  it("are served at a new port, as after a restart of their container", async () => {
+    ip("link", "del", "db");
+    plug("db");
+    expect((await site.call(at("app"), vipOf("db", "ipv4"), 80)).peer.address).toBe(addressOf("app", "ipv4"));
+  });
+
+  it("have no programs at their ports after --remove", () => {
+    agent.kill();
+    expect(removeFromInterfaces()).toContain("tc programs for a bridge at db");
+    expect(removeFromInterfaces()).toEqual([]);
+  });
+});
