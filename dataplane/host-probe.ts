@@ -4,16 +4,20 @@
  *
  *     MUX --probe--> host --answer--> MUX
  *                    host --farewell--> MUX       its agent ends in order and will soon be back
+ *                    host --member down--> MUX    only if the probe asks for that
  *
  * The message is a UDP packet from and to `HOST_PROBE_ADDRESS`, which no machine has. Numbers are big-endian:
  *
  *     0  4  "AHP1"
- *     4  4  kind: 1 probe, 2 answer, 3 farewell
+ *     4  4  kind: 1 probe, 2 answer, 3 farewell, 4 member down
  *     8  4  id of the host, as the MUX knows it
  *    12  4  sequence of the probe, modulo 2^32
  *    16  8  random number of the MUX's process: only a receiver of the probe can answer it
  *    24  8  mark of the agent's process: first 8 bytes of its boot id
  *           in a probe, byte 24 says how hosts are to send to each other: 0 IP-in-IP, 1 UDP, 2 not known yet
+ *           and byte 25 is 1 if the MUX has no Manager, and asks for the members that are down
+ *
+ * "Member down" has the id of the pool at byte 12, and that of the DIP at byte 24.
  *
  * An answer repeats bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of build 0.1.0 drops
  * probes. The boot ids of all others end with `BOOT_ID_END`, so that the Managers can tell a dead host from such an
@@ -46,6 +50,7 @@ export const HOST_PROBE_PORT = 46_804;
 export const HOST_PROBE = 1;
 export const HOST_ANSWER = 2;
 export const HOST_FAREWELL = 3;
+export const HOST_MEMBER_DOWN = 4;
 
 export const PROCESS_MARK_BYTES = 8;
 export const HOST_PROBE_BYTES = 32;
@@ -53,7 +58,7 @@ const MAGIC = 0x41485031; // "AHP1"
 const PACKET_BYTES = IPV4_HEADER_BYTES + UDP_HEADER_BYTES + HOST_PROBE_BYTES;
 
 export interface HostProbeMessage {
-  readonly kind: typeof HOST_PROBE | typeof HOST_ANSWER | typeof HOST_FAREWELL;
+  readonly kind: typeof HOST_PROBE | typeof HOST_ANSWER | typeof HOST_FAREWELL | typeof HOST_MEMBER_DOWN;
   readonly hostId: number;
   readonly sequence: number;
   /** Marks of `PROCESS_MARK_BYTES` each. */
@@ -76,14 +81,34 @@ export const processMark = (bootId: string): Uint8Array =>
 const FORMAT_CODES = [IP_IN_IP, GRE_IN_UDP, null] as const;
 
 /** Returns the `agentMark` of a probe that names the format in which hosts are to send to each other. */
-export function markOfProbe(amongHosts: TunnelFormat | null): Uint8Array {
+export function markOfProbe(amongHosts: TunnelFormat | null, wantsMembers = false): Uint8Array {
   const mark = new Uint8Array(PROCESS_MARK_BYTES);
   mark[0] = FORMAT_CODES.indexOf(amongHosts);
+  mark[1] = wantsMembers ? 1 : 0;
   return mark;
 }
 
 export const formatAmongHosts = (probe: HostProbeMessage): TunnelFormat | null =>
   FORMAT_CODES[probe.agentMark[0] ?? 0] ?? null;
+
+export const asksForMembers = (probe: HostProbeMessage): boolean => probe.agentMark[1] === 1;
+
+export interface PoolMember {
+  readonly poolId: number;
+  readonly dipId: number;
+}
+
+/** Returns the message that follows the answer to `probe` for a member that fails its health probes. */
+export function memberDownMessage(probe: HostProbeMessage, { poolId, dipId }: PoolMember): HostProbeMessage {
+  const agentMark = new Uint8Array(PROCESS_MARK_BYTES);
+  new DataView(agentMark.buffer).setUint32(0, dipId);
+  return { ...probe, kind: HOST_MEMBER_DOWN, sequence: poolId, agentMark };
+}
+
+export const memberOf = ({ sequence, agentMark }: HostProbeMessage): PoolMember => ({
+  poolId: sequence,
+  dipId: new DataView(agentMark.buffer, agentMark.byteOffset).getUint32(0),
+});
 
 const tunnel = new TunnelWriter();
 const outer = createPacketHeader();
@@ -124,7 +149,10 @@ export function readHostProbe(arena: Uint8Array, at: number, bytes: number): Hos
   if (bytes !== HOST_PROBE_BYTES) return null;
   const view = new DataView(arena.buffer, arena.byteOffset + at, bytes);
   const kind = view.getUint32(4);
-  if (view.getUint32(0) !== MAGIC || (kind !== HOST_PROBE && kind !== HOST_ANSWER && kind !== HOST_FAREWELL))
+  if (
+    view.getUint32(0) !== MAGIC ||
+    (kind !== HOST_PROBE && kind !== HOST_ANSWER && kind !== HOST_FAREWELL && kind !== HOST_MEMBER_DOWN)
+  )
     return null;
   return {
     kind,

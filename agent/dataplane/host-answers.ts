@@ -5,12 +5,15 @@
 import { DROP } from "../../dataplane/drop-reasons.js";
 import {
   appendHostProbe,
+  asksForMembers,
   formatAmongHosts,
   HOST_ANSWER,
   HOST_FAREWELL,
   HOST_PROBE,
   HOST_PROBE_PORT,
   type HostProbeMessage,
+  memberDownMessage,
+  type PoolMember,
   PROCESS_MARK_BYTES,
   readHostProbe,
 } from "../../dataplane/host-probe.js";
@@ -20,13 +23,16 @@ import { formatOf, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
 import { FROM_MUX, type HostPacket } from "./host-packet.js";
 import { DONE, type Verdict } from "./verdict.js";
 
-/** Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, usually every 5 s. */
+/** Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, every second or more often. */
 const PROBER_MS = 15_000;
 const PROBERS_MAX = 256;
 /** Time in ms for which one MUX that asks for IP-in-IP overrules the others: longer than its pauses between probes. */
 const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
+/** Minimum interval in ms at which a MUX without Managers is told the members that are down, and their maximum number. */
+const MEMBERS_MS = 800;
+const MEMBERS_MAX = 64;
 
 interface Prober {
   readonly probe: HostProbeMessage;
@@ -34,6 +40,8 @@ interface Prober {
   readonly mux: Int32Array;
   readonly format: TunnelFormat;
   readonly atMs: number;
+  /** Time in ms at which it was last told the members that are down. */
+  readonly toldAtMs: number;
 }
 
 export class HostAnswers {
@@ -47,7 +55,13 @@ export class HostAnswers {
   /** Time in ms at which a MUX last asked for IP-in-IP between hosts. */
   #ipInIpAtMs = -Infinity;
 
-  constructor(agentMark: Uint8Array = new Uint8Array(PROCESS_MARK_BYTES)) {
+  readonly #downMembers: () => readonly PoolMember[];
+
+  constructor(
+    agentMark: Uint8Array = new Uint8Array(PROCESS_MARK_BYTES),
+    downMembers: () => readonly PoolMember[] = () => [],
+  ) {
+    this.#downMembers = downMembers;
     this.agentMark = agentMark;
   }
 
@@ -76,9 +90,11 @@ export class HostAnswers {
     const mux = Int32Array.of(outer.source0, outer.source1, outer.source2, outer.source3);
     const own = Int32Array.of(outer.destination0, outer.destination1, outer.destination2, outer.destination3);
     const key = probe.muxMark.join();
+    const toldAtMs = this.#probers.get(key)?.toldAtMs ?? -Infinity;
+    const tells = asksForMembers(probe) && nowMs - toldAtMs >= MEMBERS_MS;
     this.#probers.delete(key);
     const format = formatOf(outer);
-    this.#probers.set(key, { probe, own, mux, format, atMs: nowMs });
+    this.#probers.set(key, { probe, own, mux, format, atMs: nowMs, toldAtMs: tells ? nowMs : toldAtMs });
     this.#followFormat(formatAmongHosts(probe), nowMs);
     const [oldest] = this.#probers.keys();
     if (this.#probers.size > PROBERS_MAX && oldest !== undefined) this.#probers.delete(oldest);
@@ -86,6 +102,8 @@ export class HostAnswers {
     const isSent = appendHostProbe(out, { ...probe, kind: HOST_ANSWER, agentMark: this.agentMark }, own, mux, format);
     if (!isSent) return DROP.output_full;
     this.#answered++;
+    for (const member of tells ? this.#downMembers().slice(0, MEMBERS_MAX) : [])
+      appendHostProbe(out, memberDownMessage(probe, member), own, mux, format);
     return DONE;
   }
 

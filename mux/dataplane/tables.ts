@@ -12,6 +12,7 @@ import { muxStoreKey, muxStoreKeyOf, type MuxChange, type MuxItem } from "../../
 import { ProjectionStore, type PlanStep } from "../../dataplane/projection-store.js";
 import { NOT_FOUND } from "../../dataplane/word-index.js";
 import { addressWords, isIpv4Words } from "../../packet/address-words.js";
+import { type Avoided, AvoidedMembers } from "./avoided-members.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipTable } from "./dip-table.js";
 import type { FlowTable } from "./flow-table.js";
@@ -56,6 +57,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly #kernel: KernelTables | null;
   readonly #flows: Pick<FlowTable, "idleClass">;
   readonly #store = new ProjectionStore<MuxItem>(muxStoreKey, muxStoreKeyOf);
+  readonly #avoided = new AvoidedMembers((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
   #index = 0 as LogIndex;
   #generation = 0;
 
@@ -88,10 +90,19 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     // Removals come first, because a VIP's address may pass to another VIP within one delta.
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { before, after } of steps) if (after !== null) this.#put(after, before);
+    if (!this.#avoided.isEmpty && steps.some(({ after }) => after?.kind === "dip")) this.avoid(this.#avoided.avoided);
     this.#store.commit(steps);
     this.#index = index;
     this.#generation++;
     return "in-force";
+  }
+
+  /** Sets the members that get no new flows although the Managers have not taken them out. */
+  avoid(avoided: Avoided): void {
+    this.#avoided.avoided = avoided;
+    const pools = this.#avoided.outdated();
+    if (pools.length > 0) this.beforeChange();
+    for (const pool of pools) this.#put(pool, null);
   }
 
   /**
@@ -154,6 +165,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "pool":
         this.members.takePool(before, after?.kind === "pool" ? after : null);
         if (after !== null) return;
+        this.#avoided.remove(before.poolId);
         this.balancer?.removePool(before.poolId);
         this.pools.remove(before.poolId);
         return;
@@ -196,8 +208,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.nats.put(item.vipId, item.protocol, item.port, item.dipId);
         return;
       case "pool":
-        this.members.putPool(item, this.dips);
-        const pool = this.pools.put(item, this.members);
+        const stored = this.#avoided.put(item);
+        this.members.putPool(stored, this.dips);
+        const pool = this.pools.put(stored, this.members);
         this.balancer?.putPool(pool);
         this.endsGeneration++;
         return;

@@ -6,8 +6,9 @@
  *     answers and farewells <-- in
  *     report() --> Managers: who answers this MUX, who does not
  *
- * Two MUXes judge each host. With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 / 5 = 1,400 probes of 80 bytes
- * per second (0.9 Mbit/s) and receives as many answers. A host answers 11 probes per second.
+ * Two MUXes judge each host for the Managers. The others probe it less often, to avoid it by themselves if it dies
+ * (`avoidance.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
+ * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Twins add a fifth.
  *
  * A host that is silent here may be reachable from elsewhere. The report therefore says whether this MUX hears any host
  * at all (`hearsOthers`). While hosts are silent and none has answered lately, the MUX probes more of the others.
@@ -17,18 +18,21 @@ import {
   appendHostProbe,
   HOST_ANSWER,
   HOST_FAREWELL,
+  HOST_MEMBER_DOWN,
   HOST_PROBE,
   HOST_PROBE_BYTES,
   hostProbeAt,
   hostProbeFormat,
   markOfProbe,
+  memberOf,
   readHostProbe,
 } from "../../dataplane/host-probe.js";
 import type { MuxPeerItem } from "../../dataplane/mux-items.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { probingMuxes } from "../../dataplane/probing-muxes.js";
-import { isIpv4Words } from "../../packet/address-words.js";
+import { addressWords, isIpv4Words } from "../../packet/address-words.js";
 import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../packet/tunnel.js";
+import { Avoidance, type AvoidanceOptions } from "./avoidance.js";
 import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";
 import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.js";
@@ -74,6 +78,8 @@ export interface HostProbesOptions {
   readonly mark: Uint8Array;
   /** `use` gets the formats of the tunnel at the start, and when they change. Default: IP-in-IP. */
   readonly tunnel?: { readonly setting: TunnelSetting; use(plan: TunnelPlan): void };
+  /** Default: this MUX avoids nobody by itself. */
+  readonly avoidance?: AvoidanceOptions;
 }
 
 export interface HostReport {
@@ -95,11 +101,16 @@ export interface HostsReport {
 export class HostProbes {
   /** Called when the verdict on a host changes. */
   onChange: () => void = () => undefined;
+  /** False while no Manager renews this MUX's lease. Agents are then asked for the health of their members. */
+  hasManagers = true;
   readonly #options: HostProbesOptions;
+  readonly #avoidance: Avoidance | null;
   readonly #hosts = new Map<number, ProbedHost>();
   #dipsGeneration = -1;
   #peersGeneration = -1;
   #isMember = false;
+  /** True if the pool has this MUX's address, perhaps from an earlier process. Hosts answer it then. */
+  #isAddressListed = false;
   #heardAtMs = -Infinity;
   /** Hosts that are probed in addition to those that are due. */
   #references: Iterator<ProbedHost> = [].values();
@@ -111,6 +122,7 @@ export class HostProbes {
 
   constructor(options: HostProbesOptions) {
     this.#options = options;
+    this.#avoidance = options.avoidance === undefined ? null : new Avoidance(options.avoidance);
     this.#setting = options.tunnel?.setting ?? "ip-in-ip";
     this.#plan = planTunnels(this.#setting, []);
     options.tunnel?.use(this.#plan);
@@ -134,7 +146,7 @@ export class HostProbes {
   tick(nowMs: number, out: PacketBatch): boolean {
     this.#follow(nowMs);
     this.#updatePlan();
-    if (!this.#isMember) return true; // no host would answer
+    if (!this.#isMember && (this.hasManagers || !this.#isAddressListed)) return true; // no host would answer
     let isChanged = false;
     let isSuspicious = false;
     let hasRoom = true;
@@ -149,6 +161,7 @@ export class HostProbes {
     }
     if (hasRoom && isSuspicious && nowMs - this.#heardAtMs > REACH_MS / 2) this.#probeOthers(out);
     if (isChanged) this.onChange();
+    if (hasRoom) this.#avoidance?.tick(this.#hosts.values(), this.hasManagers, nowMs);
     return hasRoom;
   }
 
@@ -199,11 +212,11 @@ export class HostProbes {
     const source = isIpv4Words(to[0]!, to[1]!, to[2]!) ? from.ipv4 : from.ipv6; // four words
     if (source === null) return; // never happens: such locators are not stored
     const { hostId, nextSequence: sequence } = host;
-    const agentMark = markOfProbe(this.#plan.amongHosts);
+    const agentMark = markOfProbe(this.#plan.amongHosts, !this.hasManagers);
     const probe = { kind: HOST_PROBE, hostId, sequence, muxMark: mark, agentMark } as const;
     const format = this.#formatTo(host);
     if (!appendHostProbe(out, probe, source, to, format)) return;
-    const wantsTwin = this.#setting === "auto" && (!host.isOurs || host.isSuspect || host.tunnel.wantsTwin(sequence));
+    const wantsTwin = this.#setting === "auto" && (host.isSuspect || host.tunnel.wantsTwin(sequence));
     const hasTwin = wantsTwin && appendHostProbe(out, probe, source, to, otherFormat(format));
     host.probed();
     host.tunnel.probed(hasTwin);
@@ -247,6 +260,10 @@ export class HostProbes {
     if (host === undefined) return;
     const mark = hex(message.agentMark);
     if (message.kind === HOST_FAREWELL) host.farewell(mark, nowMs);
+    if (message.kind === HOST_MEMBER_DOWN) {
+      const { poolId, dipId } = memberOf(message);
+      this.#avoidance?.memberIsDown(host.hostId, poolId, dipId, nowMs);
+    }
     if (message.kind !== HOST_ANSWER) return;
     this.#answers++;
     this.#heardAtMs = nowMs;
@@ -273,6 +290,7 @@ export class HostProbes {
     const muxIds = members.map(({ muxId }) => muxId);
     const self = members.find((member) => member.bootId === bootId)?.muxId ?? 0;
     this.#isMember = self !== 0;
+    this.#isAddressListed = members.some(({ address }) => addressWords(address)?.[3] === this.#options.from.ipv4[3]);
     for (const host of this.#hosts.values()) {
       const isOurs = probingMuxes(host.hostId, muxIds).includes(self);
       if (isOurs && !host.isOurs) host.nextAtMs = nowMs;

@@ -23,8 +23,8 @@ export const SUSPECT_ROUND_MS = 100;
 const UNKNOWN_ROUND_MS = 1_000;
 /** The first 10 probes (H2). In their 2 s a host learns the address of a new MUX. */
 const FIRST_BITS = 0b11_1111_1111;
-/** Interval of probes in ms from a MUX that does not judge the host. If it has to later, it already knows the host. */
-const SPARE_ROUND_MS = 5_000;
+/** Interval of probes in ms from a MUX that does not judge the host for the Managers, while all or none are answered. */
+const SPARE_ROUND_MS = 1_000;
 /** Time in ms in which the successor of an agent that ended in order must answer. */
 export const FAREWELL_MS = 10_000;
 
@@ -56,6 +56,8 @@ export class ProbedHost {
   nextAtMs = 0;
   /** Time of the last answer in ms; -Infinity: none. */
   heardAtMs = -Infinity;
+  /** Time in ms of the first round since that answer; Infinity: there was none. */
+  unansweredSinceMs = Infinity;
   /** Marks of the agent processes that have answered, as hex digits; newest first. */
   marks: readonly string[] = [];
   /** Sequence number of the newest probe. */
@@ -89,11 +91,15 @@ export class ProbedHost {
     if (nowMs >= this.#farewellUntilMs) this.#judge(nowMs); // (H3)
     // All probes lost: the host is off, perhaps for days.
     const isSettled = this.#answers === ALL || this.#answers === 0;
-    const isNew = !this.isKnown && this.#verdict === "good"; // the first answer tells the format of the tunnel
-    if (!this.isOurs) this.nextAtMs = nowMs + (isNew ? ROUND_MS : SPARE_ROUND_MS);
-    else if (!this.isKnown) this.nextAtMs = nowMs + (this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS);
-    else this.nextAtMs = nowMs + (isSettled ? ROUND_MS : SUSPECT_ROUND_MS);
-    return this.isOurs && this.isKnown && !isSettled ? 2 : 1;
+    this.unansweredSinceMs = Math.min(this.unansweredSinceMs, nowMs);
+    const isInDoubt = this.isKnown && !isSettled;
+    this.nextAtMs = nowMs + (isInDoubt ? SUSPECT_ROUND_MS : this.#roundMs);
+    return isInDoubt ? 2 : 1;
+  }
+
+  get #roundMs(): number {
+    if (this.isKnown) return this.isOurs ? ROUND_MS : SPARE_ROUND_MS;
+    return this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS; // the first answer tells the format of the tunnel
   }
 
   /** Sequence number of the next probe. */
@@ -115,6 +121,8 @@ export class ProbedHost {
 
   answered(sequence: number, mark: string, nowMs: number): void {
     this.heardAtMs = nowMs;
+    this.unansweredSinceMs = Infinity;
+    if (this.#verdict !== "good") this.nextAtMs = Math.min(this.nextAtMs, nowMs + SUSPECT_ROUND_MS);
     if (this.marks[0] !== mark) {
       this.marks = [mark, ...this.marks.filter((other) => other !== mark)].slice(0, MARKS_MAX);
       this.#forgetLosses();

@@ -1,0 +1,80 @@
+/** MUXes avoid dead hosts and members by themselves while no Manager runs. Two of the three judge each host. */
+import { afterEach, describe, expect, it } from "vitest";
+import type { IpAddress } from "../../core/brands.js";
+import { IdentityServer } from "../../fabric/endpoints/identity-server.js";
+import { BACKEND_PORT } from "../../fabric/site.js";
+import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+
+const VIP = "203.0.113.10";
+const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
+/** The built-in network is patient for 4 s, and the third MUX probes once a second. */
+const AVOIDED_MS = 5_500;
+
+let site: WholeSite;
+afterEach(async () => {
+  site.world.heal();
+  await site.stop();
+});
+
+async function start(name: string, pool: Record<string, unknown> = {}): Promise<void> {
+  site = await WholeSite.start(
+    { name: `without Managers: ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 3 },
+    poolObject("web", DIPS, pool),
+    vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
+  );
+  await site.advance(3_000);
+  for (const { nodeId } of site.managers.replicas) site.managers.kill(nodeId);
+}
+
+/** DIPs that get new connections. All MUXes must choose the same one for each connection. */
+function serving(): readonly string[] {
+  const flow = { protocol: 6, source: "198.51.100.1" as IpAddress, destination: VIP as IpAddress, destinationPort: 80 };
+  const [first = [], ...others] = site.muxes.map(({ dataplane }) =>
+    Array.from(
+      { length: 100 },
+      (_, n) => dataplane.explain({ ...flow, sourcePort: 2_000 + n }, { nowMs: site.nowMs }).locator ?? "dropped",
+    ),
+  );
+  for (const other of others) expect(other).toEqual(first);
+  return [...new Set(first)].sort();
+}
+
+describe("without any Manager", () => {
+  it.each(["failOpen", "drop"])("all MUXes avoid a host that is cut off, until it is back (%s)", async (allDown) => {
+    await start(allDown, { allDown });
+    site.world.cut("fabric", "host-2");
+    await site.advance(AVOIDED_MS);
+    expect(serving()).toEqual([DIPS[0], DIPS[2]]);
+    site.world.heal();
+    await site.advance(2_000);
+    expect(serving()).toEqual(DIPS);
+  });
+
+  it("a pool whose hosts all fall silent keeps all its members", async () => {
+    await start("all silent", { allDown: "drop" });
+    for (const host of [1, 2, 3]) site.world.pause(`host-${host}`);
+    await site.advance(AVOIDED_MS);
+    expect(serving()).toEqual(DIPS);
+    site.world.resume("host-3");
+    await site.advance(2_000);
+    expect(serving()).toEqual([DIPS[2]]);
+    for (const host of [1, 2]) site.world.resume(`host-${host}`);
+  });
+
+  it("all MUXes avoid a member whose agent finds it down", async () => {
+    const probe = {
+      protocol: "tcp",
+      intervalSeconds: 1,
+      timeoutSeconds: 1,
+      healthyThreshold: 1,
+      unhealthyThreshold: 2,
+    };
+    await start("member", { probe: { ...probe, port: BACKEND_PORT } });
+    site.machine(1).unlisten(BACKEND_PORT);
+    await site.advance(5_000);
+    expect(serving()).toEqual([DIPS[1], DIPS[2]]);
+    site.machine(1).listen(BACKEND_PORT, new IdentityServer());
+    await site.advance(6_000);
+    expect(serving()).toEqual(DIPS);
+  });
+});
