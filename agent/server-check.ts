@@ -2,32 +2,40 @@
 import {
   capabilityFinding,
   interfaceFinding,
+  ipFinding,
   kernelFinding,
   libraryFinding,
   mtuFinding,
   offloadFinding,
   reversePathFinding,
+  tunFinding,
 } from "../linux/check/checks.js";
-import type { Finding } from "../linux/check/finding.js";
-import type { Server } from "../linux/check/server.js";
-import type { DipConfig, LinuxIoConfig } from "./config.js";
+import { dataFolderFinding } from "../linux/check/rehearsal.js";
+import type { ServerUse } from "../linux/server-process.js";
+import type { AgentConfig } from "./config.js";
 
 export const AGENT_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_SYS_ADMIN"];
 
-/** Returns the findings that need no answers of other servers. */
-export function checkServer(
-  io: LinuxIoConfig,
-  dips: readonly DipConfig[],
-  { facts, link, driver, hasDefaultRoute }: Server,
-): readonly Finding[] {
-  return [
-    libraryFinding(facts),
-    capabilityFinding(facts, { needed: AGENT_CAPABILITIES, program: "ananta-agent" }),
-    kernelFinding(facts, false),
-    interfaceFinding(link, driver, false),
-    mtuFinding(link, io.mtuBytes),
-    offloadFinding(link, driver, false),
-    // Packets of clients pass the kernel's own network stack only if the server itself is a DIP.
-    ...(dips.some(({ nic }) => nic === null) ? [reversePathFinding(facts, link.name, hasDefaultRoute)] : []),
-  ];
+/** Returns what an agent with this configuration uses of its server; null: it uses the built-in fabric. */
+export function serverUse({ io, dips, managers, dataFolder }: AgentConfig): ServerUse | null {
+  if (io.kind === "fabric") return null;
+  const servesItself = dips.some(({ nic }) => nic === null);
+  return {
+    uplink: io,
+    managers,
+    judge: ({ facts, link, driver, hasDefaultRoute }) => [
+      libraryFinding(facts),
+      capabilityFinding(facts, { needed: AGENT_CAPABILITIES, program: "ananta-agent" }),
+      kernelFinding(facts, false),
+      interfaceFinding(link, driver),
+      mtuFinding(link, io.mtuBytes),
+      offloadFinding(link, driver, false),
+      // Packets of clients pass the kernel's own network stack only if the server itself is a DIP.
+      ...(servesItself ? [reversePathFinding(facts, link.name, hasDefaultRoute)] : []),
+      tunFinding(facts),
+      ipFinding(facts),
+      dataFolderFinding(dataFolder),
+    ],
+    loadPrograms: async () => (await import("./io/load-programs.js")).loadPrograms(io, dips),
+  };
 }

@@ -22,6 +22,18 @@ export async function claimServer(role: string): Promise<() => void> {
   );
 }
 
+/** Returns true if a process of this role runs. It takes no claim, so it cannot keep one from starting. */
+export function isRunning(role: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(`\0${role}`, () => {
+      socket.destroy();
+      resolve(true);
+    });
+    // EAGAIN: the process hangs, and its queue of connections is full
+    socket.on("error", ({ code }: NodeJS.ErrnoException) => resolve(code === "EAGAIN"));
+  });
+}
+
 function listen(path: string): Promise<Server | null> {
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => {

@@ -2,10 +2,11 @@
  * Common start of MUX and Host Agent, before their component exists: the options `--check` and `--remove`, the
  * settings, and the server's interface.
  */
+import { AnantaError } from "../core/errors.js";
 import { createNodeEnv, type NodeEnv } from "../runtime/node/env.js";
 import type { LogLevel } from "../runtime/node/log.js";
 import { mayListenBeyondLoopback, type TlsSettings } from "../runtime/node/tls/settings.js";
-import { settingsWords } from "./check/command.js";
+import { printFindings, printRemoval, serverCommand } from "./check/command.js";
 import { loadServerProcess, type ServerProcess } from "./load.js";
 import type { Removal } from "./removal.js";
 import type { ServerPlace, ServerUse } from "./server-process.js";
@@ -16,7 +17,12 @@ interface RoleSettings extends TlsSettings {
   readonly logLevel: LogLevel;
 }
 
-export interface Role<Settings extends RoleSettings, Config extends { readonly name: string }> {
+interface RoleConfig {
+  readonly name: string;
+  readonly opsAddress: string | null;
+}
+
+export interface Role<Settings extends RoleSettings, Config extends RoleConfig> {
   /** Name of the program: "ananta-mux". */
   readonly name: string;
   /** Reads the settings from command-line arguments, environment and file. */
@@ -40,29 +46,48 @@ export interface RoleProcess<Config> {
   readonly resolveAgain: () => Config;
 }
 
+const NO_LOG = { write: (): void => undefined };
 const NO_PLACE: ServerPlace = { ready: () => [], leave: () => undefined };
 
 /**
  * Resolves when the component can be created. With `--check` or `--remove` it runs the command and ends the process.
  */
-export async function startRole<Settings extends RoleSettings, Config extends { readonly name: string }>(
+export async function startRole<Settings extends RoleSettings, Config extends RoleConfig>(
   role: Role<Settings, Config>,
 ): Promise<RoleProcess<Config>> {
   const { name, read, resolve, useOf, removals } = role;
-  const use = (words: readonly string[], server: ServerProcess | null): ServerUse | null =>
-    useOf(resolve(read(words), server));
-  const words = await settingsWords(process.argv.slice(2), { name, removals, use });
+  const { kind, isJson, settings: words } = serverCommand(process.argv.slice(2));
+  if (kind === "remove") {
+    const server = await loadServerProcess();
+    await server.checkStopped(name);
+    process.exit(await printRemoval(removals(server), isJson));
+  }
   const settings = read(words);
   const { insecure, logLevel } = settings;
+  const mayListenBeyond = mayListenBeyondLoopback(settings);
   const server = settings.io.kind === "fabric" ? null : await loadServerProcess();
-  const config = resolve(settings, server);
-  const env = createNodeEnv({ name: config.name, logLevel, insecure, tls: settings });
-  const used = useOf(config);
-  const place = used === null ? undefined : await server?.occupyServer(name, used, env.log);
+  /** The steps of a start that change nothing. They read the interface, passwords and certificates. */
+  const prepare = (): { config: Config; env: NodeEnv; use: ServerUse | null } => {
+    const config = resolve(settings, server);
+    const log = kind === "check" ? { logTo: NO_LOG } : {};
+    const env = createNodeEnv({ name: config.name, logLevel, insecure, tls: settings, ...log });
+    return { config, env, use: useOf(config) };
+  };
+  if (kind === "check") {
+    if (server === null)
+      throw new AnantaError("INVALID_ARGUMENT", "--check: io.kind fabric uses no interface of this server");
+    const findings = await server.inspectServer(name, () => {
+      const { config, use } = prepare();
+      return { use: use!, opsAddress: config.opsAddress, mayListenBeyondLoopback: mayListenBeyond }; // no fabric
+    });
+    process.exit(printFindings(findings, isJson));
+  }
+  const { config, env, use } = prepare();
+  const place = use === null ? undefined : await server?.occupyServer(name, use, env.log);
   return {
     env,
     config,
-    mayListenBeyondLoopback: mayListenBeyondLoopback(settings),
+    mayListenBeyondLoopback: mayListenBeyond,
     place: place ?? NO_PLACE,
     reread: () => resolve(read(words), server),
     resolveAgain: () => resolve(settings, server),

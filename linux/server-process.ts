@@ -6,9 +6,10 @@ import type { Log } from "../runtime/env.js";
 import type { Check } from "../runtime/ops-http.js";
 import { refuseUnfit } from "./check/refuse.js";
 import { type Finding, obstacle } from "./check/finding.js";
+import { type Listener, listenerFindings, programsFinding } from "./check/rehearsal.js";
 import { checkOthers, type Server, thisServer } from "./check/server.js";
 import { HostNetwork } from "./network/host-network.js";
-import { claimServer } from "./instance.js";
+import { claimServer, isRunning } from "./instance.js";
 import type { Removal } from "./removal.js";
 import { UplinkWatch } from "./network/uplink-watch.js";
 import { type Uplink, uplinkOf, type UplinkSettings } from "./network/uplink.js";
@@ -21,19 +22,40 @@ export interface ServerUse {
   readonly managers: readonly string[];
   /** Returns the findings about this server. */
   readonly judge: (server: Server) => readonly Finding[];
+  /** Loads the maps and programs of a start, attaches none, and closes them. Throws as the start would. */
+  readonly loadPrograms: (server: Server) => Promise<void>;
 }
 
-/** Returns all findings, for `--check`. A FAILED_PRECONDITION that `resolve` throws becomes a finding too. */
-export async function inspectServer(resolve: () => ServerUse): Promise<readonly Finding[]> {
+/** What a start would use. */
+export interface PreparedStart extends Listener {
+  readonly use: ServerUse;
+}
+
+/**
+ * Rehearses a start and returns all findings, for `--check`. It runs every step that leaves the interfaces and a running
+ * process of this `role` alone. A FAILED_PRECONDITION that `prepare` throws becomes a finding too.
+ */
+export async function inspectServer(role: string, prepare: () => PreparedStart): Promise<readonly Finding[]> {
   try {
-    const { uplink, managers, judge } = resolve();
-    return [...judge(thisServer(uplink)), ...(await checkOthers(uplink, managers))];
+    const { use, ...listener } = prepare();
+    const server = thisServer(use.uplink, await isRunning(role));
+    const findings = use.judge(server);
+    // Without libbpf or a capability, a refusal of the programs would only repeat that.
+    const canLoad = !findings.some(({ name, level }) => level === "error" && NEEDED_TO_LOAD.has(name));
+    return [
+      ...findings,
+      ...(canLoad ? [await programsFinding(() => use.loadPrograms(server))] : []),
+      ...(await listenerFindings(listener, server.isRunning)),
+      ...(await checkOthers(use.uplink, use.managers)),
+    ];
   } catch (caught) {
     if (caught instanceof AnantaError && caught.code === "FAILED_PRECONDITION")
       return [obstacle("interface", caught.message)];
     throw caught;
   }
 }
+
+const NEEDED_TO_LOAD: ReadonlySet<string> = new Set(["libbpf", "capabilities"]);
 
 export interface ServerPlace {
   readonly ready: () => readonly Check[];
@@ -46,7 +68,7 @@ export interface ServerPlace {
  */
 export async function occupyServer(role: string, { uplink, judge }: ServerUse, log: Log): Promise<ServerPlace> {
   const release = await claimServer(role);
-  refuseUnfit(judge(thisServer(uplink)), log);
+  refuseUnfit(judge(thisServer(uplink, false)), log);
   const watch = new UplinkWatch(uplink, HostNetwork.shared, log);
   return {
     ready: () => [{ name: "interface", ok: watch.problem === null, reason: watch.problem ?? "" }],

@@ -3,17 +3,19 @@ import {
   capabilityFinding,
   forwardingFinding,
   interfaceFinding,
+  ipFinding,
   kernelFinding,
   libraryFinding,
   mtuFinding,
   offloadFinding,
-  xdpLengthFinding,
+  tunFinding,
   xdpProgramFinding,
 } from "../linux/check/checks.js";
-import type { Finding } from "../linux/check/finding.js";
+import { type Finding, ok, warning } from "../linux/check/finding.js";
 import type { Server } from "../linux/check/server.js";
-import type { XdpIoConfig } from "./config.js";
-import { planIo } from "./io/io-plan.js";
+import type { ServerUse } from "../linux/server-process.js";
+import { layoutOf, type MuxConfig, type XdpIoConfig } from "./config.js";
+import { type IoPlan, planIo } from "./io/io-plan.js";
 
 /** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
 export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON", "CAP_IPC_LOCK"];
@@ -21,17 +23,49 @@ export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP
 /** Name of the program in `linux/bpf/mux.bpf.c`. */
 const XDP_PROGRAM = "take";
 
-/** Returns the findings that need no packets to other machines. */
-export function checkServer(io: XdpIoConfig, { facts, link, driver, xdpProgram }: Server): readonly Finding[] {
-  const usesXdp = planIo(io.hook, link, driver.xdp).mode !== "tc";
+/** Returns what a MUX with this configuration uses of its server; null: it uses the built-in fabric. */
+export function serverUse(config: MuxConfig): ServerUse | null {
+  const { io, managers, routes, address, addressIpv6 } = config;
+  if (io.kind === "fabric") return null;
+  return {
+    uplink: io,
+    managers,
+    judge: (server) => [
+      ...checkServer(io, server),
+      // The routes of VIPs lead to a tun device.
+      ...(routes.kind === "kernel" ? [tunFinding(server.facts), ipFinding(server.facts)] : []),
+    ],
+    async loadPrograms({ link, driver, facts }) {
+      const { loadPrograms } = await import("./io/load-programs.js");
+      const options = { address, addressIpv6, layout: layoutOf(config), fast: io.fast };
+      loadPrograms(options, planIo(io.hook, link, driver.xdp), facts.hooks ?? "classic").object.close();
+    },
+  };
+}
+
+function checkServer(io: XdpIoConfig, server: Server): readonly Finding[] {
+  const { facts, link, driver } = server;
+  const plan = planIo(io.hook, link, driver.xdp);
+  const usesXdp = plan.mode !== "tc";
   return [
     libraryFinding(facts),
     capabilityFinding(facts, { needed: MUX_CAPABILITIES, program: "ananta-mux" }),
-    kernelFinding(facts, usesXdp),
-    interfaceFinding(link, driver, usesXdp),
-    ...(usesXdp ? [xdpLengthFinding(link, io.mtuBytes), xdpProgramFinding(link, xdpProgram, XDP_PROGRAM)] : []),
+    kernelFinding(facts, plan.usesSockets),
+    interfaceFinding(link, driver),
+    hookFinding(plan, driver.xdp !== null),
+    ...(usesXdp ? [xdpProgramFinding(server, XDP_PROGRAM)] : []),
     mtuFinding(link, io.mtuBytes),
     offloadFinding(link, driver, usesXdp),
     forwardingFinding(facts),
   ];
+}
+
+/**
+ * `isDriverKnown` is false if the kernel does not say what the driver can do. Only attaching a program would tell, and
+ * that interrupts the traffic of many cards.
+ */
+export function hookFinding({ mode, reason }: IoPlan, isDriverKnown: boolean): Finding {
+  if (mode === "native") return ok("hook", isDriverKnown ? "native XDP" : "XDP in the driver, if the driver has it");
+  if (mode === "tc") return ok("hook", `the tc hook, because ${reason ?? ""}`);
+  return warning("hook", `generic XDP, because ${reason ?? ""}; it is slower than the tc hook: set io.hook to auto`);
 }

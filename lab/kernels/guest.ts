@@ -19,6 +19,7 @@ const LOOK_MS = 50;
 const KERNEL_WORDS = [
   ...["console=ttyS0", "quiet", "panic=-1", "net.ifnames=0"],
   ...["no_timer_check", "cryptomgr.notests", "mitigations=off"], // these take long, or fail under emulation
+  "norandmaps", // qemu then translates the code of a program once, and not for each process
   ...["systemd.unit=commands.service", "systemd.condition-needs-update=0"],
 ];
 

@@ -5,12 +5,9 @@
 import koffi from "koffi";
 import { AnantaError } from "../../core/errors.js";
 import type { Pointer } from "../system.js";
+import { NO_LIBBPF } from "./load-refusal.js";
 
 type Library = ReturnType<typeof koffi.load>;
-
-/** Message for a server that lacks the library. */
-export const NO_LIBBPF =
-  "libbpf 0.5 or later is not installed; install the package libbpf1 (Debian, Ubuntu), libbpf0 (Ubuntu 22.04) or libbpf";
 
 /** Makes versions before 1.0 report errors as later ones do: by null pointers and errno. */
 const STRICT_ERRORS = 0x01 | 0x02;

@@ -1,7 +1,11 @@
-/** Explains why the kernel has refused the maps or a program of a BPF object. */
+/** Explains why the maps or a program of a BPF object cannot be loaded. */
 import { release } from "node:os";
 import { basename } from "node:path";
 import { AnantaError } from "../../core/errors.js";
+
+/** Message for a server that lacks libbpf. */
+export const NO_LIBBPF =
+  "libbpf 0.5 or later is not installed; install the package libbpf1 (Debian, Ubuntu), libbpf0 (Ubuntu 22.04) or libbpf";
 
 export interface FailedLoad {
   /** Path of the object's file. */

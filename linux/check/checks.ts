@@ -1,33 +1,46 @@
 /** Judges facts about a server. Each function returns one finding and has no side effects. */
+import { GRE_IN_UDP, overheadBytes } from "../../packet/tunnel.js";
+import { NO_LIBBPF } from "../bpf/load-refusal.js";
 import type { DriverFacts } from "../network/interface-driver.js";
 import type { Link } from "../network/netlink-messages.js";
 import { type Finding, obstacle, ok, problem, warning } from "./finding.js";
+import type { Server } from "./server.js";
 import type { ServerFacts } from "./server-facts.js";
 
-const KERNEL_MIN = [5, 15] as const;
-
-/** `usesXdp` is true if the process receives packets by AF_XDP. */
-export function kernelFinding({ kernel, capabilities, bpf, hasXdpSockets }: ServerFacts, usesXdp: boolean): Finding {
-  const [major = 0, minor = 0] = kernel.split(".").map((part) => Number.parseInt(part, 10));
-  const name = "kernel";
-  if (major < KERNEL_MIN[0] || (major === KERNEL_MIN[0] && minor < KERNEL_MIN[1]))
-    return obstacle(name, `Linux ${kernel} is too old; install ${KERNEL_MIN.join(".")} or later`);
-  if (usesXdp && hasXdpSockets === false)
-    return obstacle(name, `Linux ${kernel} has no AF_XDP; install a kernel with CONFIG_XDP_SOCKETS=y`);
-  const canAsk = capabilities.has("CAP_BPF") || capabilities.has("CAP_SYS_ADMIN");
-  if (canAsk && bpf !== null && !(usesXdp ? bpf.hasXdp : bpf.hasTc))
-    return obstacle(
-      name,
-      `Linux ${kernel} runs no ${usesXdp ? "XDP" : "tc"} programs; install one with CONFIG_BPF_SYSCALL=y`,
-    );
-  const hooks = usesXdp ? "XDP and AF_XDP" : bpf?.hasTcx === true ? "tcx hooks" : "classic tc hooks";
-  return ok(name, `Linux ${kernel}, ${hooks}`);
+/**
+ * `usesSockets` is true if the process receives packets by AF_XDP. The version does not count, because distributions
+ * add features to old kernels. Loading the programs shows whether this one has what they need.
+ */
+export function kernelFinding({ kernel, hooks, hasXdpSockets }: ServerFacts, usesSockets: boolean): Finding {
+  if (usesSockets && hasXdpSockets === false)
+    return obstacle("kernel", `Linux ${kernel} gives this process no AF_XDP socket; set io.hook to tc`);
+  const features = [
+    ...(hooks === null ? [] : [hooks === "tcx" ? "tcx hooks" : "classic tc hooks"]),
+    ...(usesSockets ? ["XDP and AF_XDP"] : []),
+  ];
+  return ok("kernel", [`Linux ${kernel}`, ...features].join(", "));
 }
 
-export function libraryFinding({ bpf }: ServerFacts): Finding {
-  return bpf === null
-    ? obstacle("libbpf", "libbpf.so.1 is not installed", "apt-get install libbpf1")
-    : ok("libbpf", "libbpf.so.1 is installed");
+export function libraryFinding({ libbpf }: ServerFacts): Finding {
+  return libbpf === null ? obstacle("libbpf", NO_LIBBPF) : ok("libbpf", `${libbpf} is installed`);
+}
+
+/** For a process that makes a tap or tun device. */
+export function tunFinding({ tunError }: ServerFacts): Finding {
+  const code = tunError();
+  if (code === null) return ok("tun", "/dev/net/tun can be opened");
+  return obstacle(
+    "tun",
+    `/dev/net/tun cannot be opened (${code}); give a container --device /dev/net/tun, and on a server load the module`,
+    "modprobe tun",
+  );
+}
+
+/** For a process that calls the program `ip`. */
+export function ipFinding({ hasIp }: ServerFacts): Finding {
+  return hasIp()
+    ? ok("ip", "the program ip is installed")
+    : obstacle("ip", "the program ip is not in PATH; install the package iproute2 (Debian, Ubuntu) or iproute");
 }
 
 /** Capabilities that CAP_SYS_ADMIN includes. */
@@ -47,51 +60,38 @@ export function capabilityFinding(
   );
 }
 
-export function interfaceFinding(link: Link, driver: DriverFacts, usesXdp: boolean): Finding {
+export function interfaceFinding(link: Link, driver: DriverFacts): Finding {
   const { name, kind } = link;
   const queues = `${link.rxQueues} ${link.rxQueues === 1 ? "queue" : "queues"}`;
   const what = `${name}: ${driver.driver === "" ? kind || "no driver name" : driver.driver}, ${queues}`;
   if (!link.isUp) return obstacle("interface", `${name} is down`, `ip link set ${name} up`);
   if (!link.hasCarrier) return problem("interface", `${name} is up, but its cable leads nowhere: no carrier`);
-  if (!usesXdp) return ok("interface", what);
-  if (driver.xdp?.isNative === false)
-    return warning(
-      "interface",
-      `${what}, generic XDP: the driver has no XDP, which costs about half of the packet rate`,
-    );
-  return ok("interface", `${what}, ${driver.xdp === null ? "XDP" : "native XDP"}`);
+  return ok("interface", what);
 }
 
 /**
- * Maximum length in bytes of an IP packet with AF_XDP: a page without the kernel's headroom, Ethernet header and VLAN
- * tag.
+ * An interface runs only one XDP program. `own` is the name of this product's, which ends with its process. The command
+ * cannot remove a program that belongs to a running process of other software.
  */
-export const XDP_PACKET_MAX = 3_822;
-
-/** `mtuBytes` is the length of the longest packet that the process expects. */
-export function xdpLengthFinding({ name }: Link, mtuBytes: number): Finding {
-  const text = `packets of up to ${XDP_PACKET_MAX} bytes`;
-  return mtuBytes <= XDP_PACKET_MAX
-    ? ok("af_xdp", text)
-    : obstacle(
-        "af_xdp",
-        `AF_XDP takes ${text}, and ${name} has an MTU of ${mtuBytes}; set io.mtu if no longer packets come`,
-        `ip link set ${name} mtu ${XDP_PACKET_MAX}`,
-      );
+export function xdpProgramFinding(
+  { link: { name, xdp }, xdpProgram, isRunning }: Pick<Server, "link" | "xdpProgram" | "isRunning">,
+  own: string,
+): Finding {
+  if (xdp === null || (isRunning && (xdpProgram ?? own) === own)) return ok("xdp", "no other program on the interface");
+  const modes = xdp.mode === "several" ? Object.values(XDP_WORDS) : [XDP_WORDS[xdp.mode]];
+  return obstacle(
+    "xdp",
+    `${name} has ${xdpProgram === null ? "an XDP program" : `the XDP program "${xdpProgram}"`} already; ` +
+      "set io.hook to tc, end the process that the program belongs to, or remove it",
+    modes.map((mode) => `ip link set ${name} ${mode} off`).join("; "),
+  );
 }
 
-/**
- * A driver runs only one XDP program. `program` is the name of the present one, null: none. `own` is the name of this
- * product's program.
- */
-export function xdpProgramFinding({ name }: Link, program: string | null, own: string): Finding {
-  return program === null || program === own
-    ? ok("xdp", "no other program on the interface")
-    : obstacle("xdp", `${name} has the XDP program "${program}" already`, `ip link set ${name} xdp off`);
-}
+/** Words of `ip link` for the modes of XDP. */
+const XDP_WORDS = { native: "xdp", generic: "xdpgeneric", offloaded: "xdpoffload" } as const;
 
-/** Length in bytes of a tunnel packet's outer header. */
-const TUNNEL_BYTES = 20;
+/** Length in bytes of the outer headers of the usual tunnel. */
+const TUNNEL_BYTES = overheadBytes(GRE_IN_UDP, false);
 const ETHERNET_MTU = 1_500;
 
 /**
@@ -102,15 +102,19 @@ export function mtuFinding(link: Link, mtuBytes: number): Finding {
   if (mtuBytes > link.mtuBytes)
     return obstacle(
       "mtu",
-      `io.mtu is ${mtuBytes}, and ${link.name} drops what is longer than ${link.mtuBytes}`,
+      `io.mtu is ${mtuBytes}, and ${link.name} drops what is longer than ${link.mtuBytes}; lower io.mtu, or raise the MTU if the network allows it`,
       `ip link set ${link.name} mtu ${mtuBytes}`,
     );
   const inner = mtuBytes - TUNNEL_BYTES;
   if (inner >= ETHERNET_MTU) return ok("mtu", `${mtuBytes} bytes: packets of ${ETHERNET_MTU} fit into the tunnel`);
   const text = `${mtuBytes} bytes: packets of up to ${inner} fit into the tunnel, longer ones are refused with "fragmentation needed"`;
-  return mtuBytes >= ETHERNET_MTU
-    ? ok("mtu", text)
-    : warning("mtu", text, `ip link set ${link.name} mtu ${ETHERNET_MTU + TUNNEL_BYTES}`);
+  if (mtuBytes >= ETHERNET_MTU) return ok("mtu", text);
+  if (mtuBytes < link.mtuBytes) return warning("mtu", `${text}; raise io.mtu if the network allows it`);
+  return warning(
+    "mtu",
+    `${text}; raise the MTU if the network allows it`,
+    `ip link set ${link.name} mtu ${ETHERNET_MTU}`,
+  );
 }
 
 /** A card that joins received segments passes packets to XDP that are longer than any frame. */
@@ -142,7 +146,7 @@ export function reversePathFinding({ sysctl }: ServerFacts, name: string, hasDef
   return obstacle(
     "rp_filter",
     `strict on ${name}, and the default route leads elsewhere: the kernel drops packets of clients`,
-    `sysctl -w net.ipv4.conf.${name}.rp_filter=2`,
+    `sysctl -w net.ipv4.conf.${name.replaceAll(".", "/")}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
   );
 }
 
@@ -150,7 +154,8 @@ export function forwardingFinding({ sysctl }: ServerFacts): Finding {
   return sysctl("net/ipv4/ip_forward") === "1"
     ? warning(
         "forwarding",
-        "on: while the MUX is not running, this server sends packets for VIPs back to the router until their time to live is over",
+        "on: while the MUX is not running, this server sends packets for VIPs back to the router until their time to live is over; " +
+          "turn it off unless the server routes for containers or others",
         "sysctl -w net.ipv4.ip_forward=0",
       )
     : ok("forwarding", "off");

@@ -1,7 +1,9 @@
 /** Features and settings of this server's kernel on which MUX and Host Agent depend. */
-import { readFileSync } from "node:fs";
+import { spawnSync } from "node:child_process";
+import { closeSync, openSync, readFileSync } from "node:fs";
 import { release } from "node:os";
-import koffi from "koffi";
+import { libbpfFile } from "../bpf/libbpf.js";
+import { type HookKind, hookKind } from "../bpf/tc-hook.js";
 import { close, socket, SystemError } from "../system.js";
 
 export interface ServerFacts {
@@ -9,22 +11,18 @@ export interface ServerFacts {
   readonly kernel: string;
   /** Effective capabilities of this process, "CAP_NET_ADMIN". */
   readonly capabilities: ReadonlySet<string>;
-  /** Null: unknown, because libbpf.so.1 is not installed. */
-  readonly bpf: BpfFeatures | null;
+  /** File name of libbpf. Null: it is not installed. */
+  readonly libbpf: string | null;
+  /** The better kind of tc hooks. Null: unknown, without libbpf. */
+  readonly hooks: HookKind | null;
   /** True if the kernel has AF_XDP. Null: unknown, because the process lacks the permission to ask. */
   readonly hasXdpSockets: boolean | null;
+  /** Returns the errno with which /dev/net/tun cannot be opened, "ENOENT"; null: it can. */
+  readonly tunError: () => string | null;
+  /** Returns true if the program `ip` can be started. */
+  readonly hasIp: () => boolean;
   /** Returns the value of a sysctl by its path, "net/ipv4/ip_forward"; null: it does not exist. */
   readonly sysctl: (path: string) => string | null;
-}
-
-export interface BpfFeatures {
-  readonly hasXdp: boolean;
-  readonly hasTc: boolean;
-  /**
-   * True if the kernel has tcx hooks (Linux 6.6 and later), where several programs run in a defined order. Otherwise it
-   * has classic tc filters.
-   */
-  readonly hasTcx: boolean;
 }
 
 /** Bits of CapEff, see capabilities(7). */
@@ -42,7 +40,10 @@ export function serverFacts(): ServerFacts {
   return {
     kernel: release(),
     capabilities: capabilitiesIn(readFileSync("/proc/self/status", "latin1")),
-    bpf: bpfFeatures(),
+    libbpf: libbpfFile,
+    hooks: libbpfFile === null ? null : hookKind(),
+    tunError,
+    hasIp: () => spawnSync("ip", ["-Version"]).error === undefined,
     hasXdpSockets: hasXdpSockets(),
     sysctl: (path) => {
       try {
@@ -60,32 +61,13 @@ export function capabilitiesIn(status: string): ReadonlySet<string> {
   return new Set([...CAPABILITIES].filter(([bit]) => ((bits >> BigInt(bit)) & 1n) === 1n).map(([, name]) => name));
 }
 
-const BPF_PROG_TYPE_SCHED_CLS = 3;
-const BPF_PROG_TYPE_XDP = 6;
-const BPF_TCX_INGRESS = 46;
-const LOOPBACK = 1;
-
-function bpfFeatures(): BpfFeatures | null {
-  let library: ReturnType<typeof koffi.load>;
+function tunError(): string | null {
   try {
-    library = koffi.load("libbpf.so.1");
-  } catch {
+    closeSync(openSync("/dev/net/tun", "r+")); // makes no device
     return null;
+  } catch (caught) {
+    return (caught as NodeJS.ErrnoException).code ?? "EIO";
   }
-  const probe = library.func("int libbpf_probe_bpf_prog_type(int, void*)") as (type: number, options: null) => number;
-  const query = library.func("int bpf_prog_query(int, int, uint32_t, void*, void*, void*)") as (
-    target: number,
-    type: number,
-    flags: number,
-    attachFlags: null,
-    ids: null,
-    count: Uint32Array,
-  ) => number;
-  return {
-    hasXdp: probe(BPF_PROG_TYPE_XDP, null) === 1,
-    hasTc: probe(BPF_PROG_TYPE_SCHED_CLS, null) === 1,
-    hasTcx: query(LOOPBACK, BPF_TCX_INGRESS, 0, null, null, new Uint32Array(1)) >= 0,
-  };
 }
 
 const AF_XDP = 44;

@@ -15,21 +15,25 @@ export interface Server {
   /** The interface towards the router. */
   readonly link: Link;
   readonly driver: DriverFacts;
-  /** Name of the XDP program on `link`; null: none. */
+  /** True if another process of this role runs here, as may be during `--check`. */
+  readonly isRunning: boolean;
+  /** Name of the XDP program on `link`. Null: there is none, or this process may not ask for its name. */
   readonly xdpProgram: string | null;
   /** True if the kernel's own default route uses this interface too. */
   readonly hasDefaultRoute: boolean;
 }
 
 /** `uplink` must belong to an existing interface. */
-export function thisServer(uplink: Uplink): Server {
+export function thisServer(uplink: Uplink, isRunning: boolean): Server {
   const { view } = HostNetwork.shared;
   const link = view.linkNamed(uplink.interface)!; // `uplinkOf` has found the interface
+  const facts = serverFacts();
   return {
-    facts: serverFacts(),
+    facts,
     link,
+    isRunning,
     driver: driverFacts(link.name, link.index),
-    xdpProgram: link.xdp === null ? null : programName(link.xdp.programId),
+    xdpProgram: link.xdp === null || facts.libbpf === null ? null : programName(link.xdp.programId),
     hasDefaultRoute: view.facts(link.index)?.router !== null,
   };
 }

@@ -22,7 +22,7 @@ it.each(programNames())("%s.bpf.o is compiled from the current sources", (name) 
 
 const STACK_BYTES_MAX = 512;
 /** Another version of clang arranges the stack differently. */
-const SPARE_BYTES = 0;
+const SPARE_BYTES = 64;
 
 it.each(programNames())("the programs of %s.bpf.o leave spare stack on the oldest kernel", (name) => {
   const stacks = programStacks(objectOf(name));

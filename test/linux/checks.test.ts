@@ -5,30 +5,34 @@ import {
   clockFinding,
   forwardingFinding,
   interfaceFinding,
+  ipFinding,
   kernelFinding,
   libraryFinding,
   mtuFinding,
   offloadFinding,
   reversePathFinding,
   routerFinding,
-  XDP_PACKET_MAX,
-  xdpLengthFinding,
+  tunFinding,
   xdpProgramFinding,
 } from "../../linux/check/checks.js";
 import { serverCommand } from "../../linux/check/command.js";
 import { formatFindings, obstacle, ok, problem, warning } from "../../linux/check/finding.js";
 import { refuseUnfit } from "../../linux/check/refuse.js";
 import { capabilitiesIn, type ServerFacts } from "../../linux/check/server-facts.js";
-import { longestPacket } from "../../linux/ports/frame-memory.js";
 import type { DriverFacts } from "../../linux/network/interface-driver.js";
 import type { Link } from "../../linux/network/netlink-messages.js";
 import { removeAll } from "../../linux/removal.js";
+import { planIo } from "../../mux/io/io-plan.js";
+import { hookFinding } from "../../mux/server-check.js";
 import type { Log, LogFields } from "../../runtime/env.js";
 
 const server = (sysctls: Readonly<Record<string, string>> = {}, changed: Partial<ServerFacts> = {}): ServerFacts => ({
   kernel: "6.1.0-18-amd64",
   capabilities: new Set(["CAP_NET_ADMIN", "CAP_BPF"]),
-  bpf: { hasXdp: true, hasTc: true, hasTcx: false },
+  libbpf: "libbpf.so.1",
+  hooks: "classic",
+  tunError: () => null,
+  hasIp: () => true,
   hasXdpSockets: true,
   sysctl: (path) => sysctls[path] ?? null,
   ...changed,
@@ -50,24 +54,26 @@ const eth0: Link = {
 const card: DriverFacts = { driver: "ixgbe", hasLargeReceive: false, xdp: { isNative: true, canRedirect: true } };
 
 describe("a kernel", () => {
-  it.each([
-    { kernel: "5.14.21-default", level: "error" },
-    { kernel: "4.19.0", level: "error" },
-    { kernel: "5.15.0-91-generic", level: "ok" },
-    { kernel: "6.1.0-18-amd64", level: "ok" },
-    { kernel: "10.0.1", level: "ok" },
-  ])("of release $kernel is $level", ({ kernel, level }) => {
-    expect(kernelFinding(server({}, { kernel }), true).level).toBe(level);
-  });
+  it.each(["5.14.0-427.13.1.el9_4.x86_64", "4.18.0-553.el8_10.x86_64", "6.1.0-18-amd64"])(
+    "is not judged by its release, %s",
+    (kernel) => {
+      expect(kernelFinding(server({}, { kernel }), true).level).toBe("ok");
+    },
+  );
 
   it("without a feature that the data path needs prevents the start", () => {
     expect(kernelFinding(server({}, { hasXdpSockets: false }), true)).toMatchObject({ stopsStart: true });
     expect(kernelFinding(server({}, { hasXdpSockets: false }), false).level).toBe("ok");
     expect(kernelFinding(server({}, { hasXdpSockets: null }), true).level).toBe("ok"); // not known
-    const bpf = { hasXdp: true, hasTc: false, hasTcx: false };
-    expect(kernelFinding(server({}, { bpf }), false)).toMatchObject({ stopsStart: true });
-    expect(libraryFinding(server({}, { bpf: null }))).toMatchObject({ mend: "apt-get install libbpf1" });
   });
+});
+
+it("a server without libbpf, /dev/net/tun or the program ip prevents the start", () => {
+  const bare = server({}, { libbpf: null, hooks: null, tunError: () => "ENOENT", hasIp: () => false });
+  for (const judge of [libraryFinding, tunFinding, ipFinding]) {
+    expect(judge(server()).level).toBe("ok");
+    expect(judge(bare)).toMatchObject({ stopsStart: true });
+  }
 });
 
 it("capabilities are read from the process's status, and missing ones are listed", () => {
@@ -84,17 +90,22 @@ describe("an interface", () => {
   it.each([
     { what: "down", link: { isUp: false }, level: "error", says: "ip link set eth0 up" },
     { what: "without carrier", link: { hasCarrier: false }, level: "error", says: "no carrier" },
-    { what: "as it should be", link: {}, level: "ok", says: "ixgbe, 4 queues, native XDP" },
+    { what: "as it should be", link: {}, level: "ok", says: "ixgbe, 4 queues" },
   ])("$what is $level", ({ link, level, says }) => {
-    const finding = interfaceFinding({ ...eth0, ...link }, card, true);
+    const finding = interfaceFinding({ ...eth0, ...link }, card);
     expect(finding.level).toBe(level);
     expect(formatFindings([finding])).toContain(says);
   });
 
-  it("whose driver has no XDP works, and the cost is reported", () => {
-    const driver = { ...card, xdp: { isNative: false, canRedirect: false } };
-    expect(interfaceFinding(eth0, driver, true)).toMatchObject({ level: "warning" });
-    expect(interfaceFinding(eth0, driver, false).level).toBe("ok");
+  it.each([
+    { hook: "auto", link: {}, xdp: card.xdp, level: "ok", says: /^native XDP$/ },
+    { hook: "auto", link: {}, xdp: null, level: "ok", says: /if the driver has it/ },
+    { hook: "auto", link: { mtuBytes: 9_000 }, xdp: card.xdp, level: "ok", says: /tc hook, because its MTU/ },
+    { hook: "xdp", link: { kind: "vlan" }, xdp: null, level: "warning", says: /^generic XDP/ },
+  ] as const)("with io.hook $hook and $link is reported as the start uses it", ({ hook, link, xdp, level, says }) => {
+    const finding = hookFinding(planIo(hook, { ...eth0, ...link }, xdp), xdp !== null);
+    expect(finding.level).toBe(level);
+    expect(finding.text).toMatch(says);
   });
 
   it.each([
@@ -106,18 +117,16 @@ describe("an interface", () => {
     expect(mtuFinding({ ...eth0, mtuBytes: mtu }, used).level).toBe(level);
   });
 
-  it("an MTU above the maximum of AF_XDP prevents the start", () => {
-    expect(longestPacket(4_096)).toBe(XDP_PACKET_MAX);
-    expect(xdpLengthFinding(eth0, XDP_PACKET_MAX).level).toBe("ok");
-    expect(xdpLengthFinding(eth0, 9_000)).toMatchObject({ stopsStart: true, mend: "ip link set eth0 mtu 3822" });
-  });
-
-  it("with another XDP program prevents the start", () => {
-    expect([null, "take", "cil_xdp_entry"].map((name) => xdpProgramFinding(eth0, name, "take").level)).toEqual([
-      "ok",
-      "ok",
-      "error",
-    ]);
+  it.each([
+    { xdpProgram: "take", isRunning: true, level: "ok" },
+    { xdpProgram: null, isRunning: true, level: "ok" }, // the name is hidden without CAP_SYS_ADMIN
+    { xdpProgram: null, isRunning: false, level: "error" },
+    { xdpProgram: "take", isRunning: false, level: "error" },
+    { xdpProgram: "cil_xdp_entry", isRunning: true, level: "error" },
+  ])("with the XDP program $xdpProgram is $level if a MUX runs: $isRunning", ({ level, ...server }) => {
+    const link: Link = { ...eth0, xdp: { mode: "native", programId: 7 } };
+    expect(xdpProgramFinding({ link, ...server }, "take").level).toBe(level);
+    expect(xdpProgramFinding({ link: eth0, ...server }, "take").level).toBe("ok");
   });
 
   it("that joins received segments prevents the start", () => {

@@ -1,0 +1,58 @@
+/** Steps of a start that `--check` runs and undoes at once. Each returns what the start would say. */
+import { accessSync, constants, existsSync, statSync } from "node:fs";
+import { dirname, resolve } from "node:path";
+import { checkListenAddress } from "../../runtime/node/address.js";
+import { OpsServer } from "../../runtime/ops-http.js";
+import { type Finding, obstacle, ok } from "./finding.js";
+
+const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));
+
+/** `load` loads the maps and programs of a start, and closes them. */
+export async function programsFinding(load: () => Promise<void>): Promise<Finding> {
+  try {
+    await load();
+    return ok("programs", "the kernel accepts the BPF programs");
+  } catch (caught) {
+    return obstacle("programs", messageOf(caught));
+  }
+}
+
+/** The HTTP server for metrics and health. */
+export interface Listener {
+  /** "host:port"; null: there is none. */
+  readonly opsAddress: string | null;
+  readonly mayListenBeyondLoopback: boolean;
+}
+
+/** `isRunning`: a process of the role runs. The port is then left to it. */
+export async function listenerFindings(
+  { opsAddress, mayListenBeyondLoopback: insecure }: Listener,
+  isRunning: boolean,
+): Promise<readonly Finding[]> {
+  if (opsAddress === null) return [];
+  try {
+    checkListenAddress(opsAddress, insecure);
+    if (isRunning) return [ok("opsAddress", `${opsAddress} is left to the running process`)];
+    const server = new OpsServer({ metrics: () => Promise.resolve(""), ready: () => [] });
+    await server.listen(opsAddress, { insecure });
+    await server.stop();
+    return [ok("opsAddress", `${opsAddress} is free`)];
+  } catch (caught) {
+    return [obstacle("opsAddress", messageOf(caught))];
+  }
+}
+
+/** Creates nothing: a folder made by root would keep out the user of the systemd unit. */
+export function dataFolderFinding(folder: string): Finding {
+  let existing = resolve(folder);
+  while (!existsSync(existing)) existing = dirname(existing);
+  const refuse = (reason: string): Finding =>
+    obstacle("dataFolder", `${existing} ${reason}; choose another dataFolder`);
+  if (!statSync(existing).isDirectory()) return refuse("is not a folder");
+  try {
+    accessSync(existing, constants.W_OK | constants.X_OK);
+    return ok("dataFolder", `${folder} can be written`);
+  } catch (caught) {
+    return refuse(`cannot be written (${(caught as NodeJS.ErrnoException).code ?? ""})`);
+  }
+}
