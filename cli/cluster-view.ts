@@ -232,6 +232,7 @@ function judge(
   mild.push(...muxes.flatMap((row) => muxProblem(row, allAnswer)));
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";
   if (withheld !== "") mild.push(`no SNAT ports are granted: ${withheld}`);
+  mild.push(...(leader?.answer?.nameConflicts ?? []));
   mild.push(...dipsWithoutPorts(hosts));
   mild.push(...tooOld(replicas));
   mild.push(...expiringCertificates({ replicas, muxes, hosts }, nowMs));

@@ -6,6 +6,7 @@
  *     heartbeats --> address of the leader --> one of the streams moves there, after a random delay
  *
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
+ * (A2) It leaves out those of machines that have left this host. The Managers then take them back.
  */
 import type { DipId, LogIndex, VipId } from "../../core/brands.js";
 import type { AnantaError } from "../../core/errors.js";
@@ -255,13 +256,19 @@ export class ManagerClient {
       })),
     );
     const refused = (welcome.refusedRanges ?? []).flatMap(({ block }) => rangesOf(block) ?? []);
-    if (refused.length === 0) return;
-    this.#log.warn("the Managers refused ranges: their use has ended", {
-      ranges: refused.length,
-      index: welcome.index ?? 0,
-    });
+    if (refused.length > 0)
+      this.#log.warn("the Managers refused ranges: their use has ended", {
+        ranges: refused.length,
+        index: welcome.index ?? 0,
+      });
+    const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfMachine(range))]; // (A2)
+    if (ended.length === 0) return;
     const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: (welcome.index ?? 0) as LogIndex };
-    this.#inForce.refused(refused, position);
+    this.#inForce.refused(ended, position);
+  }
+
+  #isOfMachine(held: Pick<HeldBlock, "tenant" | "dip">): boolean {
+    return this.#options.dips().some(({ tenant, address }) => tenant === held.tenant && address === held.dip);
   }
 
   #nowInForce(position: Position, isWholeView: boolean): void {
@@ -282,7 +289,10 @@ export class ManagerClient {
       hello: {
         identity: this.#follower.identity({ node: config.name, incarnation: this.#incarnation, bootId: bootId() }),
         dips: dips().map(({ tenant, address, locator }) => ({ tenant, address, locator })),
-        heldRanges: held.blocks().map(ownedBlock), // (A1)
+        heldRanges: held
+          .blocks()
+          .filter((block) => this.#isOfMachine(block))
+          .map(ownedBlock), // (A1), (A2)
         // A new session, so that the Managers never refuse it as too old. Repeating a hello is harmless.
         origin: { session: this.#newSession(), sequence: 1 },
       },

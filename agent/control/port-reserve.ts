@@ -73,6 +73,8 @@ export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
 const JITTER = 0.25;
 /** Maximum number of ranges in one release. */
 const RELEASE_MAX = 64;
+/** Longest delay after a pause that has ended early, as a multiple of the first one. */
+const RESUME_SLOWEST = 25;
 
 type RequestKind = ReserveAction<IdleRange>["kind"];
 
@@ -83,6 +85,8 @@ interface Pause {
 
 interface Account {
   open: boolean;
+  /** Number of pauses that have ended early since the last grant. */
+  resumes: number;
   readonly pauses: Readonly<Record<RequestKind, Pause>>;
 }
 
@@ -132,6 +136,7 @@ export class PortReserve {
   granted(dipId: DipId, protocol: PortProtocol, kind: RequestKind): void {
     const account = this.account(dipId, protocol);
     account.open = false;
+    account.resumes = 0;
     account.pauses[kind].untilMs = 0;
     account.pauses[kind].refusals = 0;
   }
@@ -152,11 +157,16 @@ export class PortReserve {
     pause.untilMs = nowMs + (retryAfterMs > 0 && kind === "allocate" ? hintMs : Math.max(retryAfterMs, ownMs));
   }
 
-  /** Ends the pause after a refusal whose reason is over. Hosts that were refused together return within 200 ms. */
+  /**
+   * Ends the pause after a refusal whose reason seems over. Hosts that were refused together return within 200 ms, and
+   * later each time that they were wrong.
+   */
   resume(dipId: DipId, protocol: PortProtocol, nowMs: number): void {
-    const pause = this.account(dipId, protocol).pauses.allocate;
+    const account = this.account(dipId, protocol);
+    const pause = account.pauses.allocate;
+    const withinMs = BACKOFF.portRequest.minMs * Math.min(++account.resumes, RESUME_SLOWEST);
     pause.refusals = 0;
-    pause.untilMs = Math.min(pause.untilMs, nowMs + BACKOFF.portRequest.minMs * this.random.nextFloat());
+    pause.untilMs = Math.min(pause.untilMs, nowMs + withinMs * this.random.nextFloat());
   }
 
   /** Notes that the outcome of a request is unknown. The next step decides by what the projection shows. */
@@ -220,6 +230,7 @@ export class PortReserve {
     if (account === undefined) {
       account = {
         open: false,
+        resumes: 0,
         pauses: { allocate: { untilMs: 0, refusals: 0 }, release: { untilMs: 0, refusals: 0 } },
       };
       this.accounts.set(key, account);

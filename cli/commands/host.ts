@@ -1,6 +1,6 @@
 /**
- * `ananta host drain`, `undrain` and `fence`: prepares a host for a reboot, puts it back, or declares it permanently
- * gone.
+ * `ananta host drain`, `undrain`, `fence` and `remove`: prepares a host for a reboot, puts it back, declares it
+ * permanently gone, or removes what is known of it.
  */
 import { Command } from "commander";
 import type { Context } from "../context.js";
@@ -38,7 +38,21 @@ export function hostCommand(context: Context): Command {
         isChange: true,
       }),
     );
+  host
+    .command("remove <host>")
+    .description("remove a fenced host from the state and from all lists")
+    .action(
+      context.action((name: string, _options: unknown, command: Command) => remove(context, name, command), {
+        isChange: true,
+      }),
+    );
   return host;
+}
+
+async function remove(context: Context, name: string, command: Command) {
+  await context.client(command).change(operator.removeHost, { name });
+  context.print(`host/${name} removed\n`);
+  return EXIT.ok;
 }
 
 async function drain(context: Context, name: string, command: Command) {

@@ -2,6 +2,7 @@
 import { Command } from "commander";
 import type { Context } from "../context.js";
 import { exitCodeOf, reasonOf } from "../maintenance.js";
+import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../client/methods.js";
 
 interface DrainOptions {
@@ -38,7 +39,22 @@ export function muxCommand(context: Context): Command {
         isChange: true,
       }),
     );
+  mux
+    .command("remove")
+    .description("remove a MUX that has left or is lost from the state and from all lists")
+    .argument("<mux>", "name of the MUX")
+    .action(
+      context.action((name: string, _options: unknown, command: Command) => remove(context, name, command), {
+        isChange: true,
+      }),
+    );
   return mux;
+}
+
+async function remove(context: Context, name: string, command: Command) {
+  await context.client(command).change(operator.removeMux, { name });
+  context.print(`mux/${name} removed\n`);
+  return EXIT.ok;
 }
 
 async function drain(context: Context, name: string, options: DrainOptions, command: Command) {

@@ -10,7 +10,7 @@ import type { AgentStreams } from "../projection/agent-streams.js";
 import { ownIdentity } from "../projection/identity.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { DipWithoutPorts } from "../projection/port-reports.js";
-import type { Acknowledgements } from "../projection/acknowledgements.js";
+import { type Acknowledgements, muxKey } from "../projection/acknowledgements.js";
 import type { ReplicaView } from "../replica-view.js";
 import { idleVips } from "./idle-vips.js";
 import { OPERATOR_CLUSTER_STATUS } from "./methods.js";
@@ -141,8 +141,8 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
   const { state } = replica;
   const raft = replica.raft().status();
   const appliedIndex = replica.appliedIndex();
-  const acknowledged = new Map(acknowledgements.muxes().map((report) => [report.name, report]));
-  const reports = new Map(pipeline.muxPool.confirmations().map((report) => [report.name, report]));
+  const acknowledged = new Map(acknowledgements.muxes().map((report) => [muxKey(report), report]));
+  const reports = new Map(pipeline.muxPool.confirmations().map((report) => [muxKey(report), report]));
   return {
     identity: ownIdentity(replica),
     role: raft.role,
@@ -180,9 +180,9 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
       };
     }),
     muxes: state.muxes().map((mux) => {
-      const report = reports.get(mux.name) ?? acknowledged.get(mux.name);
+      const report = reports.get(muxKey(mux)) ?? acknowledged.get(muxKey(mux));
       const renewedMsAgo = pipeline.isLeading ? pipeline.muxPool.renewedMsAgo(mux) : null;
-      const counters = tenant === null ? options.muxStreams.counters(mux.name) : null;
+      const counters = tenant === null ? options.muxStreams.counters(mux) : null;
       return {
         muxId: mux.muxId,
         name: mux.name,
@@ -193,12 +193,13 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
           addressIpv6: mux.addressIpv6,
           drain: mux.drain === undefined ? undefined : drainOf(mux.drain, state),
         }),
-        index: report?.bootId === mux.bootId ? report.index : 0,
+        index: report?.index ?? 0,
         ...(renewedMsAgo === null ? {} : { renewedMsAgo: Math.round(renewedMsAgo) }),
         ...(counters === null ? {} : { counters }),
         connectedHere: options.muxStreams.isConnected(mux.name),
       };
     }),
+    nameConflicts: tenant === null ? [...pipeline.names.conflicts()] : [],
     grantsWithheld: tenant === null ? withheld(state) : state.unsettledEpoch() === null ? "" : "the site was restored",
     vips: tenant === null ? state.vipCount : state.objects("Vip", tenant).length,
     stages: (tenant === null ? pipeline.counters() : []).map(({ name, priority, events }) => ({

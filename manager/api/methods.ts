@@ -12,6 +12,8 @@ export const {
   checkDelete: OPERATOR_CHECK_DELETE,
   watch: OPERATOR_WATCH,
   fenceHost: OPERATOR_FENCE_HOST,
+  removeHost: OPERATOR_REMOVE_HOST,
+  removeMux: OPERATOR_REMOVE_MUX,
   drainHost: OPERATOR_DRAIN_HOST,
   undrainHost: OPERATOR_UNDRAIN_HOST,
   hostConnections: OPERATOR_HOST_CONNECTIONS,

@@ -132,6 +132,21 @@ export class OperatorService {
     return { ranges: result.value.ranges, index: result.index };
   }
 
+  async remove(
+    kind: "remove-host" | "remove-mux",
+    request: ananta.v1.RemoveRequest.$Properties,
+    call: CallContext,
+  ): Promise<ananta.v1.RemoveResponse.$Properties> {
+    const command: Command = { kind, name: checkName(request.name, "name") };
+    const result = await this.#replica.submit(
+      { origin: checkOrigin(request.origin), command, actor: actorOf(call) },
+      budget(call),
+    );
+    throwIfRefused(result);
+    if (!result.ok || result.value.kind !== "none") throw otherRequest();
+    return { index: result.index };
+  }
+
   async withdraw(
     request: ananta.v1.WithdrawVipRequest.$Properties,
     call: CallContext,

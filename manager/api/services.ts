@@ -81,6 +81,8 @@ export function handlers(services: Services): readonly Handler[] {
     unary(methods.OPERATOR_CHECK_DELETE, (request, call) => operator.checkDelete(request, call)),
     serverStream(methods.OPERATOR_WATCH, (request, stream) => watches.open(request, stream)),
     unary(methods.OPERATOR_FENCE_HOST, (request, call) => operator.fenceHost(request, call)),
+    unary(methods.OPERATOR_REMOVE_HOST, (request, call) => operator.remove("remove-host", request, call)),
+    unary(methods.OPERATOR_REMOVE_MUX, (request, call) => operator.remove("remove-mux", request, call)),
     unary(methods.OPERATOR_DRAIN_HOST, (request, call) => hostDrains.drain(request, call)),
     unary(methods.OPERATOR_UNDRAIN_HOST, (request, call) => hostDrains.undrain(request, call)),
     unary(methods.OPERATOR_HOST_CONNECTIONS, (request, call) =>

@@ -36,6 +36,8 @@ const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "withdraw-vip",
   "restore-vip",
   "fence-host",
+  "remove-host",
+  "remove-mux",
   "drain-host",
   "undrain-host",
   "drain-mux",
@@ -97,6 +99,10 @@ function doneBy(
       return [{ action: "restored", kind: "Vip", tenant: command.tenant, name: command.name }];
     case "fence-host":
       return [{ action: "fenced", kind: "Host", name: command.name, reason: command.reason }];
+    case "remove-host":
+      return [{ action: "removed", kind: "Host", name: command.name }];
+    case "remove-mux":
+      return [{ action: "removed", kind: "Mux", name: command.name }];
     case "drain-host":
       return [{ action: "drained", kind: "Host", name: command.name, reason: command.reason }];
     case "undrain-host":

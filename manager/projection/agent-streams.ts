@@ -289,7 +289,11 @@ class AgentSession {
   endIfReplaced(): boolean {
     if (this.#registered === null) return false;
     const host = this.#options.replica.state.host(this.#registered.hostId);
-    if (host === null || host.incarnation <= this.#registered.incarnation) return false;
+    if (host === null) {
+      this.end(new AnantaError("STALE_INCARNATION", "this host was removed"));
+      return true;
+    }
+    if (host.incarnation <= this.#registered.incarnation) return false;
     this.end(
       new AnantaError(
         "STALE_INCARNATION",

@@ -10,6 +10,7 @@ import { endDrains } from "./apply/drains.js";
 import { hasProbe } from "./apply/health.js";
 import { checkHostEndpoints } from "./apply/host-endpoints.js";
 import { checkObjectCommand } from "./apply/objects.js";
+import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { settling } from "./apply/settle.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
@@ -133,7 +134,10 @@ export function createStateMachine(): InspectableStateMachine {
       return state.regions.revision;
     },
     endpointHealth: (tenant, name, endpoint) => state.regions.get(tenant, name, endpoint),
-    hosts: () => state.hosts.all(),
+    hosts() {
+      const hidden = new Set(longFencedHosts(state));
+      return hidden.size === 0 ? state.hosts.all() : state.hosts.all().filter((host) => !hidden.has(host));
+    },
     host: (id) => state.hosts.get(id),
     hostByName: (name) => state.hosts.named(name),
     probedMembersOf: (id) =>
@@ -206,6 +210,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     levelOfCommandFormat(batch.formatVersion) <= levelAfter(batch.commands, state.featureLevel),
     "the first entry of a feature level is the one that raises it",
   );
+  const nextDipId = state.dips.nextId;
   state.time.advanceTo(batch.clusterTimeMs);
   const nowMs = state.time.nowMs;
   state.sessions.expire(nowMs);
@@ -224,8 +229,10 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
   }
   // Once for all commands: hosts that register together mostly have members in the same pools.
   yield* settling(state);
+  const ended = state.snat.takeEnded();
+  forgetUnusedDips(state, nextDipId, ended);
   state.appliedIndex = index;
-  return { index, results, ...state.projection.takeChanges(), ended: state.snat.takeEnded() };
+  return { index, results, ...state.projection.takeChanges(), ended };
 }
 
 /** A rule may have waited for the ranges. MUXes get it now. */

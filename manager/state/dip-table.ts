@@ -1,6 +1,6 @@
 /**
- * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets a dense id when a pool or
- * a host first names it, and keeps the id forever, also if it is removed and added again.
+ * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a host
+ * first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
  *
  * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it, unique in the site.
  * It is *in use* while it is hosted, a pool names it, or it owns port ranges.
@@ -9,6 +9,7 @@ import { familyOf } from "../../core/address.js";
 import { assert } from "../../core/assert.js";
 import type { DipId, HostId, IpAddress, PoolId } from "../../core/brands.js";
 import { BeforeImages } from "./snapshot/before-images.js";
+import { IdTable } from "./id-table.js";
 import type { Dip } from "./objects.js";
 
 export interface DipRecord extends Dip {
@@ -29,27 +30,38 @@ interface MemberRecords {
 }
 
 export class DipTable {
-  /** The index is dipId - 1. */
-  private readonly records: DipRecord[] = [];
+  private readonly records = new IdTable<DipId, DipRecord>();
   private readonly byIdentity = new Map<string, DipRecord>();
   private readonly byAddress = new Map<IpAddress, DipRecord[]>();
   private readonly byLocator = new Map<IpAddress, DipRecord>();
   /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
-  private readonly ofMembers = new WeakMap<readonly Member[], MemberRecords>();
+  private ofMembers = new WeakMap<readonly Member[], MemberRecords>();
   private readonly images: BeforeImages;
 
   constructor(images = new BeforeImages()) {
     this.images = images;
   }
 
+  get size(): number {
+    return this.records.size;
+  }
+
+  get nextId(): DipId {
+    return this.records.nextId;
+  }
+
+  set nextId(id: DipId) {
+    this.records.nextId = id;
+  }
+
   get(id: DipId): DipRecord | null {
-    return this.records[id - 1] ?? null;
+    return this.records.get(id);
   }
 
   /** Record of an id that this table has assigned. */
   must(id: DipId): DipRecord {
-    const record = this.records[id - 1];
-    assert(record !== undefined, "a DIP id that is stored anywhere is known");
+    const record = this.records.get(id);
+    assert(record !== null, "a DIP id that is stored anywhere is known");
     return record;
   }
 
@@ -61,9 +73,9 @@ export class DipTable {
   getOrCreate(tenant: string, address: IpAddress): DipRecord {
     const existing = this.byIdentity.get(identity(tenant, address));
     if (existing !== undefined) return existing;
-    const dipId = (this.records.length + 1) as DipId;
+    const dipId = this.nextId;
     const record: DipRecord = { dipId, tenant, address, hostId: null, locator: null, pools: new Set() };
-    this.records.push(record);
+    this.records.put(dipId, record);
     this.byIdentity.set(identity(tenant, address), record);
     const namesakes = this.byAddress.get(address);
     if (namesakes === undefined) this.byAddress.set(address, [record]);
@@ -110,14 +122,25 @@ export class DipTable {
     this.byLocator.set(record.locator, record);
   }
 
+  /** Removes a DIP that nothing refers to. */
+  remove(record: DipRecord): void {
+    const { dipId, tenant, address } = record;
+    this.records.delete(dipId);
+    this.byIdentity.delete(identity(tenant, address));
+    const namesakes = this.withAddress(address).filter((other) => other !== record);
+    if (namesakes.length === 0) this.byAddress.delete(address);
+    else this.byAddress.set(address, namesakes);
+    this.ofMembers = new WeakMap();
+  }
+
   /** Any DIP with an IPv6 locator, or null. */
   anyAtIpv6(): DipRecord | null {
-    return this.records.find(({ locator }) => locator !== null && familyOf(locator) === "ipv6") ?? null;
+    return this.all().find(({ locator }) => locator !== null && familyOf(locator) === "ipv6") ?? null;
   }
 
   /** All DIPs in order of id. */
   all(): readonly DipRecord[] {
-    return this.records;
+    return this.records.all();
   }
 }
 

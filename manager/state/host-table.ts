@@ -1,14 +1,14 @@
 /**
- * Table of hosts, which run DIPs. A host keeps its id by name forever. Each start of its agent is a new incarnation
- * with its own boot id. Third-party clients of the SNAT API are hosts too.
+ * Table of hosts, which run DIPs. A host keeps its id until it is removed. Each start of its agent is a new
+ * incarnation with its own boot id. Third-party clients of the SNAT API are hosts too.
  */
 import { assert } from "../../core/assert.js";
 import type { HostId } from "../../core/brands.js";
 import type { Host } from "./hosts-and-muxes.js";
+import { IdTable } from "./id-table.js";
 
 export class HostTable {
-  /** The index is hostId - 1. Hosts are never removed. */
-  private readonly hosts: Host[] = [];
+  private readonly hosts = new IdTable<HostId, Host>();
   /**
    * Time at which this replica applied the expiry of a host: wall clock of the leader in ms since 1970. For display
    * only, and not part of the replicated state, because snapshots of feature level 1 do not contain it.
@@ -17,12 +17,12 @@ export class HostTable {
   private readonly byName = new Map<string, HostId>();
 
   get(id: HostId): Host | null {
-    return this.hosts[id - 1] ?? null;
+    return this.hosts.get(id);
   }
 
   must(id: HostId): Host {
-    const host = this.hosts[id - 1];
-    assert(host !== undefined, "a host id that is stored anywhere is known");
+    const host = this.hosts.get(id);
+    assert(host !== null, "a host id that is stored anywhere is known");
     return host;
   }
 
@@ -32,18 +32,27 @@ export class HostTable {
   }
 
   get nextId(): HostId {
-    return (this.hosts.length + 1) as HostId;
+    return this.hosts.nextId;
+  }
+
+  set nextId(id: HostId) {
+    this.hosts.nextId = id;
   }
 
   /** Inserts a host, whose id must be `nextId`, or replaces the one with its id. */
   put(host: Host): void {
-    assert(host.hostId >= 1 && host.hostId <= this.nextId, "host ids are dense");
-    this.hosts[host.hostId - 1] = host;
+    this.hosts.put(host.hostId, host);
     this.byName.set(host.name, host.hostId);
+  }
+
+  remove({ hostId, name }: Host): void {
+    this.hosts.delete(hostId);
+    this.byName.delete(name);
+    this.silentSince.delete(hostId);
   }
 
   /** All hosts in order of id. */
   all(): readonly Host[] {
-    return this.hosts;
+    return this.hosts.all();
   }
 }

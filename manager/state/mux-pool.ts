@@ -1,25 +1,24 @@
 /**
- * Table of all MUXes that ever joined. A MUX is identified by name; each join of a new process is a new incarnation
+ * Table of the MUXes that have joined. A MUX is identified by name; each join of a new process is a new incarnation
  * that replaces the earlier ones. Every answer that grants ports waits for the live MUXes. All hold the same tables, so
  * the smallest live MUX limits what may be configured and granted.
  */
-import { assert } from "../../core/assert.js";
 import type { IpAddress, MuxId } from "../../core/brands.js";
 import type { MuxCapacity } from "./commands/commands.js";
 import type { Mux } from "./hosts-and-muxes.js";
+import { IdTable } from "./id-table.js";
 
 /** Without a live MUX there is no limit. */
 const UNBOUNDED: MuxCapacity = { rules: Infinity, snatRanges: Infinity };
 
 export class MuxPool {
-  /** The index is muxId - 1. MUXes are never removed. */
-  private readonly muxes: Mux[] = [];
+  private readonly muxes = new IdTable<MuxId, Mux>();
   private readonly byName = new Map<string, MuxId>();
   private smallest: MuxCapacity = UNBOUNDED;
   private live = 0;
 
   get(id: MuxId): Mux | null {
-    return this.muxes[id - 1] ?? null;
+    return this.muxes.get(id);
   }
 
   named(name: string): Mux | null {
@@ -28,7 +27,11 @@ export class MuxPool {
   }
 
   get nextId(): MuxId {
-    return (this.muxes.length + 1) as MuxId;
+    return this.muxes.nextId;
+  }
+
+  set nextId(id: MuxId) {
+    this.muxes.nextId = id;
   }
 
   get liveCount(): number {
@@ -36,7 +39,7 @@ export class MuxPool {
   }
 
   get everJoined(): boolean {
-    return this.muxes.length > 0;
+    return this.nextId > 1;
   }
 
   /** For each table, the smallest size on any live MUX; infinite when none is live. */
@@ -47,20 +50,19 @@ export class MuxPool {
   /** Live MUX with this outer address, of either family, or null. */
   liveAt(address: IpAddress): Mux | null {
     const has = (mux: Mux): boolean => mux.address === address || mux.addressIpv6 === address;
-    return this.muxes.find((mux) => mux.state === "live" && has(mux)) ?? null;
+    return this.all().find((mux) => mux.state === "live" && has(mux)) ?? null;
   }
 
   /** A live MUX that cannot reach IPv6 locators, or null. */
   liveWithoutIpv6(): Mux | null {
-    return this.muxes.find((mux) => mux.state === "live" && mux.addressIpv6 === undefined) ?? null;
+    return this.all().find((mux) => mux.state === "live" && mux.addressIpv6 === undefined) ?? null;
   }
 
   /** Inserts a MUX, whose id must be `nextId`, or replaces the one with its id. */
   put(mux: Mux): void {
-    assert(mux.muxId >= 1 && mux.muxId <= this.nextId, "MUX ids are dense");
-    this.muxes[mux.muxId - 1] = mux;
+    this.muxes.put(mux.muxId, mux);
     this.byName.set(mux.name, mux.muxId);
-    const live = this.muxes.filter((other) => other.state === "live");
+    const live = this.all().filter((other) => other.state === "live");
     this.live = live.length;
     this.smallest = {
       rules: Math.min(...live.map((other) => other.capacity.rules)),
@@ -68,8 +70,21 @@ export class MuxPool {
     };
   }
 
+  /** Removes a MUX that is not live. */
+  remove({ muxId, name }: Mux): void {
+    this.muxes.delete(muxId);
+    this.byName.delete(name);
+  }
+
+  /** MUXes that are not live, the one that joined last first. */
+  former(): readonly Mux[] {
+    return this.all()
+      .filter(({ state }) => state !== "live")
+      .sort((a, b) => b.joinedIndex - a.joinedIndex || b.muxId - a.muxId);
+  }
+
   /** All MUXes in order of id. */
   all(): readonly Mux[] {
-    return this.muxes;
+    return this.muxes.all();
   }
 }

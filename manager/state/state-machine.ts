@@ -98,6 +98,7 @@ export interface StateMachine {
   readonly regionRevision: number;
   /** Health of an endpoint of a GlobalEndpoint; null: it was never checked. */
   endpointHealth(tenant: string, name: string, endpoint: string): EndpointHealth | null;
+  /** Hosts in order of id. Of the fenced ones, only the latest hundred. */
   hosts(): readonly Host[];
   host(id: HostId): Host | null;
   hostByName(name: string): Host | null;

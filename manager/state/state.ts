@@ -99,7 +99,7 @@ export function createState(): State {
       images,
     ),
   };
-  return {
+  const state: State = {
     appliedIndex: 0 as LogIndex,
     images,
     site: null,
@@ -112,6 +112,7 @@ export function createState(): State {
     sessions: new Sessions(images),
     ...parts,
     outbound,
-    projection: new Projection(parts),
+    projection: new Projection({ ...parts, featureLevel: () => state.featureLevel }),
   };
+  return state;
 }

@@ -48,6 +48,8 @@ export const RIGHTS: Readonly<Record<string, MethodRights>> = {
   "OperatorService.WithdrawVip": row("withdraw VIPs", OPERATORS),
   "OperatorService.RestoreVip": row("restore VIPs", OPERATORS),
   "OperatorService.FenceHost": row("fence hosts", OPERATORS),
+  "OperatorService.RemoveHost": row("remove hosts", OPERATORS),
+  "OperatorService.RemoveMux": row("remove MUXes", OPERATORS),
   "OperatorService.DrainHost": row("drain hosts", OPERATORS),
   "OperatorService.UndrainHost": row("undrain hosts", OPERATORS),
   "OperatorService.HostConnections": row("count connections of hosts", READERS),

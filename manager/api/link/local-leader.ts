@@ -39,7 +39,7 @@ export class LocalLeader implements Leader {
   }
 
   hostAnswered(host: HostId): void {
-    this.#pipeline.hostWatch.answered(host);
+    this.#pipeline.hostAnswered(host);
   }
 
   confirmedRenewal(name: string, bootId: string): number {

@@ -1,7 +1,14 @@
 /** Commands about the cluster itself: bootstrap, and starts of its replicas. */
-import type { BootstrapCommand, RaiseLevelCommand, StartReplicaCommand } from "../commands/commands.js";
+import {
+  type BootstrapCommand,
+  FORGETTING_LEVEL,
+  type RaiseLevelCommand,
+  type StartReplicaCommand,
+} from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
+import { forgetFencedHosts, forgetFormerMuxes } from "./forget.js";
 import { ANY_SHARE_LEVEL, putHost } from "./health.js";
+import { orphanAll } from "./orphans.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /** Sets the identity of the site. Only the first command counts, because a second leader may have proposed it too. */
@@ -27,6 +34,11 @@ export function raiseLevel(context: ApplyContext, { level }: RaiseLevelCommand):
     for (const host of state.hosts.all())
       if (host.isExpired && host.silentSinceMs === undefined)
         putHost(state, { ...host, silentSinceMs: context.wallMs });
+  if (before < FORGETTING_LEVEL && state.featureLevel >= FORGETTING_LEVEL) {
+    for (const dip of state.dips.all()) if (dip.hostId === null) orphanAll(context, dip);
+    forgetFencedHosts(state);
+    forgetFormerMuxes(state);
+  }
   return nothing(context);
 }
 

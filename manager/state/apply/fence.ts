@@ -6,6 +6,7 @@
 import type { FenceHostCommand } from "../commands/commands.js";
 import { FORMER_BOOTS_MAX } from "../former-boots.js";
 import type { CommandResult } from "../commands/results.js";
+import { forgetFencedHosts } from "./forget.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
 import { orphanAll } from "./orphans.js";
 
@@ -34,5 +35,7 @@ export function fenceHost(context: ApplyContext, { name, reason }: FenceHostComm
   state.fences.set(hostId, { index, reason });
   state.epoch.settle(hostId);
   state.projection.hostChanged(hostId);
+  if (host.dips.length > 0) state.projection.locatorsChanged();
+  forgetFencedHosts(state);
   return succeed(context, { kind: "host-fenced", hostId, ranges });
 }

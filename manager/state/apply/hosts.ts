@@ -8,12 +8,13 @@
  *      begins. This covers its previous and current DIPs. In a repetition it covers only added DIPs, because the
  *      running process may have got more ranges since it wrote its hello. In both cases the first hello after a restore
  *      covers all DIPs, and ranges that are unknown to the state are taken over (see `orphans`, `cluster-epoch`).
+ *      From feature level 6 on, a DIP that the host no longer runs loses its ranges even if they are declared.
  *   4. Declared ranges that its DIPs do not own are refused: the agent must stop using them at once.
  */
 import { familyOf } from "../../../core/address.js";
 import type { DipId, HostId, IpAddress } from "../../../core/brands.js";
 import { given } from "../../../core/present.js";
-import type { HeldRange, RangeBlock, RegisterHostCommand } from "../commands/commands.js";
+import { FORGETTING_LEVEL, type HeldRange, type RangeBlock, type RegisterHostCommand } from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
 import type { DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
@@ -50,7 +51,8 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
   const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
   const orphanable = sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id)) : declaring;
 
-  const held = heldByDip(state, command.heldRanges, new Set(declaring));
+  const keeping = new Set(state.featureLevel < FORGETTING_LEVEL ? declaring : dips);
+  const held = heldByDip(state, command.heldRanges, keeping);
   // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
   for (const id of orphanable) orphan(context, state.dips.must(id), held);
   const isMoved = placeDips(state, hostId, listed, dropped);
@@ -66,7 +68,8 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
     registeredIndex: sameProcess ? before.registeredIndex : index,
   });
   state.fences.delete(hostId);
-  if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, new Set(declaring));
+  if (isMoved) state.projection.locatorsChanged();
+  if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
   state.epoch.settle(hostId);
   // A repeated hello on a new stream does not change the host's view.
   if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);

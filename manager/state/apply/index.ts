@@ -6,6 +6,7 @@ import { activate } from "./activate.js";
 import { bootstrap, raiseLevel, startReplica } from "./cluster.js";
 import { beginEpoch } from "./epoch.js";
 import { fenceHost } from "./fence.js";
+import { removeHost, removeMux } from "./forget.js";
 import { expireHosts, renewHosts, reportHealth } from "./health.js";
 import { drainHost, undrainHost } from "./host-drain.js";
 import { registerHost } from "./hosts.js";
@@ -55,6 +56,10 @@ function applyCommand(context: ApplyContext, command: Command): CommandResult {
       return raiseLevel(context, command);
     case "fence-host":
       return fenceHost(context, command);
+    case "remove-host":
+      return removeHost(context, command);
+    case "remove-mux":
+      return removeMux(context, command);
     case "start-replica":
       return startReplica(context, command);
     case "apply-objects":

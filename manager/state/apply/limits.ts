@@ -22,12 +22,12 @@ export const INTERNAL_VIPS_MAX = 128;
  */
 export function tooManyDips(state: State, added: number): number | null {
   // Counting takes longer than the rest of a change. It is needed only in a site that is nearly full.
-  if (state.dips.all().length + added <= DIPS_MAX) return null;
+  if (state.dips.size + added <= DIPS_MAX) return null;
   const dips = dipsInUse(state) + added;
   return dips > DIPS_MAX ? dips : null;
 }
 
-/** O(all DIPs ever named). */
+/** O(all DIPs). */
 function dipsInUse(state: State): number {
   let count = 0;
   for (const dip of state.dips.all()) if (dip.hostId !== null || dip.pools.size > 0) count++;

@@ -7,6 +7,7 @@ import { formerBootsAfter } from "../former-boots.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
+import { forgetFormerMuxes } from "./forget.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /**
@@ -121,6 +122,7 @@ function end(context: ApplyContext, command: LeaveMuxCommand | LoseMuxCommand, s
   if (mux === null) return refuse(context, "NOT_FOUND", `no MUX has id ${command.muxId}`);
   if (!isLiveIncarnation(mux, command.incarnation)) return nothing(context);
   muxes.put({ ...mux, state });
+  forgetFormerMuxes(context.state);
   projection.muxesChanged();
   return nothing(context);
 }

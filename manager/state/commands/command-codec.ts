@@ -17,6 +17,7 @@ import {
   COMMAND_FORMAT_VERSION,
   type CommandBatch,
   commandFormatOf,
+  FORGETTING_LEVEL,
   type HealthTransition,
   type HeldRange,
   HOST_DRAIN_LEVEL,
@@ -135,6 +136,10 @@ function encodeCommand(command: Command, level: number): Fields {
       return [kind, encodeEpoch(command.clusterEpoch)];
     case "fence-host":
       return [kind, command.name, command.reason];
+    case "remove-host":
+    case "remove-mux":
+      if (level < FORGETTING_LEVEL) needsLevel(kind, FORGETTING_LEVEL, level);
+      return [kind, command.name];
     case "raise-level":
       if (level < command.level) needsLevel(kind, command.level, level);
       return [kind, command.level];
@@ -320,6 +325,8 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
       expect(3);
       return { kind, name: label(a, "name"), reason: text(b, "reason"), force: integer(c, 0, 1, "force") === 1 };
     case "undrain-mux":
+    case "remove-host":
+    case "remove-mux":
       expect(1);
       return { kind, name: label(a, "name") };
     case "report-endpoints":

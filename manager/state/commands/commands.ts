@@ -71,6 +71,8 @@ export type Command =
   | RestoreVipCommand
   | RegisterHostCommand
   | FenceHostCommand
+  | RemoveHostCommand
+  | RemoveMuxCommand
   | ReportHealthCommand
   | ReportEndpointsCommand
   | ExpireHostsCommand
@@ -254,6 +256,24 @@ export interface RegisterHostCommand {
   readonly dips: readonly { readonly tenant: string; readonly address: IpAddress; readonly locator: IpAddress }[];
   /** Ranges that the agent has on disk. Owned ranges that it does not declare are orphaned. */
   readonly heldRanges: readonly HeldRange[];
+}
+
+/**
+ * First feature level at which the state forgets hosts, MUXes and DIPs, a DIP loses its ports with its host, and hosts
+ * accept the packets of lost MUXes.
+ */
+export const FORGETTING_LEVEL = 6;
+
+/** Removes a fenced host. */
+export interface RemoveHostCommand {
+  readonly kind: "remove-host";
+  readonly name: string;
+}
+
+/** Removes a MUX that has left or is lost. */
+export interface RemoveMuxCommand {
+  readonly kind: "remove-mux";
+  readonly name: string;
 }
 
 /** Fences a host that an operator declares dead: its process has ended for good, and none of its ports is in use. */

@@ -24,7 +24,10 @@ export type HeadLine = ["head", LogIndex, number, Site | null, number, number];
 export type EpochLine = ["epoch", number, LogIndex, readonly HostId[]];
 export type FenceLine = ["fence", HostId, LogIndex, string];
 export type ReplicaLine = ["replica", NodeId, number, string];
-export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0];
+/** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
+export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?];
+/** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
+export type NextIdsLine = ["next-ids", DipId, HostId, MuxId];
 export type HostLine = [
   "host",
   HostId,
@@ -119,6 +122,7 @@ export type Line =
   | DipLine
   | HostLine
   | MuxLine
+  | NextIdsLine
   | DownLine
   | WithdrawnLine
   | BackoffLine

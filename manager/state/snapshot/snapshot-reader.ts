@@ -93,7 +93,8 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       state.replicas.set(line[1], { nodeId: line[1], incarnation: line[2], bootId: line[3] });
       return;
     case "dip": {
-      const [, tenant, address, hostId, locator] = line;
+      const [, tenant, address, hostId, locator, dipId] = line;
+      if (dipId !== undefined) state.dips.nextId = dipId;
       const dip = state.dips.getOrCreate(tenant, address);
       if (hostId !== 0 && locator !== 0) state.dips.place(dip, { hostId, locator });
       return;
@@ -141,6 +142,9 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       });
       return;
     }
+    case "next-ids":
+      [, state.dips.nextId, state.hosts.nextId, state.muxes.nextId] = line;
+      return;
     case "tenant": {
       const [, name, labels, specs, counters] = line;
       const ref = { kind: "Tenant", tenant: name, name } as const;

@@ -9,6 +9,7 @@
 import type { LogIndex } from "../../../core/brands.js";
 import { FEATURE_LEVEL_FIRST } from "../../../core/feature-level.js";
 import type { Reading } from "./before-images.js";
+import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
 import { isEqual } from "../equal.js";
@@ -107,9 +108,10 @@ function linesOf(state: State, reading: Reading): Iterable<Line> {
   const { objects, sessions, snat, featureLevel } = state;
   return parts([
     [...headLines(state)],
-    dipLines([...state.dips.all()], reading),
-    hostLines([...state.hosts.all()], featureLevel),
-    muxLines([...state.muxes.all()]),
+    dipLines(state.dips.all(), reading, featureLevel),
+    hostLines(state.hosts.all(), featureLevel),
+    muxLines(state.muxes.all()),
+    featureLevel < FORGETTING_LEVEL ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
     tenantLines([...objects.allTenants()], featureLevel),
     groupLines([...objects.allGroups()], featureLevel),
     poolLines([...objects.allPools()], featureLevel),
@@ -145,10 +147,11 @@ function* headLines(state: State): Iterable<Line> {
   }
 }
 
-function* dipLines(dips: readonly DipRecord[], reading: Reading): Iterable<Line> {
+function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: number): Iterable<Line> {
   for (const dip of dips) {
     const { tenant, address, hostId, locator } = reading.of(dip);
-    yield ["dip", tenant, address, hostId ?? 0, locator ?? 0];
+    const line = ["dip", tenant, address, hostId ?? 0, locator ?? 0] as const;
+    yield featureLevel < FORGETTING_LEVEL ? [...line] : [...line, dip.dipId];
   }
 }
 

@@ -26,6 +26,11 @@ export class EndpointCounts {
     this.ofHosts.set(host, this.ofHost(host) + count - (this.ofDips[dip] ?? 0));
     this.ofDips[dip] = count;
   }
+
+  /** Forgets a host that was removed. */
+  delete(host: HostId): void {
+    this.ofHosts.delete(host);
+  }
 }
 
 /** Endpoints of one member of a pool. */

@@ -79,6 +79,11 @@ export class HostTables {
     return this.pools.get(pool)!.view; // a host lists only existing pools
   }
 
+  /** Forgets a host that was removed. */
+  delete(host: HostId): void {
+    this.poolsByHost.delete(host);
+  }
+
   private poolsOf(host: HostId): Set<PoolId> {
     const pools = this.poolsByHost.get(host) ?? new Set();
     this.poolsByHost.set(host, pools);

@@ -26,6 +26,8 @@ import type { BackendPoolSpec } from "../objects.js";
 import { byNumber } from "../order.js";
 import { type SnatProtocol, rangeOfPort } from "../snat/port-ranges.js";
 import type { SnatAllocator } from "../snat/allocator.js";
+import { FORGETTING_LEVEL } from "../commands/commands.js";
+import type { MuxPool } from "../mux-pool.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import { type PoolObject, type VipMap, type VipObject, protocolNumber, protocolsOf } from "../vip-map.js";
 import type { Withdrawals } from "../withdrawals.js";
@@ -186,11 +188,22 @@ export function muxItems(muxes: readonly Mux[]): readonly MuxItem[] {
     });
 }
 
-/** Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. */
-export function hostMuxItems(muxes: readonly Mux[]): readonly HostItem[] {
-  return muxes
-    .filter((mux) => mux.state === "live")
-    .map(({ muxId, address, addressIpv6 }) => ({ kind: "mux", muxId, address, ...given({ addressIpv6 }) }));
+/** Maximum number of lost MUXes whose packets hosts accept. */
+const LOST_MUXES_MAX = 16;
+
+/**
+ * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
+ * that still runs, so from feature level 6 on it counts until it is drained or removed, or its address is another's.
+ */
+export function hostMuxItems(muxes: MuxPool, dips: DipTable, featureLevel: number): readonly HostItem[] {
+  const isFree = (address?: IpAddress): boolean =>
+    address === undefined || (dips.atLocator(address) ?? muxes.liveAt(address)) === null;
+  const lost = (featureLevel < FORGETTING_LEVEL ? [] : muxes.former()).filter(
+    (mux) => mux.state === "lost" && mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6),
+  );
+  return [...muxes.all().filter((mux) => mux.state === "live"), ...lost.slice(0, LOST_MUXES_MAX)].map(
+    ({ muxId, address, addressIpv6 }) => ({ kind: "mux", muxId, address, ...given({ addressIpv6 }) }),
+  );
 }
 
 /** Addresses of internal VIPs, the same for every host. Packets to them keep their source address. */

@@ -53,6 +53,7 @@ const DIPS_PER_STEP = 16;
 
 export interface ProjectionSources extends ItemSources {
   readonly muxes: MuxPool;
+  readonly featureLevel: () => number;
   readonly tables: TableReadings;
 }
 
@@ -105,6 +106,11 @@ export class Projection {
     this.muxesAreDirty = true;
   }
 
+  /** Hosts accept no packets of a lost MUX whose address has become a locator. */
+  locatorsChanged(): void {
+    if (this.sources.muxes.all().some(({ state }) => state === "lost")) this.muxesChanged();
+  }
+
   vipChanged(id: VipId): void {
     this.dirtyVips.add(id);
   }
@@ -123,7 +129,7 @@ export class Projection {
     this.dirtyDips.add(id);
   }
 
-  /** Marks the host after its registration, or after a change that all its DIPs see. */
+  /** Marks the host after its registration or removal, or after a change that all its DIPs see. */
   hostChanged(id: HostId): void {
     this.dirtyHosts.add(id);
   }
@@ -173,7 +179,7 @@ export class Projection {
     for (const id of drain(dirtyHosts)) {
       this.view(id); // creates the view of a host without DIPs too
       this.dirtyShared.add(id);
-      for (const dip of this.sources.hosts.must(id).dips) dirtyMembers.add(dip);
+      for (const dip of this.sources.hosts.get(id)?.dips ?? []) dirtyMembers.add(dip);
     }
     yield* each(drain(dirtyMembers), (id) => this.flushMember(id));
     yield* each(drain(this.dirtyShared), (id) => this.flushShared(id));
@@ -190,6 +196,8 @@ export class Projection {
       // A new host has seen nothing yet, so it gets all common items.
       const shared = this.newHosts.has(id) ? this.commonItems() : common;
       const lists = [shared, own, ...this.tables.takeChanges(id)].filter((changes) => changes.length > 0);
+      if (this.sources.hosts.get(id) === null)
+        for (const byHost of [this.hosts, this.fastpathKeys, this.tables, this.endpoints]) byHost.delete(id);
       // Usually there is one list, shared by many hosts, which is not copied.
       if (lists.length > 0) hostChanges.set(id, lists.length === 1 ? lists[0]! : noChanges.concat(...lists));
     }
@@ -328,9 +336,9 @@ export class Projection {
 
   private flushMuxes(): void {
     this.muxesAreDirty = false;
-    const muxes = this.sources.muxes.all();
-    this.mux.replaceGroup("mux", muxItems(muxes));
-    this.common.replaceGroup("mux", hostMuxItems(muxes));
+    const { muxes, dips, featureLevel } = this.sources;
+    this.mux.replaceGroup("mux", muxItems(muxes.all()));
+    this.common.replaceGroup("mux", hostMuxItems(muxes, dips, featureLevel()));
   }
 
   private flushVip(id: VipId): void {
@@ -410,7 +418,7 @@ export class Projection {
 
   /** Updates the items that the host's DIPs share. */
   private flushShared(id: HostId): void {
-    const dips = this.sources.hosts.must(id).dips.map((dip) => this.sources.dips.must(dip));
+    const dips = (this.sources.hosts.get(id)?.dips ?? []).map((dip) => this.sources.dips.must(dip));
     this.view(id).replaceGroup("shared", hostSharedItems(this.sources, dips));
   }
 

@@ -296,8 +296,8 @@ function assertReferences({ objects }: State, vip: VipObject): void {
 /** Checks that a DIP has one host, which lists it, and that a locator reaches one DIP. */
 export function assertDipsAndHosts({ dips, hosts }: State): void {
   const locators = new Set<IpAddress>();
-  dips.all().forEach((dip, at) => {
-    assert(dip.dipId === at + 1, "DIP ids are dense");
+  dips.all().forEach((dip, at, all) => {
+    assert(dip.dipId < (all[at + 1]?.dipId ?? dips.nextId), "DIP ids rise");
     holds(
       (dip.hostId === null) === (dip.locator === null),
       () => `DIP ${dip.dipId} has a locator exactly when it has a host`,
@@ -311,8 +311,8 @@ export function assertDipsAndHosts({ dips, hosts }: State): void {
     locators.add(dip.locator);
   });
   const names = new Set<string>();
-  hosts.all().forEach((host, at) => {
-    assert(host.hostId === at + 1, "host ids are dense");
+  hosts.all().forEach((host, at, all) => {
+    assert(host.hostId < (all[at + 1]?.hostId ?? hosts.nextId), "host ids rise");
     holds(!names.has(host.name), () => `host name ${host.name} is used once`);
     names.add(host.name);
     holds(new Set(host.dips).size === host.dips.length, () => `host ${host.name} lists a DIP once`);
@@ -415,7 +415,7 @@ const sorted = <Id extends number>(ids: Iterable<Id>): readonly Id[] => [...ids]
 
 /** Checks that the incrementally updated views equal views computed from scratch. */
 export function assertProjection(state: State): void {
-  const fresh = new Projection(state);
+  const fresh = new Projection({ ...state, featureLevel: () => state.featureLevel });
   const steps = fresh.rebuild(state.site);
   while (steps.next().done !== true) continue;
   const mux = new Map([...fresh.muxItems()].map((item) => [muxItemKey(item), item]));

@@ -22,7 +22,11 @@ export function newerCommand(random: Random, machine: StateMachine): Command {
     random.below(3) > 0
       ? { kind: "MirrorSession", tenant, name: pick(SESSIONS) }
       : { kind: "GlobalEndpoint", tenant, name: pick(ENDPOINTS) };
-  switch (random.below(6)) {
+  switch (random.below(7)) {
+    case 6:
+      return random.below(2) === 0
+        ? { kind: "remove-host", name: pick(machine.hosts())?.name ?? "none" }
+        : { kind: "remove-mux", name: pick(machine.muxes())?.name ?? "none" };
     case 0:
       return { kind: "delete-objects", objects: [{ ref, expectedGeneration: null }] };
     case 1: {

@@ -67,6 +67,8 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
   "join-mux": { kind: "join-mux", name: "m", bootId: "b", address: ip("192.0.2.1"), capacity: LARGE },
   "drain-host": { kind: "drain-host", name: "h", reason: "new kernel" },
   "undrain-host": { kind: "undrain-host", name: "h" },
+  "remove-host": { kind: "remove-host", name: "h" },
+  "remove-mux": { kind: "remove-mux", name: "m" },
   "leave-mux": { kind: "leave-mux", muxId: 1 as MuxId, incarnation: 2 },
   "lose-mux": { kind: "lose-mux", muxId: 1 as MuxId, incarnation: 2 },
   "drain-mux": { kind: "drain-mux", name: "m", reason: "new \u00e9 kernel", force: true },

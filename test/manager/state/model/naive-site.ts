@@ -171,6 +171,8 @@ export class NaiveSite extends NaiveHosts {
       case "raise-level": // the model stays at level 1
       case "drain-host":
       case "undrain-host":
+      case "remove-host":
+      case "remove-mux":
         return none;
     }
   }

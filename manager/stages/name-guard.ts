@@ -1,0 +1,117 @@
+/**
+ * Keeps a clone from taking the name of a host or MUX that runs. In the log a new process always replaces the one
+ * before, so the leader checks before it proposes: a process at other addresses must wait until the present one is
+ * silent. A restart at the same addresses waits for nothing.
+ */
+import type { HostId } from "../../core/brands.js";
+import { AnantaError } from "../../core/errors.js";
+import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { JoinMuxCommand, RegisterHostCommand } from "../state/commands/commands.js";
+import type { StateMachine } from "../state/state-machine.js";
+import type { MuxPoolManagement } from "./mux-pool-management.js";
+import { refusal, type Submission } from "./submission.js";
+
+/** Time in ms for the present agent to answer. A host that has moved to other addresses registers as much later. */
+const ANSWER_MS = 500;
+/** Time in ms without a renewal after which a MUX may be replaced. It renews every 200 ms. */
+const RENEWAL_MS = 1_500;
+/** Time in ms for which a conflict is reported. Refused processes try again at least every 3 s. */
+const CONFLICT_MS = 10_000;
+/** Maximum number of conflicts that are reported. */
+const CONFLICTS_MAX = 100;
+
+export interface NameGuardOptions {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly state: Pick<StateMachine, "hostByName" | "dipAtLocator" | "muxes">;
+  readonly muxPool: Pick<MuxPoolManagement, "renewedMsAgo" | "leadingMs">;
+  /** True if the host has had a stream to a replica under this leader. Clients of the SNAT API have none. */
+  readonly isKnown: (host: HostId) => boolean;
+  readonly ask: (hosts: readonly HostId[], reportHealth: boolean) => void;
+}
+
+interface Waiting {
+  readonly hostId: HostId;
+  readonly submission: Submission;
+  readonly timer: Timer;
+  readonly decide: (isAlive: boolean) => void;
+}
+
+export class NameGuard {
+  readonly #options: NameGuardOptions;
+  readonly #waiting = new Set<Waiting>();
+  /** Latest refusals by "host NAME" or "MUX NAME", the oldest first. */
+  readonly #conflicts = new Map<string, { readonly text: string; readonly atMs: number }>();
+
+  constructor(options: NameGuardOptions) {
+    this.#options = options;
+  }
+
+  /** Calls `pass`, at once or after `ANSWER_MS`, or refuses the submission. */
+  admitHost(submission: Submission, command: RegisterHostCommand, pass: () => void): void {
+    const { clock, state, isKnown, ask } = this.#options;
+    const host = state.hostByName(command.name);
+    const who = `host ${command.name}`;
+    const locators = command.dips.map(({ locator }) => locator);
+    const hasLocator = locators.some((one) => host?.dips.some((id) => id === state.dipAtLocator(one)?.dipId) === true);
+    if (host === null || host.bootId === command.bootId || hasLocator || !isKnown(host.hostId)) {
+      pass();
+      return;
+    }
+    const waiting: Waiting = {
+      hostId: host.hostId,
+      submission,
+      timer: clock.setTimer(ANSWER_MS, () => waiting.decide(false)),
+      decide: (isAlive) => {
+        waiting.timer.cancel();
+        this.#waiting.delete(waiting);
+        if (isAlive) this.#refuse(submission, who, locators[0] ?? "no address");
+        else pass();
+      },
+    };
+    this.#waiting.add(waiting);
+    ask([host.hostId], false);
+  }
+
+  /** Called when the present process of the host has answered a question. */
+  hostAnswered(hostId: HostId): void {
+    for (const waiting of this.#waiting) if (waiting.hostId === hostId) waiting.decide(true);
+  }
+
+  /** Returns false after a refusal. */
+  admitMux(submission: Submission, command: JoinMuxCommand): boolean {
+    const { state, muxPool } = this.#options;
+    const mux = state.muxes().find(({ name }) => name === command.name);
+    if (mux?.state !== "live" || mux.bootId === command.bootId || mux.address === command.address) return true;
+    const renewedMsAgo = muxPool.renewedMsAgo(mux);
+    if ((renewedMsAgo ?? muxPool.leadingMs()) >= RENEWAL_MS) return true;
+    if (renewedMsAgo !== null) this.#refuse(submission, `MUX ${command.name}`, command.address);
+    else submission.reply(refusal(new AnantaError("UNAVAILABLE", "the leader has not heard all MUXes yet")));
+    return false;
+  }
+
+  /** One sentence for each name that a second process has claimed lately. */
+  conflicts(): readonly string[] {
+    const sinceMs = this.#options.clock.nowMs() - CONFLICT_MS;
+    return [...this.#conflicts.values()].flatMap(({ text, atMs }) => (atMs > sinceMs ? [text] : []));
+  }
+
+  stopLeading(): void {
+    this.#conflicts.clear();
+    for (const { timer, submission } of this.#waiting) {
+      timer.cancel();
+      submission.reply(refusal(new AnantaError("NOT_LEADER", "this replica does not lead")));
+    }
+    this.#waiting.clear();
+  }
+
+  #refuse(submission: Submission, who: string, address: string): void {
+    const { clock, log } = this.#options;
+    const text = `${who} runs, and a second process at ${address} claims its name; give that one another "name"`;
+    if (!this.conflicts().includes(text)) log.warn("two processes have one name", { name: who, second: address });
+    this.#conflicts.delete(who);
+    this.#conflicts.set(who, { text, atMs: clock.nowMs() });
+    for (const key of this.#conflicts.keys()) if (this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(key);
+    submission.reply(refusal(new AnantaError("FAILED_PRECONDITION", text)));
+  }
+}

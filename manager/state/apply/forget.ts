@@ -1,0 +1,82 @@
+/**
+ * Removes hosts, MUXes and DIPs that are gone, from feature level 6 on. Operators remove hosts and MUXes, and the state
+ * keeps only the latest of those that they leave. A name that comes back gets a new id, so that no request of its
+ * former process can be taken for one of the new.
+ */
+import type { DipId } from "../../../core/brands.js";
+import { FORGETTING_LEVEL, type RemoveHostCommand, type RemoveMuxCommand } from "../commands/commands.js";
+import type { CommandResult } from "../commands/results.js";
+import type { Host } from "../hosts-and-muxes.js";
+import type { State } from "../state.js";
+import { type ApplyContext, nothing, refuse } from "./outcome.js";
+
+/** Number of fenced hosts that are kept, so that operators can look up the reason. */
+const FENCED_HOSTS_MAX = 100;
+/** Number of MUXes that are kept after they have left or were lost. */
+const FORMER_MUXES_MAX = 64;
+/** Number of new DIPs between two searches for unused ones. A search reads all DIPs. */
+const DIPS_PER_SWEEP = 1_024;
+
+export function removeHost(context: ApplyContext, { name }: RemoveHostCommand): CommandResult {
+  const { state } = context;
+  const host = state.hosts.named(name);
+  if (host === null) return refuse(context, "NOT_FOUND", `no host is named ${name}`, { host: name });
+  if (!state.fences.has(host.hostId)) {
+    const message = `host ${name} is not fenced; if it is off for good: ananta host fence ${name} --reason TEXT`;
+    return refuse(context, "FAILED_PRECONDITION", message, { host: name });
+  }
+  forgetHost(state, host);
+  return nothing(context);
+}
+
+function forgetHost(state: State, host: Host): void {
+  state.fences.delete(host.hostId);
+  state.hosts.remove(host);
+  state.projection.hostChanged(host.hostId);
+}
+
+/** Hosts that were fenced before the latest `FENCED_HOSTS_MAX`. Below level 6 the state has them, but shows none. */
+export function longFencedHosts({ fences, hosts }: State): readonly Host[] {
+  if (fences.size <= FENCED_HOSTS_MAX) return [];
+  const oldestFirst = [...fences].sort(([a, first], [b, second]) => first.index - second.index || a - b);
+  return oldestFirst.slice(0, -FENCED_HOSTS_MAX).map(([id]) => hosts.must(id));
+}
+
+export function forgetFencedHosts(state: State): void {
+  if (state.featureLevel >= FORGETTING_LEVEL) for (const host of longFencedHosts(state)) forgetHost(state, host);
+}
+
+export function removeMux(context: ApplyContext, { name }: RemoveMuxCommand): CommandResult {
+  const { muxes, projection } = context.state;
+  const mux = muxes.named(name);
+  if (mux === null) return refuse(context, "NOT_FOUND", `no MUX is named ${name}`, { mux: name });
+  if (mux.state === "live")
+    return refuse(context, "FAILED_PRECONDITION", `MUX ${name} is live; stop it`, { mux: name });
+  muxes.remove(mux);
+  projection.muxesChanged();
+  return nothing(context);
+}
+
+/** Removes those that joined longest ago. */
+export function forgetFormerMuxes({ featureLevel, muxes, projection }: State): void {
+  if (featureLevel < FORGETTING_LEVEL) return;
+  for (const mux of muxes.former().slice(FORMER_MUXES_MAX)) muxes.remove(mux);
+  projection.muxesChanged();
+}
+
+/**
+ * Removes DIPs that nothing refers to, if the entry has passed a multiple of `DIPS_PER_SWEEP`. Runs after the views are
+ * updated. `nextIdBefore`: at the start of the entry. `ended`: ownerships that the entry reports to the history.
+ */
+export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: readonly { readonly dip: DipId }[]): void {
+  const { dips, snat, tables, drains } = state;
+  const isDue = Math.floor(dips.nextId / DIPS_PER_SWEEP) > Math.floor(nextIdBefore / DIPS_PER_SWEEP);
+  if (!isDue || state.featureLevel < FORGETTING_LEVEL) return;
+  const claims = snat.contested().flatMap((space) => [...space.claims.values()]);
+  const named = new Set([...ended, ...snat.quarantines, ...claims].map(({ dip }) => dip));
+  for (const dip of dips.all()) {
+    const { dipId, hostId, pools } = dip;
+    if (hostId !== null || pools.size > 0 || named.has(dipId) || snat.ownsRanges(dipId)) continue;
+    if ([...tables.poolsOf(dipId), ...drains.poolsLeftBy(dipId)].length === 0) dips.remove(dip);
+  }
+}

@@ -1,0 +1,101 @@
+/** Machines that leave a site, and clones that enter it, at the feature level of a new site. */
+import { afterEach, describe, expect, it } from "vitest";
+import { createAgent } from "../../agent/agent.js";
+import { agentConfig } from "../../agent/config.js";
+import { muxConfig } from "../../mux/config.js";
+import { createMux } from "../../mux/mux.js";
+import { CLUSTER_ID } from "./virtual-managers.js";
+import { address, AGENT_LAYOUT, MUX_LAYOUT, WholeSite } from "./whole-site.js";
+
+const [STAYS, LEAVES] = ["10.0.1.1", "10.0.1.2"];
+const pool = (...dips: string[]) => ({
+  metadata: { name: "web" },
+  backendPool: { members: dips.map((dip) => ({ dip })) },
+});
+const VIP = { metadata: { name: "web" }, vip: { address: "203.0.113.10", outbound: { pools: ["web"] } } };
+
+let site: WholeSite;
+afterEach(() => site.stop());
+
+async function start(name: string): Promise<void> {
+  site = await WholeSite.start({ name, hosts: [[STAYS, LEAVES]], muxes: 2, managers: 5 }, pool(STAYS, LEAVES), VIP);
+}
+
+const leader = () => site.managers.manager(site.managers.leader()!);
+
+/** DIPs that own ranges, or whose ranges are in quarantine. */
+const holders = (): readonly string[] =>
+  [...new Set([...leader().state.snatBlocks({})].map(({ dip }) => dip.address))].sort();
+
+describe("the ports of a machine return by themselves", () => {
+  it.each<[string, () => Promise<void> | void]>([
+    [
+      "its running agent drops it",
+      () =>
+        site.agents[0]!.setDips([
+          { tenant: "default", address: address(STAYS), locator: address(STAYS), nic: site.plan.hosts[0]!.vms[0]!.nic },
+        ]),
+    ],
+    ["its agent starts without it", () => site.stopHost(1).then(() => site.startHost(1, 1))],
+    ["it leaves its pool", () => site.apply(pool(STAYS))],
+  ])("when %s", async (name, leave) => {
+    await start(name);
+    expect(holders()).toEqual([STAYS, LEAVES]);
+    const heldRanges = (): number => site.agents[0]!.status().heldRanges;
+    const before = heldRanges();
+    await leave();
+    await site.world.runUntil(() => heldRanges() === before / 2, 70_000, "the agent forgets the ranges");
+    await site.advance(1_000);
+    const owned = [...leader().state.snatBlocks({})].filter(({ state }) => state === "owned");
+    expect(new Set(owned.map(({ dip }) => dip.address))).toEqual(new Set([STAYS]));
+  });
+});
+
+describe("a clone gets the name only when the original is gone", () => {
+  const common = () => ({ clusterId: CLUSTER_ID, managers: site.managers.apiAddresses });
+
+  /** The original keeps its name, also under another leader, and the leader names the conflict. */
+  async function expectRefused(isOriginal: () => boolean, conflict: RegExp): Promise<void> {
+    await site.advance(5_000);
+    const first = site.managers.leader()!;
+    site.managers.kill(first);
+    await site.advance(8_000);
+    expect(isOriginal()).toBe(true);
+    expect(leader().pipeline.names.conflicts()).toEqual([expect.stringMatching(conflict)]);
+    await site.managers.restart(first);
+  }
+
+  it("of a host", async () => {
+    await start("cloned host");
+    const config = agentConfig({
+      ...common(),
+      name: "host-1",
+      dataFolder: "/data",
+      dips: [{ address: address("10.0.9.1"), nic: "clone:8002" }],
+      io: { kind: "fabric", listen: "clone:8000", router: site.plan.router, vmListen: "clone:8001" },
+    });
+    const clone = createAgent(site.world.env("clone"), config, { failed: () => undefined, layout: AGENT_LAYOUT });
+    await site.world.run(clone.start());
+    const isOriginal = (): boolean => leader().state.hostByName("host-1")?.incarnation === 1;
+    await expectRefused(isOriginal, /^host host-1 runs, and a second process at 10.0.9.1 claims/);
+    site.killHost(1);
+    await site.world.runUntil(() => !isOriginal(), 5_000, "the clone's turn");
+    await site.advance(11_000);
+    expect(leader().pipeline.names.conflicts()).toEqual([]);
+    await site.world.run(clone.stop());
+  });
+
+  it("of a MUX", async () => {
+    await start("cloned MUX");
+    const io = { kind: "fabric", listen: "clone:8000", router: site.plan.router } as const;
+    const config = muxConfig({ ...common(), name: "mux-1", address: address("10.255.0.9"), io });
+    const clone = createMux(site.world.env("clone"), config, { layout: MUX_LAYOUT });
+    await site.world.run(clone.start());
+    const isOriginal = (): boolean => site.muxes[0]!.status().membership === "announcing";
+    await expectRefused(isOriginal, /^MUX mux-1 runs, and a second process at 10.255.0.9 claims/);
+    expect(clone.status().announced).toEqual([]);
+    site.killMux(1);
+    await site.world.runUntil(() => clone.status().membership === "announcing", 5_000, "the clone's turn");
+    await site.world.run(clone.stop());
+  });
+});
