@@ -25,44 +25,38 @@ import type { LogIndex } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import { muxItemKey } from "../../dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { MessageStream, Timer } from "../../runtime/env.js";
+import type { Timer } from "../../runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
-import { type AnyStoredObject, type ObjectKind, type ObjectRef, objectKey } from "../state/objects.js";
+import { type ObjectRef, objectKey } from "../state/objects.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import type { Mux } from "../state/hosts-and-muxes.js";
 import { kindOf } from "./operator-service.js";
 import { KINDS } from "./objects/schema.js";
 import { phaseOf, wireObject } from "./objects/status.js";
+import { type Change, isKept, type JournalRecord, SENT_PER_TURN, Watcher, type WatchStream } from "./watcher.js";
 
-type Event = ananta.v1.WatchEvent.$Properties;
-export type WatchStream = MessageStream<Event, never>;
-
-interface Change {
-  /** Index from which a watcher may resume after this event (W1); before (W3) is applied. */
-  readonly index: LogIndex;
-  readonly type: "added" | "modified" | "deleted";
-  readonly ref: ObjectRef;
-}
+export type { WatchStream };
 
 /**
- * Maximum number of changes in the journal. At most hundreds occur per minute (Ananta §2.3), so it covers more than ten
- * minutes.
+ * Number of changes of objects that the journal covers. At most hundreds occur per minute (Ananta §2.3), so these are
+ * more than ten minutes.
  */
-const JOURNAL_MAX = 8_192;
-/** Maximum number of waiting events per watcher. A slower one must list again, so that it does not fill the memory. */
-const BACKLOG_MAX = 1_024;
-const PROGRESS_MS = 5_000;
+const CHANGES_KEPT = 8_192;
+/** Maximum number of records in the journal. Each change of an object is followed by some changes of its status. */
+const RECORDS_MAX = 8 * CHANGES_KEPT;
+/** Number of records that the journal drops together. */
+const DROPPED_AT_ONCE = 256;
 /** Time limit in ms for the question how long the log is. Clients wait 7 s for the first event. */
 const READ_INDEX_MS = 5_000;
-/** Maximum number of objects sent in one event-loop turn. Computing the status of one takes some 100 us. */
-const SENT_PER_TURN = 64;
 
 export class Watches {
   readonly #replica: ReplicaView;
-  #journal: { readonly change: Change; readonly entry: LogIndex }[] = [];
+  #journal: JournalRecord[] = [];
   /** The journal has all changes after this index. */
   #after: LogIndex;
+  /** Number of records in the journal with `isOwn`. */
+  #ownCount = 0;
   /** Last entry whose changes were recorded. The state may be one ahead while an entry is being applied. */
   #applied: LogIndex;
   readonly #watchers = new Set<Watcher>();
@@ -88,6 +82,7 @@ export class Watches {
   restored(): void {
     const { state } = this.#replica;
     this.#journal = [];
+    this.#ownCount = 0;
     this.#after = state.appliedIndex;
     this.#applied = this.#after;
     this.#unsettled.clear();
@@ -114,6 +109,7 @@ export class Watches {
         this.#changed(ref, batch.index);
       }
     }
+    const ownCount = changes.length;
     // Activation, health, changes of hosts and withdrawals change an object's status together with its rows in the MUX
     // view.
     const keys = batch.muxChanges.flatMap((change) => {
@@ -128,7 +124,8 @@ export class Watches {
       if (!added.has(objectKey(ref))) add("modified", ref);
     changes.forEach((change, position) => {
       const isLast = position === changes.length - 1;
-      this.#record({ ...change, index: (isLast ? batch.index : batch.index - 1) as LogIndex }, batch.index); // (W1)
+      const index = (isLast ? batch.index : batch.index - 1) as LogIndex; // (W1)
+      this.#record(position < ownCount ? { ...change, index, isOwn: true } : { ...change, index }, batch.index);
     });
     this.#applied = batch.index;
     for (const watcher of this.#unlisted) this.#list(watcher);
@@ -153,6 +150,7 @@ export class Watches {
       stream,
       replica: this.#replica,
       settledIndex: () => this.#settledIndex(),
+      objectOf: (change) => this.#objectOf(change),
       closed: () => {
         this.#watchers.delete(watcher);
         this.#unlisted.delete(watcher);
@@ -162,7 +160,7 @@ export class Watches {
     if (from > this.#replica.appliedIndex()) void this.#checkIndex(watcher, from);
     if (from === 0 && this.#replica.state.isWhole) this.#list(watcher);
     else if (from === 0) this.#unlisted.add(watcher);
-    else for (const { change, entry } of this.#journal) watcher.offer(change, entry, () => this.#objectOf(change));
+    else watcher.replay(this.#journal);
   }
 
   /**
@@ -242,10 +240,19 @@ export class Watches {
 
   #record(change: Change, entry: LogIndex): void {
     this.#journal.push({ change, entry });
-    if (this.#journal.length > JOURNAL_MAX) this.#after = this.#journal.shift()?.entry ?? this.#after;
+    if (change.isOwn === true) this.#ownCount++;
+    if (this.#ownCount >= CHANGES_KEPT + DROPPED_AT_ONCE || this.#journal.length > RECORDS_MAX) this.#dropOldest();
     // Computed once, and only if a watcher needs it.
     let object: ananta.v1.Object.$Properties | null | undefined;
     for (const watcher of this.#watchers) watcher.offer(change, entry, () => (object ??= this.#objectOf(change)));
+  }
+
+  #dropOldest(): void {
+    for (const { change, entry } of this.#journal.splice(0, DROPPED_AT_ONCE)) {
+      if (change.isOwn === true) this.#ownCount--;
+      this.#after = entry;
+    }
+    for (const watcher of [...this.#watchers]) watcher.endIfBehind(this.#after);
   }
 }
 
@@ -271,141 +278,6 @@ const probedPools = (commands: readonly Pick<SubmittedCommand, "command">[]): re
   );
 
 const isMuxKey = (key: string): boolean => key.startsWith("mux/");
-
-/** False while the object is being deleted (W6). */
-const isKept = ({ deleting }: AnyStoredObject): boolean => !deleting;
-
-class Watcher {
-  readonly #kind: ObjectKind;
-  readonly #tenant: string | null;
-  readonly #stream: WatchStream;
-  readonly #replica: ReplicaView;
-  readonly #settledIndex: () => LogIndex;
-  readonly #closed: () => void;
-  /** (W2) Changes up to this index were sent to the watcher or are included in its initial state. */
-  #sentIndex: LogIndex;
-  /** Rest of the initial state, sent as fast as the watcher reads. Changes wait until it is complete. */
-  #view: Iterator<AnyStoredObject> | null = null;
-  #backlog: Event[] = [];
-  /** False: it still needs the initial state (W5). */
-  #isListed: boolean;
-  #blocked = false;
-  #timer: Timer | null = null;
-  /** Timer for the next part of the initial state. */
-  #turn: Timer | null = null;
-
-  constructor(options: {
-    readonly kind: ObjectKind;
-    readonly tenant: string | null;
-    readonly sent: LogIndex;
-    readonly stream: WatchStream;
-    readonly replica: ReplicaView;
-    readonly settledIndex: () => LogIndex;
-    readonly closed: () => void;
-  }) {
-    this.#kind = options.kind;
-    this.#tenant = options.tenant;
-    this.#sentIndex = options.sent;
-    this.#isListed = options.sent > 0;
-    this.#stream = options.stream;
-    this.#replica = options.replica;
-    this.#settledIndex = options.settledIndex;
-    this.#closed = options.closed;
-    this.#stream.listen({
-      message: () => undefined,
-      closed: () => this.#close(),
-      drained: () => {
-        this.#blocked = false;
-        this.#drain();
-      },
-    });
-    this.#timer = this.#replica.env.clock.setTimer(PROGRESS_MS, () => this.#beat());
-  }
-
-  /** Sends the initial state, then the changes. */
-  sendAll(): void {
-    const { state } = this.#replica;
-    this.#sentIndex = this.#upTo(state.appliedIndex); // the watcher also needs the events of (W3) that follow
-    this.#isListed = true;
-    this.#view = state.objects(this.#kind, this.#tenant).filter(isKept).values();
-    this.#pullView();
-  }
-
-  offer(change: Change, entry: LogIndex, objectOf: () => ananta.v1.Object.$Properties | null): void {
-    if (entry <= this.#sentIndex || !this.#isListed) return; // (W2)
-    if (change.ref.kind !== this.#kind || (this.#tenant !== null && change.ref.tenant !== this.#tenant)) return;
-    const object = objectOf();
-    if (object !== null) this.#send({ type: change.type, object, index: this.#upTo(change.index) });
-  }
-
-  /** (W3) Limits the index of an event. */
-  #upTo(index: LogIndex): LogIndex {
-    return Math.min(index, this.#settledIndex()) as LogIndex;
-  }
-
-  end(error: AnantaError): void {
-    this.#stream.end(error);
-    this.#close();
-  }
-
-  #send(event: Event): void {
-    if (!this.#blocked && this.#view === null) {
-      this.#blocked = !this.#stream.send(event);
-      return;
-    }
-    this.#backlog.push(event);
-    if (this.#backlog.length > BACKLOG_MAX)
-      this.end(
-        new AnantaError("FAILED_PRECONDITION", "the watcher reads too slowly; list again and watch from that index"),
-      );
-  }
-
-  #pullView(): void {
-    const { state, muxSafeIndex, env } = this.#replica;
-    if (this.#turn !== null) return;
-    for (let sent = 0; this.#view !== null && !this.#blocked; sent++) {
-      if (sent === SENT_PER_TURN) {
-        this.#turn = env.clock.nextTurn(() => {
-          this.#turn = null;
-          this.#drain();
-        });
-        return;
-      }
-      const next = this.#view.next();
-      if (next.done === true) {
-        this.#view = null;
-        this.#blocked = !this.#stream.send({ type: "progress", index: this.#upTo(this.#sentIndex) });
-      } else {
-        const object = wireObject(next.value, state, muxSafeIndex.value);
-        this.#blocked = !this.#stream.send({ type: "added", object, index: 0 }); // (W1)
-      }
-    }
-  }
-
-  #beat(): void {
-    this.#timer = this.#replica.env.clock.setTimer(PROGRESS_MS, () => this.#beat());
-    const index = this.#replica.state.appliedIndex;
-    if (!this.#blocked && this.#isListed && this.#view === null && index >= this.#sentIndex)
-      this.#send({ type: "progress", index: this.#upTo(index) });
-  }
-
-  #drain(): void {
-    this.#pullView();
-    if (this.#view !== null) return;
-    const backlog = this.#backlog;
-    this.#backlog = [];
-    for (const event of backlog) this.#send(event);
-  }
-
-  #close(): void {
-    this.#timer?.cancel();
-    this.#timer = null;
-    this.#turn?.cancel();
-    this.#turn = null;
-    this.#view = null;
-    this.#closed();
-  }
-}
 
 function gone(after: LogIndex): AnantaError {
   return new AnantaError(

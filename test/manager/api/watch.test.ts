@@ -305,6 +305,25 @@ describe("a watch", () => {
     expect([...story(before), ...story(after)].filter((event) => event.includes(" a "))).toEqual([]);
   });
 
+  test("resumes after 8,000 changes, each with changes of status, and also sends a large burst", async () => {
+    const { apply, activate, inForce, watch, time } = scene({ settled: false });
+    const before = apply("a");
+    const [live, stuck] = [watch(before), watch(before, false)];
+    const burst = (at: number): void => {
+      apply(...Array.from({ length: 2_000 }, (_, one) => `p${at}-${one}`));
+      activate();
+      inForce();
+    };
+    for (let at = 0; at < 4; at++) burst(at);
+    const resumed = watch(before);
+    await time.advance(1);
+    for (const stream of [live, resumed])
+      expect(stream.take().filter(({ type }) => type === "added")).toHaveLength(8_000);
+    expect(stuck.ended).toBeUndefined();
+    for (let at = 4; at < 6; at++) burst(at);
+    expect(AnantaError.from(stuck.ended).message).toMatch(/^the watcher reads too slowly/);
+  });
+
   test("an index that has expired ends the watch with an error that says what to do", () => {
     const { apply, watch } = scene();
     const before = apply("a");

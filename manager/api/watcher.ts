@@ -1,0 +1,195 @@
+/** One watch: sends the initial state and then changes, as fast as its client reads. watch.ts has the rules (W1) to (W6). */
+import type { LogIndex } from "../../core/brands.js";
+import { AnantaError } from "../../core/errors.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import type { MessageStream, Timer } from "../../runtime/env.js";
+import type { ReplicaView } from "../replica-view.js";
+import type { AnyStoredObject, ObjectKind, ObjectRef } from "../state/objects.js";
+import { wireObject } from "./objects/status.js";
+
+type Event = ananta.v1.WatchEvent.$Properties;
+export type WatchStream = MessageStream<Event, never>;
+
+export interface Change {
+  /** Index from which a watcher may resume after this event (W1); before (W3) is applied. */
+  readonly index: LogIndex;
+  readonly type: "added" | "modified" | "deleted";
+  readonly ref: ObjectRef;
+  /** True for a change by an operator, and absent for one of the status alone. */
+  readonly isOwn?: true;
+}
+
+export interface JournalRecord {
+  readonly change: Change;
+  readonly entry: LogIndex;
+}
+
+const PROGRESS_MS = 5_000;
+/** Maximum number of objects sent in one event-loop turn. Computing the status of one takes some 100 us. */
+export const SENT_PER_TURN = 64;
+
+/** False while the object is being deleted (W6). */
+export const isKept = ({ deleting }: AnyStoredObject): boolean => !deleting;
+
+export class Watcher {
+  readonly #kind: ObjectKind;
+  readonly #tenant: string | null;
+  readonly #stream: WatchStream;
+  readonly #replica: ReplicaView;
+  readonly #settledIndex: () => LogIndex;
+  readonly #objectOf: (change: Change) => ananta.v1.Object.$Properties | null;
+  readonly #closed: () => void;
+  /** (W2) Changes up to this index were sent to the watcher or are included in its initial state. */
+  #sentIndex: LogIndex;
+  /** Rest of the initial state, sent as fast as the watcher reads. Changes wait until it is complete. */
+  #view: Iterator<AnyStoredObject> | null = null;
+  /** Changes that wait, the next one last in `#backlog`. They have the index of their event, and no object yet. */
+  #backlog: JournalRecord[] = [];
+  #arrived: JournalRecord[] = [];
+  /** False: it still needs the initial state (W5). */
+  #isListed: boolean;
+  #blocked = false;
+  #timer: Timer | null = null;
+  /** Timer for the next part of the initial state. */
+  #turn: Timer | null = null;
+
+  constructor(options: {
+    readonly kind: ObjectKind;
+    readonly tenant: string | null;
+    readonly sent: LogIndex;
+    readonly stream: WatchStream;
+    readonly replica: ReplicaView;
+    readonly settledIndex: () => LogIndex;
+    readonly objectOf: (change: Change) => ananta.v1.Object.$Properties | null;
+    readonly closed: () => void;
+  }) {
+    this.#kind = options.kind;
+    this.#tenant = options.tenant;
+    this.#sentIndex = options.sent;
+    this.#isListed = options.sent > 0;
+    this.#stream = options.stream;
+    this.#replica = options.replica;
+    this.#settledIndex = options.settledIndex;
+    this.#objectOf = options.objectOf;
+    this.#closed = options.closed;
+    this.#stream.listen({
+      message: () => undefined,
+      closed: () => this.#close(),
+      drained: () => {
+        this.#blocked = false;
+        this.#drain();
+      },
+    });
+    this.#timer = this.#replica.env.clock.setTimer(PROGRESS_MS, () => this.#beat());
+  }
+
+  /** Sends the initial state, then the changes. */
+  sendAll(): void {
+    const { state } = this.#replica;
+    this.#sentIndex = this.#upTo(state.appliedIndex); // the watcher also needs the events of (W3) that follow
+    this.#isListed = true;
+    this.#view = state.objects(this.#kind, this.#tenant).filter(isKept).values();
+    this.#drain();
+  }
+
+  /** Sends the changes that the watcher has missed, as fast as it reads. */
+  replay(journal: readonly JournalRecord[]): void {
+    const settled = this.#settledIndex();
+    for (const record of journal) if (this.#wants(record)) this.#queue(record, settled);
+    this.#drain();
+  }
+
+  offer(change: Change, entry: LogIndex, objectOf: () => ananta.v1.Object.$Properties | null): void {
+    if (!this.#wants({ change, entry })) return;
+    if (this.#isIdle) this.#send({ ...change, index: this.#upTo(change.index) }, objectOf());
+    else this.#queue({ change, entry }, this.#settledIndex());
+  }
+
+  /** Ends the watch if it waits for changes that the journal has dropped, so that it does not fill the memory. */
+  endIfBehind(after: LogIndex): void {
+    const next = this.#backlog.at(-1) ?? this.#arrived[0];
+    if (next === undefined || next.entry >= after) return;
+    this.end(
+      new AnantaError("FAILED_PRECONDITION", "the watcher reads too slowly; list again and watch from that index"),
+    );
+  }
+
+  #wants({ change: { ref }, entry }: JournalRecord): boolean {
+    if (entry <= this.#sentIndex || !this.#isListed) return false; // (W2)
+    return ref.kind === this.#kind && (this.#tenant === null || ref.tenant === this.#tenant);
+  }
+
+  get #isIdle(): boolean {
+    return !this.#blocked && this.#view === null && this.#backlog.length + this.#arrived.length === 0;
+  }
+
+  #queue({ change, entry }: JournalRecord, settled: LogIndex): void {
+    this.#arrived.push({ change: { ...change, index: Math.min(change.index, settled) as LogIndex }, entry }); // (W3)
+  }
+
+  /** (W3) Limits the index of an event. */
+  #upTo(index: LogIndex): LogIndex {
+    return Math.min(index, this.#settledIndex()) as LogIndex;
+  }
+
+  end(error: AnantaError): void {
+    this.#stream.end(error);
+    this.#close();
+  }
+
+  #send({ type, index }: Change, object: ananta.v1.Object.$Properties | null): void {
+    if (object !== null) this.#blocked = !this.#stream.send({ type, object, index });
+  }
+
+  /** Sends the rest of the initial state, then the changes that wait. */
+  #drain(): void {
+    if (this.#turn !== null) return;
+    for (let sent = 0; !this.#blocked && !this.#isIdle; sent++) {
+      if (sent === SENT_PER_TURN) {
+        this.#turn = this.#replica.env.clock.nextTurn(() => {
+          this.#turn = null;
+          this.#drain();
+        });
+        return;
+      }
+      if (this.#view === null) this.#sendWaiting();
+      else this.#sendOfView(this.#view);
+    }
+  }
+
+  #sendOfView(view: Iterator<AnyStoredObject>): void {
+    const { state, muxSafeIndex } = this.#replica;
+    const next = view.next();
+    if (next.done === true) {
+      this.#view = null;
+      this.#blocked = !this.#stream.send({ type: "progress", index: this.#upTo(this.#sentIndex) });
+    } else {
+      const object = wireObject(next.value, state, muxSafeIndex.value);
+      this.#blocked = !this.#stream.send({ type: "added", object, index: 0 }); // (W1)
+    }
+  }
+
+  #sendWaiting(): void {
+    if (this.#backlog.length === 0) this.#backlog = this.#arrived.splice(0).reverse();
+    const next = this.#backlog.pop();
+    if (next !== undefined) this.#send(next.change, this.#objectOf(next.change));
+  }
+
+  #beat(): void {
+    this.#timer = this.#replica.env.clock.setTimer(PROGRESS_MS, () => this.#beat());
+    const index = this.#replica.state.appliedIndex;
+    if (this.#isIdle && this.#isListed && index >= this.#sentIndex)
+      this.#blocked = !this.#stream.send({ type: "progress", index: this.#upTo(index) });
+  }
+
+  #close(): void {
+    this.#timer?.cancel();
+    this.#timer = null;
+    this.#turn?.cancel();
+    this.#turn = null;
+    this.#view = null;
+    this.#backlog = [];
+    this.#arrived = [];
+    this.#closed();
+  }
+}
