@@ -10,10 +10,15 @@ import { isInterrupted, untilInterrupted } from "./terminal/interruption.js";
 /** Errors after which the next endpoint may succeed. */
 const ANOTHER_MAY_ANSWER: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED"]);
 
-type Parts = MessageStream<never, { readonly data: Uint8Array }>;
+type Parts = MessageStream<never, { readonly data: Uint8Array; readonly doubts?: readonly string[] }>;
 
 /** Saves the state to a new file. Asks one replica after the other until one answers. */
-export async function downloadSnapshot(context: Context, command: Command, path: string): Promise<SnapshotFileFacts> {
+export async function downloadSnapshot(
+  context: Context,
+  command: Command,
+  path: string,
+  request: { readonly stale: boolean; readonly withHistory: boolean },
+): Promise<SnapshotFileFacts> {
   const client = context.client(command);
   const { env, interrupted } = context.shell;
   let last: AnantaError | null = null;
@@ -23,9 +28,15 @@ export async function downloadSnapshot(context: Context, command: Command, path:
     const firstPartMs = Math.max(1, (untilMs - client.clock.nowMs()) / (client.endpoints.length - at));
     context.progress.show(`asking ${endpoint}`);
     const patience = { clock: client.clock, endpoint, firstPartMs, nextPartMs: client.timeoutMs };
-    const stream: Parts = client.channel(endpoint).subscribe(cluster.saveSnapshot, {});
+    const stream: Parts = client.channel(endpoint).subscribe(cluster.saveSnapshot, request);
     try {
-      const parts = untilInterrupted(withProgress(context, partsOf(stream, patience)), interrupted);
+      const parts = untilInterrupted(
+        withProgress(
+          context,
+          partsOf(stream, patience, (doubt) => context.notify(doubt)),
+        ),
+        interrupted,
+      );
       return await writeSnapshotFile(env.disk, path, parts);
     } catch (caught) {
       const error = AnantaError.from(caught);
@@ -60,13 +71,15 @@ interface Patience {
 async function* partsOf(
   stream: Parts,
   { clock, endpoint, firstPartMs, nextPartMs }: Patience,
+  warn: (doubt: string) => void,
 ): AsyncIterable<Uint8Array> {
   let waitMs = firstPartMs;
   const waiting: Uint8Array[] = [];
   let end: { readonly error: AnantaError | null } | null = null;
   let wake: () => void = () => undefined;
   stream.listen({
-    message: ({ data }) => {
+    message: ({ data, doubts = [] }) => {
+      for (const doubt of doubts) warn(doubt);
       waiting.push(new Uint8Array(data)); // decoded bytes are a view of a buffer that is reused
       wake();
     },

@@ -21,6 +21,8 @@ export interface ManagerConfig {
    * True formats the empty data folder of a replica that joins a running cluster with a node id that was never used.
    */
   readonly join: boolean;
+  /** True says that the data folder lacks nothing, also if it is a copy. */
+  readonly trustDataFolder: boolean;
   /**
    * Founders of the cluster, including this replica; later members are in the log. For a replica that joins: itself,
    * and replicas of the running cluster.
@@ -105,12 +107,14 @@ export type ManagerOptions = Omit<
   | "healthAddress"
   | "bootstrap"
   | "join"
+  | "trustDataFolder"
   | "clusterEpoch"
 > & {
   readonly opsAddress?: string | null;
   readonly healthAddress?: string | null;
   readonly bootstrap?: boolean;
   readonly join?: boolean;
+  readonly trustDataFolder?: boolean;
   readonly clusterEpoch?: number;
   readonly raft?: Partial<RaftTimings>;
   readonly mux?: Partial<MuxTimings>;
@@ -131,6 +135,7 @@ export function managerConfig(options: ManagerOptions): ManagerConfig {
     healthAddress: options.healthAddress ?? null,
     bootstrap: options.bootstrap ?? false,
     join: options.join ?? false,
+    trustDataFolder: options.trustDataFolder ?? false,
     clusterEpoch: options.clusterEpoch ?? 1,
     raft: { ...RAFT_TIMINGS, ...options.raft },
     mux: { ...MUX_TIMINGS, ...options.mux },

@@ -31,6 +31,7 @@ export const managerSettings = z.object({
   dataFolder: z.string().min(1),
   bootstrap: z.boolean().default(false),
   join: z.boolean().default(false),
+  trustDataFolder: z.boolean().default(false),
   leaseReads: z.boolean().default(false),
   electionTimeoutMs: z.number().int().min(100).max(60_000).default(RAFT_TIMINGS.electionTimeoutMinMs),
   storageStallMs: z.number().int().min(100).max(20_000).default(RAFT_TIMINGS.storageStallMs),
@@ -78,6 +79,7 @@ export function configOf(settings: ManagerSettings): ManagerConfig {
     dataFolder,
     bootstrap,
     join,
+    trustDataFolder: settings.trustDataFolder,
     raft: {
       leaseReads,
       snapshotEveryEntries,

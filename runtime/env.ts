@@ -294,6 +294,8 @@ export interface Disk {
 }
 
 export interface DiskFile {
+  /** Text that stays the same while the file exists, and differs for a copy of it. */
+  identity(): Promise<string>;
   size(): Promise<number>;
   /** Returns fewer bytes than requested at the end of the file. */
   readAt(offset: number, byteCount: number): Promise<Uint8Array>;

@@ -3,12 +3,19 @@
  * running cluster. `restore` works on the data folder of a stopped replica and begins a new epoch of the cluster
  * (docs/operations.md).
  */
-import { Command } from "commander";
+import { Command, Option } from "commander";
 import { join } from "node:path";
 import { nodeId } from "../../core/brands.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
-import { readSnapshotFile, restoreDataFolder, type SnapshotFileFacts } from "../../manager/raft/index.js";
-import { managerSettings, type ManagerSettings } from "../../manager/settings.js";
+import {
+  readSnapshotFile,
+  writeSnapshotFile,
+  restoreDataFolder,
+  type SnapshotFileFacts,
+} from "../../manager/raft/index.js";
+import { restoreHistories } from "../../manager/history/history-backup.js";
+import { readStoppedReplica } from "../../manager/stopped-replica.js";
+import { configOf, managerSettings, type ManagerSettings } from "../../manager/settings.js";
 import { readSettings } from "../../runtime/settings.js";
 import { backupName, removeOldBackups } from "../backups.js";
 import type { Context } from "../context.js";
@@ -20,17 +27,35 @@ import { renderFields } from "../terminal/table.js";
 /** Default number of backups that stay. */
 const KEEP = 14;
 const KEEP_MAX = 10_000;
+const NO_HISTORY = [
+  "--no-history",
+  "leave out the audit log and the past owners of ports, so that releases up to 0.2.0 read the file",
+] as const;
+
+interface SaveOptions {
+  readonly stale?: boolean;
+  readonly config?: string;
+  readonly history: boolean;
+}
 
 export function snapshotCommand(context: Context): Command {
   const snapshot = new Command("snapshot").description("the Manager's whole state as a file");
   snapshot
     .command("save <file>")
     .description("save the state, including every acknowledged change, from one of the replicas")
+    .option("--stale", "without a majority: save what the first replica that answers has, and say what may be missing")
+    .addOption(
+      new Option("--config <file>", "without a majority: read the data folder of this stopped replica").conflicts(
+        "stale",
+      ),
+    )
+    .option(...NO_HISTORY)
     .action(context.action((file: string, _options: unknown, command: Command) => save(context, file, command)));
   snapshot
     .command("backup <folder>")
     .description("save the state to a new file in this folder, check it, and remove the oldest files")
     .option("--keep <count>", "number of files that stay", String(KEEP))
+    .option(...NO_HISTORY)
     .action(
       context.action((folder: string, { keep }: { readonly keep: string }, command: Command) =>
         backup(context, command, { folder, keep: parseKeep(keep) }),
@@ -50,8 +75,31 @@ export function snapshotCommand(context: Context): Command {
 }
 
 async function save(context: Context, path: string, command: Command) {
-  context.print(describe(context, path, await downloadSnapshot(context, command, path)));
+  const { stale = false, config, history: withHistory } = command.opts<SaveOptions>();
+  const facts =
+    config === undefined
+      ? await downloadSnapshot(context, command, path, { stale, withHistory })
+      : await saveStopped(context, path, { config, withHistory });
+  context.print(describe(context, path, facts));
   return EXIT.ok;
+}
+
+async function saveStopped(
+  context: Context,
+  path: string,
+  { config, withHistory }: { readonly config: string; readonly withHistory: boolean },
+): Promise<SnapshotFileFacts> {
+  const { env } = context.shell;
+  const settings = configOf(readSettings(managerSettings, { argv: ["--config", config], env: {} }));
+  const log = { error: (event: string) => context.notify(event) };
+  const { parts, commitIndex, damage } = await readStoppedReplica({ ...env, log }, settings, withHistory);
+  const facts = await writeSnapshotFile(env.disk, path, parts);
+  const { index } = facts.snapshot.meta;
+  context.notify(`replica ${settings.nodeId} is stopped: changes after index ${index} are missing`);
+  if (commitIndex < index)
+    context.notify(`changes after index ${commitIndex} are included, and may not have been acknowledged`);
+  if (damage !== null) context.notify(`its data folder is damaged: ${damage}`);
+  return facts;
 }
 
 function parseKeep(text: string): number {
@@ -64,7 +112,7 @@ async function backup(context: Context, command: Command, { folder, keep }: { fo
   const { disk, clock } = context.shell.env;
   const name = backupName(clock.wallMs());
   const path = join(folder, name);
-  await downloadSnapshot(context, command, path);
+  await downloadSnapshot(context, command, path, { stale: false, withHistory: command.opts<SaveOptions>().history });
   const file = await readSnapshotFile(disk, path); // checks every byte again, as stored
   await file.close();
   const removed = await removeOldBackups(disk, folder, { keep, made: name });
@@ -111,6 +159,9 @@ async function restore(context: Context, path: string, command: Command) {
         service: replica.apiAddress,
       })),
       file,
+      prepare: async () => {
+        if (file.history !== null) await restoreHistories(disk, settings.dataFolder, file.history());
+      },
     });
   } finally {
     await file.close();

@@ -2,11 +2,12 @@
  * Service for the members of the Manager cluster and their changes (proto/ananta/v1/cluster.proto). Only the leader can
  * change them. Another replica forwards the call to it, once.
  */
-import { nodeId, type NodeId } from "../../core/brands.js";
+import { type LogIndex, nodeId, type NodeId } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext, MessageStream, Method } from "../../runtime/env.js";
+import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
 import { actorOf, recordAction } from "./audit.js";
@@ -103,10 +104,10 @@ export class ClusterService {
     return { featureLevel: state.featureLevel };
   }
 
-  /** Sends the bytes of a snapshot file as fast as the caller reads them. The state is not older than the call. */
-  saveSnapshot(stream: SnapshotStream): void {
+  /** Sends the bytes of a snapshot file as fast as the caller reads them. */
+  saveSnapshot(request: ananta.v1.SaveSnapshotRequest.$Properties, stream: SnapshotStream): void {
     const sender = new PartSender(stream);
-    this.#sendSnapshot(sender).then(
+    this.#sendSnapshot(request, sender).then(
       () => {
         stream.end();
         const subject = { kind: "Cluster", tenant: "", name: this.#replica.config.clusterId };
@@ -116,10 +117,14 @@ export class ClusterService {
     );
   }
 
-  async #sendSnapshot(sender: PartSender): Promise<void> {
+  async #sendSnapshot(
+    { stale, withHistory }: ananta.v1.SaveSnapshotRequest.$Properties,
+    sender: PartSender,
+  ): Promise<void> {
     const { config } = this.#replica;
     const raft = this.#replica.raft();
-    await raft.readIndex(SNAPSHOT_READ_MS);
+    if (stale !== true) await raft.readIndex(SNAPSHOT_READ_MS);
+    else if (this.#replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
     const { snapshot, chunks } = await raft.exportSnapshot();
     const facts = {
       clusterId: config.clusterId,
@@ -127,7 +132,31 @@ export class ClusterService {
       clusterEpoch: Math.max(this.#replica.state.site?.clusterEpoch ?? 0, config.clusterEpoch),
       snapshot,
     };
-    for await (const data of snapshotFileParts(facts, chunks)) if (!(await sender.send(data))) return;
+    const history = withHistory === true ? this.#history(snapshot.meta.index) : null;
+    let doubts = stale === true ? this.#doubts(snapshot.meta.index) : [];
+    for await (const data of snapshotFileParts(facts, chunks, history)) {
+      if (!(await sender.send({ data, doubts }))) return;
+      doubts = [];
+    }
+  }
+
+  async *#history(index: LogIndex): AsyncGenerator<Uint8Array, void> {
+    const [changes, ownership] = [this.#replica.changes(), this.#replica.history()];
+    if (changes !== null) yield* historyFrames("changes", changes.records(), index);
+    if (ownership !== null) yield* historyFrames("ownership", ownership.records(), index);
+  }
+
+  /** Says what a state that no majority has confirmed may lack. */
+  #doubts(index: LogIndex): string[] {
+    const raft = this.#replica.raft();
+    const { id, lastIndex } = raft.status();
+    const ageMs = this.#replica.env.clock.nowMs() - raft.quorumSeenAtMs();
+    const seen =
+      ageMs === Infinity
+        ? "has seen no majority since its start"
+        : `last saw a majority ${Math.ceil(ageMs / 1_000)} s ago`;
+    const later = `its log goes on to index ${lastIndex}; to include that, stop it and save with --config`;
+    return [`replica ${id} ${seen}: changes after index ${index} are missing`, ...(lastIndex > index ? [later] : [])];
   }
 
   /** Changes the members at the leader. The replica where the request entered the cluster records it. */
@@ -204,8 +233,8 @@ class PartSender {
   }
 
   /** Returns false when the stream has ended. */
-  async send(data: Uint8Array): Promise<boolean> {
-    if (!this.#over && !this.#stream.send({ data })) {
+  async send(part: ananta.v1.SnapshotFilePart.$Properties): Promise<boolean> {
+    if (!this.#over && !this.#stream.send(part)) {
       await new Promise<void>((resolve) => {
         this.#resume = resolve;
       });

@@ -20,7 +20,8 @@ import type { AppliedBatch } from "../state/commands/results.js";
 import { changesOf, type Change, type StateAfter } from "./changes.js";
 import { ConfirmedTime } from "./confirmed-time.js";
 import { DelayedWriter } from "./delayed-writer.js";
-import { bytes, endOf, gapKey, numberIn, text, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
+import { bytes, endOf, gapKey, numberIn, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
+import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
 
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
@@ -62,6 +63,7 @@ const ALL = { gte: bytes(PREFIX), lt: bytes(endOf(PREFIX)) };
 export class ChangeHistory {
   readonly #store: Store;
   readonly #clock: Clock;
+  readonly #log: Log;
   readonly #settings: AuditSettings;
   /** Number of stored changes. */
   #count: number;
@@ -80,6 +82,7 @@ export class ChangeHistory {
   ) {
     this.#store = options.store;
     this.#clock = options.clock;
+    this.#log = options.log;
     this.#settings = options.settings;
     this.#writer = new DelayedWriter({ ...options, name: "history of changes", write: () => this.#write() });
     this.#through = stored.through;
@@ -99,12 +102,12 @@ export class ChangeHistory {
     await options.disk.makeFolder(options.folder);
     const store = await options.disk.openStore(`${options.folder}/changes`);
     try {
-      const through = Number(text((await store.get(bytes(THROUGH_KEY))) ?? bytes("0"))) as LogIndex;
+      const through = Number(await readRecord(store, options.log, THROUGH_KEY)) as LogIndex;
       let count = 0;
       for await (const _key of store.keys(ALL)) count++;
       const gaps: HistoryGap[] = [];
-      for await (const value of store.values({ gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
-        gaps.push(JSON.parse(text(value)) as HistoryGap);
+      for await (const [, value] of readRecords(store, options.log, { gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
+        gaps.push(JSON.parse(value) as HistoryGap);
       return new ChangeHistory({ ...options, store }, { through, count, gaps });
     } catch (cause) {
       await store.close();
@@ -161,8 +164,8 @@ export class ChangeHistory {
     let examined = 0;
     let index: LogIndex | null = null;
     const range = { ...ALL, ...(before === null ? {} : { lt: bytes(entryKey(before)) }), reverse: true };
-    for await (const value of this.#store.values(range)) {
-      const change = JSON.parse(text(value)) as Change;
+    for await (const [, value] of readRecords(this.#store, this.#log, range)) {
+      const change = JSON.parse(value) as Change;
       const isFull = examined >= EXAMINED_MAX || changes.length >= most;
       if (isFull && index !== null && change.index < index) return { changes, next: index };
       index = change.index;
@@ -184,6 +187,12 @@ export class ChangeHistory {
     return this.#writer.flush();
   }
 
+  /** All records, for a backup. */
+  async *records(): AsyncGenerator<HistoryRecord, void> {
+    await this.flush();
+    yield* readRecords(this.#store, this.#log, {});
+  }
+
   stop(): Promise<void> {
     return this.#writer.stop();
   }
@@ -193,8 +202,7 @@ export class ChangeHistory {
     const gaps = this.#gaps;
     const through = this.#through;
     this.#pending = [];
-    const put = (key: string, value: unknown) =>
-      ({ type: "put", key: bytes(key), value: bytes(JSON.stringify(value)) }) as const;
+    const put = (key: string, value: unknown) => putRecord([key, JSON.stringify(value)]);
     await this.#store.batch([
       ...this.#storedGaps.map(({ untilIndex }) => ({ type: "del", key: bytes(gapKey(untilIndex)) }) as const),
       ...changes.map((change) => put(keyOf(change), change)),
@@ -210,16 +218,16 @@ export class ChangeHistory {
   async #forget(): Promise<void> {
     const cutoffMs = (this.#confirmed.wallMs ?? -Infinity) - this.#settings.retentionMs;
     for (;;) {
-      const gone: Uint8Array[] = [];
-      for await (const [key, value] of this.#store.iterator({ ...ALL, limit: RECORDS_PER_TURN })) {
-        const { atMs } = JSON.parse(text(value)) as Change;
+      const gone: string[] = [];
+      for await (const [key, value] of readRecords(this.#store, this.#log, ALL)) {
+        const { atMs } = JSON.parse(value) as Change;
         if (atMs >= cutoffMs && this.#count - gone.length <= this.#settings.recordsMax) break;
-        gone.push(key);
+        if (gone.push(key) === RECORDS_PER_TURN) break;
       }
       if (gone.length === 0) return;
-      await this.#store.batch(gone.map((key) => ({ type: "del", key })));
+      await this.#store.batch(gone.map((key) => ({ type: "del", key: bytes(key) })));
       this.#count -= gone.length;
-      const oldest = numberIn(text(gone.at(-1)!).replace(/\/[^/]*$/, "")); // at least one is gone
+      const oldest = numberIn(gone.at(-1)!.replace(/\/[^/]*$/, "")); // at least one is gone
       this.#gaps = this.#gaps.filter(({ untilIndex }) => untilIndex > oldest);
       if (gone.length < RECORDS_PER_TURN) return;
       await nextTurn(this.#clock);

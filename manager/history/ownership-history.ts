@@ -33,12 +33,12 @@ import {
   markKey,
   numberIn,
   stockKey,
-  text,
   THROUGH_KEY,
   type EndedRecord,
   type HistoryGap,
   type Space,
 } from "./history-keys.js";
+import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
 
 export interface HistorySettings {
   /** Age in ms at which intervals are removed. */
@@ -87,6 +87,8 @@ export class OwnershipHistory {
   #pending: Write[] = [];
   #through: LogIndex;
   #markedMs = -Infinity;
+  /** Wall clock in ms before which samples and marks are removed. */
+  #sweptMs = 0;
   /** Wall clock in ms of the newest entry seen; null: none since the start. */
   #wallMs: number | null = null;
   /** Time by which the age of records is judged, before they are deleted. */
@@ -119,15 +121,17 @@ export class OwnershipHistory {
     await options.disk.makeFolder(options.folder);
     const store = await options.disk.openStore(`${options.folder}/ownership`);
     try {
-      const through = Number(text((await store.get(bytes(THROUGH_KEY))) ?? bytes("0"))) as LogIndex;
+      const through = Number(await readRecord(store, options.log, THROUGH_KEY)) as LogIndex;
       const history = new OwnershipHistory({ ...options, store, through });
-      for await (const [key, value] of store.iterator({ gte: bytes("bucket/"), lt: bytes(endOf("bucket/")) })) {
-        history.#buckets.push({ ...(JSON.parse(text(value)) as Omit<Bucket, "id">), id: numberIn(text(key)) });
+      for await (const [key, value] of readRecords(store, options.log, {
+        gte: bytes("bucket/"),
+        lt: bytes(endOf("bucket/")),
+      })) {
+        history.#buckets.push({ ...(JSON.parse(value) as Omit<Bucket, "id">), id: numberIn(key) });
       }
-      const marks = { gte: bytes("mark/"), lt: bytes(endOf("mark/")), reverse: true, limit: 1 };
-      for await (const value of store.values(marks)) history.#wallMs = Number(text(value));
-      for await (const value of store.values({ gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
-        history.#gaps.push(JSON.parse(text(value)) as HistoryGap);
+      history.#wallMs = await history.#wallBefore(Number.MAX_SAFE_INTEGER as LogIndex);
+      for await (const [, value] of readRecords(store, options.log, { gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
+        history.#gaps.push(JSON.parse(value) as HistoryGap);
       return history;
     } catch (caught) {
       await store.close();
@@ -195,8 +199,8 @@ export class OwnershipHistory {
     await this.flush();
     const found = [];
     const range = { gte: bytes(stockKey(Math.max(0, Math.floor(sinceMs)))), lt: bytes(endOf("stock/")) };
-    for await (const [key, value] of this.#store.iterator(range))
-      found.push({ atMs: numberIn(text(key)), sample: text(value) });
+    for await (const [key, value] of readRecords(this.#store, this.#log, range))
+      found.push({ atMs: numberIn(key), sample: value });
     return found;
   }
 
@@ -213,13 +217,16 @@ export class OwnershipHistory {
     for (const { id } of this.#buckets) {
       for (const block of blocksAround(range)) {
         const prefix = blockPrefix(id, space, block);
-        for await (const [key, value] of this.#store.iterator({ gte: bytes(prefix), lt: bytes(endOf(prefix)) })) {
-          const record = JSON.parse(text(value)) as EndedRecord;
+        for await (const [key, value] of readRecords(this.#store, this.#log, {
+          gte: bytes(prefix),
+          lt: bytes(endOf(prefix)),
+        })) {
+          const record = JSON.parse(value) as EndedRecord;
           found.push({
             ...record,
             first: block.first,
             count: 1 << block.size,
-            untilIndex: numberIn(text(key)) as LogIndex,
+            untilIndex: numberIn(key) as LogIndex,
           });
         }
       }
@@ -230,6 +237,12 @@ export class OwnershipHistory {
   /** Resolves when all records so far are written, or cannot be. */
   flush(): Promise<void> {
     return this.#writer.flush();
+  }
+
+  /** All records, for a backup. */
+  async *records(): AsyncGenerator<HistoryRecord, void> {
+    await this.flush();
+    yield* readRecords(this.#store, this.#log, {});
   }
 
   stop(): Promise<void> {
@@ -289,7 +302,7 @@ export class OwnershipHistory {
   async #encoded(writes: ReadonlyMap<string, string>) {
     const puts: { readonly type: "put"; readonly key: Uint8Array; readonly value: Uint8Array }[] = [];
     for (const [key, value] of writes) {
-      puts.push({ type: "put", key: bytes(key), value: bytes(value) });
+      puts.push(putRecord([key, value]));
       if (puts.length % WRITES_PER_TURN === 0) await nextTurn(this.#clock);
     }
     return puts;
@@ -316,13 +329,28 @@ export class OwnershipHistory {
   }
 
   async #wallBefore(index: LogIndex): Promise<number | null> {
-    const marks = { gte: bytes("mark/"), lte: bytes(markKey(index)), reverse: true, limit: 1 };
-    for await (const value of this.#store.values(marks)) return Number(text(value));
+    const marks = { gte: bytes("mark/"), lte: bytes(markKey(index)), reverse: true };
+    for await (const [, value] of readRecords(this.#store, this.#log, marks)) return Number(value);
     return null;
+  }
+
+  /** Removes samples and marks before `cutoffMs`. */
+  async #forgetSamples(cutoffMs: number): Promise<void> {
+    this.#sweptMs = cutoffMs;
+    await this.#store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(Math.floor(cutoffMs))) });
+    const marks = { gte: bytes(markKey(0)), lt: bytes(endOf("mark/")) };
+    let last: string | null = null;
+    for await (const [key, value] of readRecords(this.#store, this.#log, marks)) {
+      if (Number(value) >= cutoffMs) break;
+      last = key;
+    }
+    if (last !== null) await this.#store.clear({ gte: marks.gte, lte: bytes(last) });
   }
 
   async #forget(): Promise<void> {
     const cutoffMs = (this.#confirmed.wallMs ?? -Infinity) - this.#settings.retentionMs;
+    // A site without ended intervals has no old bucket, but marks and samples all the same.
+    if (cutoffMs >= this.#sweptMs + BUCKET_MS) await this.#forgetSamples(cutoffMs);
     let records = this.#buckets.reduce((sum, bucket) => sum + bucket.records, 0);
     while (this.#buckets.length > 1) {
       const [oldest, next] = this.#buckets;

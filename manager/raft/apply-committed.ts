@@ -21,4 +21,4 @@ export function applyCommitted(
 }
 
 /** False for no-ops and memberships, which the state machine does not get. */
-const isCommand = (entry: Entry): boolean => entry.payload.length > 0 && entry.membership === undefined;
+export const isCommand = (entry: Entry): boolean => entry.payload.length > 0 && entry.membership === undefined;

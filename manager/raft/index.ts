@@ -25,4 +25,6 @@ export {
   type SnapshotFile,
   type SnapshotFileFacts,
 } from "./snapshot-file.js";
+export { exportDataFolder } from "./export-folder.js";
+export { SYNCED } from "./storage/synced.js";
 export { restoreDataFolder, type RestoreOptions } from "./storage/restore-folder.js";

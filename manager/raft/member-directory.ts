@@ -4,13 +4,23 @@
  *
  * (U1) Members that an uncommitted membership removes stay connected: the leader may be one of them and waits for
  * acknowledgements.
+ * (U2) An address in the settings wins over that in the log. The log cannot change while a majority is elsewhere.
  */
 import type { LogIndex, NodeId } from "../../core/brands.js";
 import { membersOf } from "./core/membership.js";
 import type { RaftCore } from "./core/raft.js";
+import type { RaftMember, RaftNodeConfig } from "./raft-node.js";
 import type { RaftTransport } from "./transport/transport.js";
 
+type Addresses = Pick<RaftNodeConfig, "id" | "voters" | "services" | "address" | "service">;
+
+/** Undefined for an address that only says where to listen. */
+const reachable = (address: string | undefined): string | undefined =>
+  /^(0\.0\.0\.0|\[::\]):/.test(address ?? "") ? undefined : address;
+
 export class MemberDirectory {
+  readonly #config: Addresses;
+  #located: { readonly of: readonly RaftMember[]; readonly members: readonly RaftMember[] } | null = null;
   readonly #transport: Pick<RaftTransport, "setMembers">;
   /** Raft addresses of the members, and of members whose removal is not yet committed. */
   readonly #addresses = new Map<NodeId, string>();
@@ -19,8 +29,25 @@ export class MemberDirectory {
   /** Index of the newest membership that was passed to the transport as committed. */
   #settledIndex: LogIndex | null = null;
 
-  constructor(transport: Pick<RaftTransport, "setMembers">) {
+  constructor(transport: Pick<RaftTransport, "setMembers">, config: Addresses) {
     this.#transport = transport;
+    this.#config = config;
+  }
+
+  /** (U2) Members with the addresses at which they are reached. The same list gives the same list. */
+  located(members: readonly RaftMember[]): readonly RaftMember[] {
+    if (this.#located?.of !== members)
+      this.#located = { of: members, members: members.map((one) => this.#locate(one)) };
+    return this.#located.members;
+  }
+
+  #locate<One extends Pick<RaftMember, "id" | "address" | "service">>(member: One): One {
+    const { id, voters, services, address: ownAddress, service: ownService } = this.#config;
+    const [address, service] =
+      member.id === id
+        ? [ownAddress ?? voters.get(id), ownService ?? services?.get(id)]
+        : [voters.get(member.id), services?.get(member.id)];
+    return { ...member, address: reachable(address) ?? member.address, service: reachable(service) ?? member.service };
   }
 
   identified(peer: NodeId, folder: string): void {
@@ -30,7 +57,7 @@ export class MemberDirectory {
   /** Updates the transport after a change of membership, role or commit index. */
   updateTransport({ state }: RaftCore): void {
     const { membership, memberships, role, log } = state;
-    for (const { id, address } of membership.members) this.#addresses.set(id, address);
+    for (const member of membership.members) this.#addresses.set(member.id, this.#locate(member).address);
     const committed = memberships.inForceIndex <= log.commitIndex;
     const departing = role.kind === "leader" ? role.peers.keys() : [];
     const wanted = new Set<NodeId>([...membersOf(membership), ...departing]);

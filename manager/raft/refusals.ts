@@ -50,3 +50,7 @@ export function transferError(
       return new AnantaError("FAILED_PRECONDITION", "Leadership is being handed to another replica.");
   }
 }
+
+/** Reason why the vote of a replica counts only if all voters agree. */
+export const COPY_DOUBT =
+  "its data folder is a copy and may be old: start all replicas, or set trustDataFolder if it lacks nothing";

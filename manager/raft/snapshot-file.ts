@@ -3,8 +3,9 @@
  *
  *   magic "ANANTASN" | header length u32 | header (JSON) | CRC-32 u32 of everything before it
  *   per chunk:  length u32 | bytes | CRC-32 u32 of length and bytes
+ *   format 2:   then frames of the histories like the chunks, and an empty one
  *
- * The header identifies the state: `format` 1, `clusterId`, `clusterEpoch`, `index` and `term` of the last entry
+ * The header identifies the state: `format`, `clusterId`, `clusterEpoch`, `index` and `term` of the last entry
  * included, `membership` at that index (core/membership-codec.ts), `chunkCount`, `byteCount`, `digest`
  * (snapshot-digest.ts).
  *
@@ -33,14 +34,18 @@ export interface SnapshotFile {
    * check.
    */
   chunks(): AsyncIterable<Uint8Array>;
+  /** Returns the frames of the histories in order; null: the file has none. */
+  readonly history: (() => AsyncIterable<Uint8Array>) | null;
   close(): Promise<void>;
 }
 
 const FORMAT = 1;
+const FORMAT_WITH_HISTORY = 2;
 const MAGIC = new TextEncoder().encode("ANANTASN");
 const HEADER_BYTES_MAX = 1024 * 1024;
 const LENGTH_BYTES = 4;
 const CRC_BYTES = 4;
+const FRAME_BYTES = LENGTH_BYTES + CRC_BYTES;
 
 const uint32 = (value: number): Uint8Array => {
   const bytes = new Uint8Array(4);
@@ -54,12 +59,18 @@ const readUint32 = (bytes: Uint8Array, at = 0): number =>
 export async function* snapshotFileParts(
   facts: SnapshotFileFacts,
   chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
+  history: AsyncIterable<Uint8Array> | null = null,
 ): AsyncGenerator<Uint8Array> {
-  yield encodeHeader(facts);
-  for await (const chunk of chunks) {
-    const framed = Buffer.concat([uint32(chunk.length), chunk]);
-    yield Buffer.concat([framed, uint32(crc32(framed))]);
-  }
+  yield encodeHeader(facts, history === null ? FORMAT : FORMAT_WITH_HISTORY);
+  for await (const chunk of chunks) yield frameOf(chunk);
+  if (history === null) return;
+  for await (const frame of history) yield frameOf(frame);
+  yield frameOf(new Uint8Array(0));
+}
+
+function frameOf(bytes: Uint8Array): Uint8Array {
+  const framed = Buffer.concat([uint32(bytes.length), bytes]);
+  return Buffer.concat([framed, uint32(crc32(framed))]);
 }
 
 /**
@@ -83,13 +94,13 @@ export async function writeSnapshotFile(
       if (part.length > withheld.length) await file.writeAt(at + withheld.length, part.subarray(withheld.length));
       at += part.length;
     }
-    const { facts, bodyOffset } = await readHeader(file, path, magic);
-    await check(file, path, facts, bodyOffset);
+    const header = await readHeader(file, path, magic);
+    await check(file, path, header);
     await file.sync();
     await file.writeAt(0, magic); // (X1)
     await file.sync();
     await file.close();
-    return facts;
+    return header.facts;
   } catch (error) {
     await file.close().catch(() => undefined);
     await disk.remove(path).catch(() => undefined);
@@ -105,11 +116,13 @@ export async function readSnapshotFile(disk: Disk, path: string): Promise<Snapsh
   if (!(await exists(disk, path))) throw new AnantaError("NOT_FOUND", `There is no file ${path}.`);
   const file = await disk.openFile(path, "read");
   try {
-    const { facts, bodyOffset } = await readHeader(file, path, await file.readAt(0, MAGIC.length));
-    await check(file, path, facts, bodyOffset); // (X2)
+    const header = await readHeader(file, path, await file.readAt(0, MAGIC.length));
+    await check(file, path, header); // (X2)
+    const { facts, bodyOffset, hasHistory } = header;
     return {
       facts,
       chunks: () => readChunks(file, path, bodyOffset, facts.snapshot.chunkCount),
+      history: hasHistory ? () => readHistory(file, path, header) : null,
       close: () => file.close(),
     };
   } catch (error) {
@@ -133,11 +146,11 @@ async function exists(disk: Disk, path: string): Promise<boolean> {
   return (await disk.list(dirname(path))).includes(basename(path));
 }
 
-function encodeHeader({ clusterId, clusterEpoch, snapshot }: SnapshotFileFacts): Uint8Array {
+function encodeHeader({ clusterId, clusterEpoch, snapshot }: SnapshotFileFacts, format: number): Uint8Array {
   const { meta, chunkCount, byteCount, digest } = snapshot;
   const json = new TextEncoder().encode(
     JSON.stringify({
-      format: FORMAT,
+      format,
       clusterId,
       clusterEpoch,
       index: meta.index,
@@ -152,12 +165,14 @@ function encodeHeader({ clusterId, clusterEpoch, snapshot }: SnapshotFileFacts):
   return Buffer.concat([checked, uint32(crc32(checked))]);
 }
 
+interface Header {
+  readonly facts: SnapshotFileFacts;
+  readonly hasHistory: boolean;
+  readonly bodyOffset: number;
+}
+
 /** Reads and checks the header. `magic` replaces the first bytes, which are written to the file last. */
-async function readHeader(
-  file: DiskFile,
-  path: string,
-  magic: Uint8Array,
-): Promise<{ readonly facts: SnapshotFileFacts; readonly bodyOffset: number }> {
+async function readHeader(file: DiskFile, path: string, magic: Uint8Array): Promise<Header> {
   if (magic.length < MAGIC.length || MAGIC.some((byte, at) => magic[at] !== byte))
     throw new AnantaError("INVALID_ARGUMENT", `${path} is not a snapshot file, or it is incomplete.`);
   const lengthField = await file.readAt(MAGIC.length, LENGTH_BYTES);
@@ -170,16 +185,17 @@ async function readHeader(
   const json = rest.subarray(0, jsonLength);
   if (readUint32(rest, jsonLength) !== crc32(Buffer.concat([MAGIC, lengthField, json])))
     throw damaged(path, "its header's checksum does not match");
-  return { facts: decodeHeader(path, json), bodyOffset: jsonOffset + jsonLength + CRC_BYTES };
+  const fields = JSON.parse(new TextDecoder().decode(json)) as Record<string, unknown>;
+  const hasHistory = fields["format"] === FORMAT_WITH_HISTORY;
+  return { facts: decodeHeader(path, fields), hasHistory, bodyOffset: jsonOffset + jsonLength + CRC_BYTES };
 }
 
 /** The checksum was correct, so only the format remains to be checked. */
-function decodeHeader(path: string, json: Uint8Array): SnapshotFileFacts {
-  const facts = JSON.parse(new TextDecoder().decode(json)) as Record<string, unknown>;
-  if (facts["format"] !== FORMAT)
+function decodeHeader(path: string, facts: Record<string, unknown>): SnapshotFileFacts {
+  if (facts["format"] !== FORMAT && facts["format"] !== FORMAT_WITH_HISTORY)
     throw new AnantaError(
       "INVALID_ARGUMENT",
-      `${path} is a snapshot file of format ${String(facts["format"])}; this program reads format ${FORMAT}.`,
+      `${path} is a snapshot file of format ${String(facts["format"])}; this program reads formats ${FORMAT} and ${FORMAT_WITH_HISTORY}.`,
     );
   const digest = String(facts["digest"]);
   if (!DIGEST_PATTERN.test(digest)) throw damaged(path, "its digest is no SHA-256");
@@ -199,14 +215,29 @@ function decodeHeader(path: string, json: Uint8Array): SnapshotFileFacts {
   };
 }
 
-async function check(file: DiskFile, path: string, facts: SnapshotFileFacts, bodyOffset: number): Promise<void> {
+async function check(file: DiskFile, path: string, header: Header): Promise<void> {
+  const { facts, bodyOffset, hasHistory } = header;
   const { chunkCount, byteCount, digest: expected } = facts.snapshot;
   const digest = new SnapshotDigest();
   for await (const chunk of readChunks(file, path, bodyOffset, chunkCount)) digest.add(chunk);
   if (digest.byteCount !== byteCount || digest.finish() !== expected)
     throw damaged(path, "its chunks do not have its digest");
-  const end = bodyOffset + byteCount + chunkCount * (LENGTH_BYTES + CRC_BYTES);
+  let end = historyOffset(header);
+  if (hasHistory) {
+    for await (const frame of readHistory(file, path, header)) end += FRAME_BYTES + frame.length;
+    end += FRAME_BYTES;
+  }
   if ((await file.size()) !== end) throw damaged(path, "bytes follow the last chunk");
+}
+
+const historyOffset = ({ bodyOffset, facts: { snapshot } }: Header): number =>
+  bodyOffset + snapshot.byteCount + snapshot.chunkCount * FRAME_BYTES;
+
+async function* readHistory(file: DiskFile, path: string, header: Header): AsyncGenerator<Uint8Array> {
+  for await (const frame of readChunks(file, path, historyOffset(header), Infinity)) {
+    if (frame.length === 0) return;
+    yield frame;
+  }
 }
 
 async function* readChunks(

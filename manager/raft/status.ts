@@ -3,6 +3,7 @@ import type { LogIndex, NodeId, Term } from "../../core/brands.js";
 import { isJoint, membersOf } from "./core/membership.js";
 import type { State } from "./core/state.js";
 import type { Membership } from "./core/types.js";
+import type { MemberDirectory } from "./member-directory.js";
 import type { RaftMember, RaftNodeConfig, RaftStatus } from "./raft-node.js";
 
 /** `removalReportedBy` is the replica that reported this one as removed, or null. */
@@ -10,6 +11,7 @@ export function statusOf(
   s: Readonly<State>,
   tickMs: number,
   own: Pick<RaftStatus, "snapshotMs" | "restoreMs"> & { readonly removalReportedBy: NodeId | null },
+  directory: Pick<MemberDirectory, "located">,
 ): RaftStatus {
   const peers = s.role.kind === "leader" ? [...s.role.peers.values()] : [];
   return {
@@ -23,7 +25,7 @@ export function statusOf(
     firstIndex: s.log.firstIndex,
     snapshotIndex: s.snapshot?.index ?? (0 as LogIndex),
     voters: s.membership.voters,
-    members: shownMembers(s.membership),
+    members: directory.located(shownMembers(s.membership)),
     membershipIndex: s.memberships.inForceIndex,
     changing: isJoint(s.membership),
     peers: peers.map((peer) => ({
@@ -42,7 +44,7 @@ function reasonNotToVote(s: Readonly<State>, removalReportedBy: NodeId | null): 
   if (s.membership.removed.includes(s.id)) return "removed from the cluster";
   if (removalReportedBy !== null && s.leader === null)
     return `removed from the cluster, as node ${removalReportedBy} says`;
-  return s.voting.kind === "full" ? null : s.voting.reason;
+  return s.voting.kind === "full" ? s.doubt : s.voting.reason;
 }
 
 /** Cached, because a membership seldom changes and the status is read with every heartbeat. */

@@ -81,6 +81,9 @@ async function openFile(path: string): Promise<DiskFile> {
 
 function diskFile(path: string, handle: FileHandle): DiskFile {
   return {
+    // Numbers of inodes are used again, and some file systems draw new ones at each mount.
+    identity: () =>
+      handle.stat({ bigint: true }).then(({ birthtimeNs, ino }) => String(birthtimeNs || ino), rethrow("read", path)),
     size: () => handle.stat().then(({ size }) => size, rethrow("read", path)),
     readAt: async (offset, byteCount) => {
       const bytes = new Uint8Array(byteCount);

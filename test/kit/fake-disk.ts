@@ -82,6 +82,7 @@ function applied(content: Uint8Array<ArrayBuffer>, { offset, bytes }: FileWrite)
 }
 
 export class FakeDisk {
+  #copies = 0;
   readonly #options: DiskOptions;
   readonly #random: Random;
   readonly #files = new Map<string, FileImage>();
@@ -175,6 +176,21 @@ export class FakeDisk {
 
   fileContent(path: string): Uint8Array {
     return this.#existingFile(path).content.slice();
+  }
+
+  /**
+   * Saves the content, and returns a function that sets the disk back to it while no process uses it. `copy`: the files
+   * come back from a backup; `image`: the whole disk does.
+   */
+  save(): (as: "copy" | "image") => void {
+    const files = [...this.#files].map(([path, { content }]) => [path, content.slice()] as const);
+    const stores = this.storeFolders.map((folder) => [folder, [...this.storeEntries(folder)]] as const);
+    return (as) => {
+      for (const [path, content] of files) this.tamperFile(path, () => content.slice());
+      for (const [folder, entries] of stores)
+        this.tamperStore(folder, [...this.storeEntries(folder).map(({ key }) => ({ key, value: null })), ...entries]);
+      if (as === "copy") this.#copies++;
+    };
   }
 
   /** Replaces the disk by a new, empty one. */
@@ -277,6 +293,7 @@ export class FakeDisk {
     const failed = (what: string, reason: string): AnantaError =>
       new AnantaError("STORAGE_FAILED", `${what} ${path}: ${reason}`, { path });
     return {
+      identity: () => Promise.resolve(String(this.#copies)),
       size: () => operation(() => image.content.length),
       readAt: (offset, byteCount) =>
         operation(() => {

@@ -38,7 +38,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   {
     name: "vote-told-before-it-is-durable",
     file: `${CORE}/election.ts`,
-    find: `sendAfterDurable(s, m.from, { kind: "vote-response", from: s.id, term: s.term, granted }); // (E1)`,
+    find: `sendAfterDurable(s, m.from, { kind: "vote-response", from: s.id, term: s.term, granted, ...doubtOf(s) }); // (E1)`,
     replace: `s.now.push({ order: "now", to: m.from, message: { kind: "vote-response", from: s.id, term: s.term, granted } });`,
     breaks: "a vote is on disk before its response is sent",
     killers: [PAPER, PROPERTIES, SCENARIOS, "sim"],

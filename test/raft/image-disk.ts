@@ -108,6 +108,7 @@ export class ImageDisk {
 
   #openFile(): DiskFile {
     return {
+      identity: () => Promise.resolve("image"),
       size: () => (this.#dead ? never() : Promise.resolve(this.#file.length)),
       readAt: (offset, count) => (this.#dead ? never() : Promise.resolve(this.#file.slice(offset, offset + count))),
       writeAt: (offset, bytes) =>

@@ -50,7 +50,7 @@ export interface Replica {
   failures: Error[];
 }
 
-export type ConfigChanges = Partial<Omit<RaftNodeConfig, "id" | "voters">>;
+export type ConfigChanges = Partial<Omit<RaftNodeConfig, "id">>;
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

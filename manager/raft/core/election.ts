@@ -15,6 +15,8 @@
  * had time to become a candidate. Otherwise two nodes could win their pre-votes together, and with an even number of
  * live voters the votes could split, which costs a timeout.
  * (E6) With slow disks or links, a replica lets an election finish before it begins the next one (adaptive-timeout.ts).
+ * (E7) A replica that may have been set back may lack entries that it acknowledged. Until it has caught up, its vote
+ * counts only if all voters grant theirs: the winner then has every entry that any of them has.
  */
 import { assert } from "../../../core/assert.js";
 import type { NodeId, Term } from "../../../core/brands.js";
@@ -24,7 +26,7 @@ import { isVoter, membersOf } from "./membership.js";
 import { electionTicks, silenceEnded, termFailed, writesTicks } from "./adaptive-timeout.js";
 import { Progress } from "./progress.js";
 import { forgetAskedRead } from "./read-index.js";
-import { voteOutcome } from "./quorum.js";
+import { voteOutcome, type VoteOutcome } from "./quorum.js";
 import {
   diskIsStalled,
   drawElectionTimeout,
@@ -33,6 +35,8 @@ import {
   note,
   send,
   sendAfterDurable,
+  type CandidateRole,
+  type PreCandidateRole,
   type State,
 } from "./state.js";
 import { entryBytes } from "./types.js";
@@ -86,6 +90,17 @@ export function leaderHeard(s: State, leader: NodeId): void {
   s.electionElapsed = 0;
 }
 
+const doubtOf = (s: State): { readonly isDoubtful?: true } => (s.doubt === null ? {} : { isDoubtful: true });
+
+/** (E7) */
+function outcomeOf(s: State, { votes, doubtful }: PreCandidateRole | CandidateRole): VoteOutcome {
+  const outcome = voteOutcome(s.membership, votes);
+  if (outcome !== "won") return outcome;
+  const sure = new Map([...votes].filter(([id]) => (id === s.id ? s.doubt === null : !doubtful.has(id))));
+  const isUnanimous = membersOf(s.membership).every((id) => !isVoter(s.membership, id) || votes.get(id) === true);
+  return isUnanimous || voteOutcome(s.membership, sure) === "won" ? "won" : "pending";
+}
+
 const mayCampaign = (s: State): boolean =>
   s.voting.kind === "full" && isVoter(s.membership, s.id) && !isInstalling(s) && !diskIsStalled(s);
 
@@ -104,7 +119,7 @@ export function startPreVote(s: State, reason: string): void {
   s.statusChanged = true;
   forgetAskedRead(s);
   const votes = new Map<NodeId, boolean>([[s.id, true]]);
-  s.role = { kind: "pre-candidate", votes };
+  s.role = { kind: "pre-candidate", votes, doubtful: new Set() };
   note(s, "info", "asking for pre-votes", {
     term: s.term,
     lastIndex: s.log.lastIndex,
@@ -119,7 +134,7 @@ export function startPreVote(s: State, reason: string): void {
     lastTerm: s.log.lastTerm,
   };
   for (const peer of membersOf(s.membership)) if (peer !== s.id && isVoter(s.membership, peer)) send(s, peer, request);
-  if (voteOutcome(s.membership, votes) === "won") startElection(s, false);
+  if (outcomeOf(s, s.role) === "won") startElection(s, false);
 }
 
 /** Increases the term and requests votes. `ownVoteIsDurable` counts this node's own vote. */
@@ -127,7 +142,7 @@ function startElection(s: State, force: boolean): void {
   raiseTerm(s, (s.term + 1) as Term);
   s.votedFor = s.id;
   s.leader = null;
-  s.role = { kind: "candidate", votes: new Map() };
+  s.role = { kind: "candidate", votes: new Map(), doubtful: new Set() };
   s.statusChanged = true;
   restartElectionTimer(s);
   forgetAskedRead(s);
@@ -154,7 +169,7 @@ export function ownVoteIsDurable(s: State): void {
   if (s.role.kind !== "candidate" || s.durable.term !== s.term || s.durable.votedFor !== s.id) return;
   if (s.role.votes.get(s.id) === true) return;
   s.role.votes.set(s.id, true);
-  if (voteOutcome(s.membership, s.role.votes) === "won") becomeLeader(s);
+  if (outcomeOf(s, s.role) === "won") becomeLeader(s);
 }
 
 function becomeLeader(s: State): void {
@@ -220,7 +235,7 @@ export function handlePreVoteRequest(s: State, m: PreVoteRequest): void {
   // Only the first grant counts for (E6): a node that asks for ever and cannot win must not hold back this one.
   if (granted && s.election === null) s.election = { term: m.term, since: s.activeTick };
   // A refusal carries this node's term, from which a pre-candidate that is behind learns the current one.
-  send(s, m.from, { kind: "pre-vote-response", from: s.id, term: granted ? m.term : s.term, granted });
+  send(s, m.from, { kind: "pre-vote-response", from: s.id, term: granted ? m.term : s.term, granted, ...doubtOf(s) });
   if (granted && s.role.kind === "pre-candidate" && m.term === s.term + 1 && m.from < s.id) {
     becomeFollower(s, s.term, null, "stepped back for another pre-candidate"); // (E3)
   }
@@ -270,7 +285,8 @@ export function handlePreVoteResponse(s: State, m: PreVoteResponse): void {
   if (s.role.kind !== "pre-candidate" || (m.granted && m.term !== s.term + 1)) return;
   if (s.role.votes.has(m.from)) return;
   s.role.votes.set(m.from, m.granted);
-  const outcome = voteOutcome(s.membership, s.role.votes);
+  if (m.isDoubtful === true) s.role.doubtful.add(m.from);
+  const outcome = outcomeOf(s, s.role);
   if (outcome === "won") startElection(s, false);
   else if (outcome === "lost") becomeFollower(s, s.term, null, "pre-vote lost");
 }
@@ -289,13 +305,14 @@ export function handleVoteRequest(s: State, m: VoteRequest): void {
     s.votedFor = m.from;
     restartElectionTimer(s);
   }
-  sendAfterDurable(s, m.from, { kind: "vote-response", from: s.id, term: s.term, granted }); // (E1)
+  sendAfterDurable(s, m.from, { kind: "vote-response", from: s.id, term: s.term, granted, ...doubtOf(s) }); // (E1)
 }
 
 export function handleVoteResponse(s: State, m: VoteResponse): void {
   if (s.role.kind !== "candidate" || s.role.votes.has(m.from)) return;
   s.role.votes.set(m.from, m.granted);
-  const outcome = voteOutcome(s.membership, s.role.votes);
+  if (m.isDoubtful === true) s.role.doubtful.add(m.from);
+  const outcome = outcomeOf(s, s.role);
   if (outcome === "won") becomeLeader(s);
   else if (outcome === "lost") becomeFollower(s, s.term, null, "election lost");
 }

@@ -4,8 +4,11 @@
  * (F1) An acknowledgement means "durable up to here", so it waits for the storage batch.
  * (F2) A late or repeated append never removes entries that match. Only a real conflict truncates the log.
  * (F3) The commit index follows the leader's only up to the last entry that was just checked against its log.
+ * (F4) A leader whose log differs in a committed entry was elected by replicas that had lost it. One with another entry
+ * of the same index and term was elected by replicas that had forgotten their vote. In both cases this replica stops.
  */
-import type { LogIndex, NodeId } from "../../../core/brands.js";
+import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
+import { AnantaError } from "../../../core/errors.js";
 import { leaderHeard } from "./election.js";
 import { noteQuorumAge } from "./heartbeat.js";
 import { sameMembership } from "./membership.js";
@@ -20,6 +23,7 @@ import {
   sendAfterDurable,
   type State,
 } from "./state.js";
+import { fingerprintOf } from "./types.js";
 
 function acknowledge(s: State, leader: NodeId, matchIndex: LogIndex): void {
   const response = {
@@ -38,12 +42,27 @@ function commitTo(s: State, index: LogIndex): void {
   if (s.log.commitTo(index)) note(s, "debug", "committed", { index, term: s.term });
 }
 
+/** (F4) Throws STORAGE_DAMAGED. */
+function checkAgreement(s: State, leader: NodeId, index: LogIndex, term: Term, fingerprint?: number): void {
+  const own = s.log.entryAt(index);
+  const isSameTerm = (s.log.termAt(index) ?? term) === term;
+  const isSameEntry = own === undefined || fingerprint === undefined || fingerprintOf(own) === fingerprint;
+  if (isSameTerm ? isSameEntry : index > s.log.commitIndex) return;
+  const message =
+    `The log of the leader, node ${leader}, differs from this one in entry ${index}: a data folder was ` +
+    "set back, and acknowledged changes are lost. `ananta cluster snapshot save --config` saves what this replica has.";
+  throw new AnantaError("STORAGE_DAMAGED", message, { index });
+}
+
 export function handleAppend(s: State, m: AppendRequest): void {
   leaderHeard(s, m.from);
   noteQuorumAge(s, m.quorumAgeTicks);
   // Entries up to the commit index equal the leader's log, so a late append is checked from there on.
   let { prevIndex, prevTerm, entries } = m;
   const commitIndex = s.log.commitIndex;
+  checkAgreement(s, m.from, prevIndex, prevTerm, m.prevFingerprint);
+  for (const entry of entries.slice(0, Math.max(0, s.log.lastIndex - prevIndex)))
+    checkAgreement(s, m.from, entry.index, entry.term, fingerprintOf(entry));
   if (prevIndex < commitIndex) {
     entries = entries.slice(commitIndex - prevIndex);
     prevIndex = commitIndex;
@@ -97,6 +116,7 @@ export function handleHeartbeat(s: State, m: Heartbeat): void {
       term: s.term,
       round: m.round,
       counts: countsTowardsQuorum(s),
+      ...(m.commitIndex > s.log.lastIndex ? { hasLostEntries: true as const } : {}),
     });
   }
 }
@@ -105,6 +125,7 @@ export function handleHeartbeat(s: State, m: Heartbeat): void {
 export function handleInstallSnapshot(s: State, m: InstallSnapshot): void {
   leaderHeard(s, m.from);
   const { index, term } = m.snapshot;
+  checkAgreement(s, m.from, index, term);
   if (index <= s.log.commitIndex) {
     note(s, "info", "snapshot is not needed", { index, commit: s.log.commitIndex });
     acknowledge(s, m.from, s.log.commitIndex);

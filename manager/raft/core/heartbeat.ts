@@ -61,6 +61,7 @@ export function sendHeartbeat(s: State, leader: LeaderRole, peer: Progress, roun
 export function handleHeartbeatResponse(s: State, leader: LeaderRole, peer: Progress, m: HeartbeatResponse): void {
   peer.lastHeardTick = s.tick;
   peer.counts = m.counts;
+  if (m.hasLostEntries === true && peer.matchIndex > 0) peer.restarted(s.log.lastIndex);
   if (m.round > peer.ackedRound && m.round <= leader.round) peer.ackedRound = m.round;
   confirmRounds(s, leader);
 }

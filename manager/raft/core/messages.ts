@@ -30,6 +30,8 @@ export interface PreVoteRequest extends Common {
 export interface PreVoteResponse extends Common {
   readonly kind: "pre-vote-response";
   readonly granted: boolean;
+  /** True if the voter may have been set back (election.ts, E7). */
+  readonly isDoubtful?: true;
 }
 
 export interface VoteRequest extends Common {
@@ -46,12 +48,16 @@ export interface VoteRequest extends Common {
 export interface VoteResponse extends Common {
   readonly kind: "vote-response";
   readonly granted: boolean;
+  /** True if the voter may have been set back (election.ts, E7). */
+  readonly isDoubtful?: true;
 }
 
 export interface AppendRequest extends Common {
   readonly kind: "append-request";
   readonly prevIndex: LogIndex;
   readonly prevTerm: Term;
+  /** Fingerprint of the entry at `prevIndex` (follower.ts, F4); absent: unknown. */
+  readonly prevFingerprint?: number;
   /**
    * Contiguous; the first one is at prevIndex + 1. Messages and the storage batch share the array, so it must not be
    * changed.
@@ -99,6 +105,8 @@ export interface HeartbeatResponse extends Common {
   /** The answered round; 0 when the message only informs a former leader of a higher term. */
   readonly round: number;
   readonly counts: boolean;
+  /** True if the follower lacks entries that it has acknowledged: its machine was set back while it ran. */
+  readonly hasLostEntries?: true;
 }
 
 /** Last message of a snapshot transfer. The chunks are sent separately, not through the core. */

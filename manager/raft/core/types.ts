@@ -131,6 +131,8 @@ export interface CoreConfig {
 
 /** State that storage found when it was opened. */
 export interface InitialState {
+  /** Reason why this state may be older than what the replica has acknowledged (election.ts, E7). */
+  readonly doubt?: string | null;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
   /** Contiguous; may begin before the snapshot's end (trailing entries). */
@@ -143,3 +145,14 @@ export interface InitialState {
 const ENTRY_OVERHEAD_BYTES = 16;
 
 export const entryBytes = (entry: Entry): number => entry.payload.length + ENTRY_OVERHEAD_BYTES;
+
+/** Number of bytes that a fingerprint covers. A command begins with the time of its proposal. */
+const FINGERPRINT_BYTES = 48;
+
+/** Hash (FNV-1a) that tells apart two entries which two leaders of one term have written. Never 0. */
+export function fingerprintOf({ payload }: Entry): number {
+  let hash = 0x811c_9dc5 ^ payload.length;
+  const end = Math.min(payload.length, FINGERPRINT_BYTES);
+  for (let at = 0; at < end; at++) hash = Math.imul(hash ^ payload[at]!, 0x0100_0193); // at < length
+  return (hash | 1) >>> 0;
+}

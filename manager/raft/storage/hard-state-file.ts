@@ -111,6 +111,10 @@ export class HardStateFile {
     return this.#mark.write({ ...mark, generation: (this.#mark.newest?.generation ?? 0) + 1 });
   }
 
+  identity(): Promise<string> {
+    return this.#file.identity();
+  }
+
   close(): Promise<void> {
     return this.#file.close();
   }

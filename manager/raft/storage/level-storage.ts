@@ -99,9 +99,15 @@ export class LevelStorage implements RaftStorage {
     const store = await disk.openStore(`${folder}/log`);
     let file: HardStateFile | null = null;
     let found: FoundLog;
+    let place: string;
     try {
       file = await HardStateFile.open(disk, `${folder}/hard-state`);
       found = await openLog(store, file, this.#options);
+      place = await file.identity();
+      if (found.meta.place === undefined) {
+        found = { ...found, meta: { ...found.meta, place } };
+        await store.put(META_KEY, sealFacts(found.meta), SYNCED);
+      }
     } catch (error) {
       await store.close();
       await file?.close();
@@ -110,7 +116,7 @@ export class LevelStorage implements RaftStorage {
     }
     const { meta, hardState, tail, snapshot, receiving, blocks } = found;
     this.#opened = { store, file, meta, hardState, tail, snapshot, receiving, taking: null, blocks: [...blocks] };
-    return found.opened;
+    return meta.place === place ? found.opened : { ...found.opened, isCopy: true };
   }
 
   async persist(batch: StorageBatch): Promise<void> {
@@ -221,7 +227,7 @@ export class LevelStorage implements RaftStorage {
 
   async markRepaired(): Promise<void> {
     await this.#inOrder(async (opened) => {
-      opened.meta = { ...opened.meta, damage: null };
+      opened.meta = { ...opened.meta, damage: null, place: await opened.file.identity() };
       await opened.store.put(META_KEY, sealFacts(opened.meta), SYNCED);
     });
   }

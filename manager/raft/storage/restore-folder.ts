@@ -34,6 +34,8 @@ export interface RestoreOptions {
   /** All voters of the restored cluster, including this replica. */
   readonly voters: readonly Omit<Member, "folder">[];
   readonly file: SnapshotFile;
+  /** Writes other parts of the folder, once it is known to hold no replica and before it becomes one. */
+  readonly prepare?: () => Promise<void>;
 }
 
 /** Names in a replica's folder. */
@@ -44,7 +46,7 @@ const PARTS: readonly string[] = ["log", "hard-state"];
  * cluster), INVALID_ARGUMENT (epoch or voters), STORAGE_LOCKED, STORAGE_FAILED or STORAGE_DAMAGED.
  * After an error the folder is as before.
  */
-export async function restoreDataFolder({ disk, folder, owner, voters, file }: RestoreOptions): Promise<void> {
+export async function restoreDataFolder({ disk, folder, owner, voters, file, prepare }: RestoreOptions): Promise<void> {
   const membership = restoredMembership(file, owner, voters);
   const present = await disk.list(folder);
   const foreign = present.find((name) => PARTS.includes(name));
@@ -57,6 +59,7 @@ export async function restoreDataFolder({ disk, folder, owner, voters, file }: R
   }
   await disk.makeFolder(folder);
   try {
+    await prepare?.();
     await writeFolder({ disk, folder, owner, file }, membership);
   } catch (error) {
     // If another process has locked the store, the files are its own.

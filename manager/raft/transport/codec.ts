@@ -9,6 +9,7 @@ import { crc32 } from "node:zlib";
 import { assertNever } from "../../../core/assert.js";
 import { logIndex, term, type NodeId } from "../../../core/brands.js";
 import { AnantaError } from "../../../core/errors.js";
+import { given } from "../../../core/present.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decodeMembership, encodeMembership } from "../core/membership-codec.js";
 import type { ReadId, SnapshotMeta } from "../core/types.js";
@@ -36,17 +37,18 @@ function toWire(m: PeerMessage): WireFrame {
     case "pre-vote-request":
       return { preVoteRequest: { term: m.term, lastIndex: m.lastIndex, lastTerm: m.lastTerm } };
     case "pre-vote-response":
-      return { preVoteResponse: { term: m.term, granted: m.granted } };
+      return { preVoteResponse: { term: m.term, granted: m.granted, ...given({ isDoubtful: m.isDoubtful }) } };
     case "vote-request":
       return { voteRequest: { term: m.term, lastIndex: m.lastIndex, lastTerm: m.lastTerm, force: m.force } };
     case "vote-response":
-      return { voteResponse: { term: m.term, granted: m.granted } };
+      return { voteResponse: { term: m.term, granted: m.granted, ...given({ isDoubtful: m.isDoubtful }) } };
     case "append-request":
       return {
         appendRequest: {
           term: m.term,
           prevIndex: m.prevIndex,
           prevTerm: m.prevTerm,
+          ...given({ prevFingerprint: m.prevFingerprint }),
           commitIndex: m.commitIndex,
           quorumAgeTicksPlusOne: age(m.quorumAgeTicks),
           entryBlock: encodeEntryBlock(m.entries),
@@ -74,7 +76,14 @@ function toWire(m: PeerMessage): WireFrame {
         },
       };
     case "heartbeat-response":
-      return { heartbeatResponse: { term: m.term, round: m.round, doesNotCount: !m.counts } };
+      return {
+        heartbeatResponse: {
+          term: m.term,
+          round: m.round,
+          doesNotCount: !m.counts,
+          ...given({ hasLostEntries: m.hasLostEntries }),
+        },
+      };
     case "install-snapshot":
       return { installSnapshot: { term: m.term, snapshot: snapshotToWire(m.snapshot) } };
     case "timeout-now":
@@ -159,6 +168,7 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       term: term(m.term ?? 0),
       prevIndex: logIndex(m.prevIndex ?? 0),
       prevTerm: term(m.prevTerm ?? 0),
+      ...(m.prevFingerprint ? { prevFingerprint: m.prevFingerprint } : {}),
       commitIndex: logIndex(m.commitIndex ?? 0),
       quorumAgeTicks: ticks(m.quorumAgeTicksPlusOne),
       entries: decodeEntryBlock(copyOf(m.entryBlock)), // (C2)
@@ -193,6 +203,7 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       term: term(m.term ?? 0),
       round: m.round ?? 0,
       counts: m.doesNotCount !== true,
+      ...(m.hasLostEntries === true ? { hasLostEntries: true as const } : {}),
     };
   }
   return rareMessageFromWire(frame, from);
@@ -223,7 +234,13 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   }
   if (frame.preVoteResponse) {
     const m = frame.preVoteResponse;
-    return { kind: "pre-vote-response", from, term: term(m.term ?? 0), granted: m.granted === true };
+    return {
+      kind: "pre-vote-response",
+      from,
+      term: term(m.term ?? 0),
+      granted: m.granted === true,
+      ...(m.isDoubtful === true ? { isDoubtful: true as const } : {}),
+    };
   }
   if (frame.voteRequest) {
     const m = frame.voteRequest;
@@ -238,7 +255,13 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   }
   if (frame.voteResponse) {
     const m = frame.voteResponse;
-    return { kind: "vote-response", from, term: term(m.term ?? 0), granted: m.granted === true };
+    return {
+      kind: "vote-response",
+      from,
+      term: term(m.term ?? 0),
+      granted: m.granted === true,
+      ...(m.isDoubtful === true ? { isDoubtful: true as const } : {}),
+    };
   }
   if (frame.readRequest)
     return { kind: "read-request", from, term: term(frame.readRequest.term ?? 0), id: readId(frame.readRequest) };

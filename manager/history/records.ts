@@ -1,0 +1,58 @@
+/**
+ * Records of the histories: a key and a JSON text, with a CRC-32 of both. The checksum follows the text as 16
+ * characters of white space, two bits each, so that builds without checksums still read the record. Their own records
+ * end with no white space, and are taken as they are.
+ */
+import { crc32 } from "node:zlib";
+import type { Log, Store } from "../../runtime/env.js";
+import { bytes, text } from "./history-keys.js";
+
+export type HistoryRecord = readonly [key: string, value: string];
+
+const DIGITS = " \t\n\r";
+const CHECKSUM_LENGTH = 16;
+
+function checksumOf(key: string, value: string): string {
+  const crc = crc32(value, crc32(key));
+  return Array.from({ length: CHECKSUM_LENGTH }, (_, at) => DIGITS[(crc >>> (2 * at)) & 3]).join("");
+}
+
+/** Operation of a batch that stores the record. */
+export const putRecord = ([key, value]: HistoryRecord) =>
+  ({ type: "put", key: bytes(key), value: bytes(value + checksumOf(key, value)) }) as const;
+
+/** Returns the text without its checksum; null: it is damaged. */
+function checked(key: string, stored: string): string | null {
+  if (!/[ \t\n\r]/.test(stored.slice(-2))) return stored;
+  const value = stored.slice(0, -CHECKSUM_LENGTH);
+  return stored.slice(-CHECKSUM_LENGTH) === checksumOf(key, value) ? value : null;
+}
+
+export interface KeyRange {
+  readonly gte?: Uint8Array;
+  readonly lt?: Uint8Array;
+  readonly lte?: Uint8Array;
+  readonly reverse?: boolean;
+}
+
+/** Reads records. A damaged one is logged and removed, because no answer may rest on it. */
+export async function* readRecords(
+  store: Store,
+  log: Pick<Log, "error">,
+  range: KeyRange,
+): AsyncGenerator<HistoryRecord, void> {
+  for await (const [key, stored] of store.iterator(range)) {
+    const value = checked(text(key), text(stored));
+    if (value !== null) yield [text(key), value];
+    else {
+      log.error("a record of a history is damaged, and is removed", { key: text(key) });
+      await store.del(key);
+    }
+  }
+}
+
+/** Value of one record; null: there is none, or it is damaged. */
+export async function readRecord(store: Store, log: Pick<Log, "error">, key: string): Promise<string | null> {
+  for await (const [, value] of readRecords(store, log, { gte: bytes(key), lte: bytes(key) })) return value;
+  return null;
+}
