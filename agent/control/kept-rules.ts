@@ -10,10 +10,10 @@
  * (K3) A record that is damaged, of another cluster or in an unknown format is not used, which is logged.
  * (K4) Keys are not written. Without its key the host accepts no FastPath messages until the first view.
  */
-import { crc32 } from "node:zlib";
 import type { AbstractPutOptions } from "abstract-level";
 import { AnantaError } from "../../core/errors.js";
 import type { HostItem } from "../../dataplane/host-items.js";
+import { decodeChecked, encodeChecked } from "../../runtime/checked-json.js";
 import type { Clock, Disk, Log, Store, Timer } from "../../runtime/env.js";
 import type { DipConfig } from "../config.js";
 
@@ -22,7 +22,6 @@ const WRITE_DELAY_MS = 1_000;
 /** Version of the format below. Records of other versions are not used. */
 const FORMAT_VERSION = 1;
 const KEY = new TextEncoder().encode("rules");
-const CRC_BYTES = 4;
 /** abstract-level leaves this option to its implementations. All implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractPutOptions<Uint8Array, Uint8Array> = { sync: true };
 
@@ -63,7 +62,7 @@ export class KeptRules {
     const bytes = await this.#store.get(KEY);
     if (bytes === undefined) return [];
     this.#wasUsed = true;
-    const record = decode(bytes);
+    const record = decodeChecked(bytes) as Record | null;
     if (record?.form !== FORMAT_VERSION || record.clusterId !== this.#clusterId) {
       this.#log.warn("the stored rules are not used", {
         reason: record === null ? "damaged" : record.form === FORMAT_VERSION ? "of another cluster" : "unknown format",
@@ -101,7 +100,11 @@ export class KeptRules {
   async #write(items: Iterable<HostItem>): Promise<void> {
     const kept = [...items].filter(({ kind }) => kind !== "range").map(withoutKey); // (K1), (K4)
     try {
-      await this.#store.put(KEY, encode({ form: FORMAT_VERSION, clusterId: this.#clusterId, items: kept }), SYNCED);
+      await this.#store.put(
+        KEY,
+        encodeChecked({ form: FORMAT_VERSION, clusterId: this.#clusterId, items: kept }),
+        SYNCED,
+      );
     } catch (caught) {
       this.#log.error("the host's rules cannot be written to disk", { reason: AnantaError.from(caught).message });
     }
@@ -113,28 +116,4 @@ function withoutKey(item: HostItem): HostItem {
   if (item.kind !== "dip" || item.fastpathKey === undefined) return item;
   const { fastpathKey: _, ...kept } = item;
   return kept;
-}
-
-/** JSON after its CRC-32. Byte arrays, such as the hash key, are written as {hex}. */
-function encode(record: Record): Uint8Array {
-  const text = JSON.stringify(record, (_, value: unknown) =>
-    value instanceof Uint8Array ? { hex: Buffer.from(value).toString("hex") } : value,
-  );
-  const json = new TextEncoder().encode(text);
-  const bytes = new Uint8Array(CRC_BYTES + json.length);
-  bytes.set(json, CRC_BYTES);
-  new DataView(bytes.buffer).setUint32(0, crc32(json));
-  return bytes;
-}
-
-function decode(bytes: Uint8Array): Record | null {
-  const json = bytes.subarray(CRC_BYTES);
-  if (bytes.length < CRC_BYTES) return null;
-  if (new DataView(bytes.buffer, bytes.byteOffset).getUint32(0) !== crc32(json)) return null;
-  // The checksum shows that `encode` wrote this record.
-  return JSON.parse(new TextDecoder().decode(json), (_, value: unknown) =>
-    typeof value === "object" && value !== null && "hex" in value && typeof value.hex === "string"
-      ? Uint8Array.from(Buffer.from(value.hex, "hex"))
-      : value,
-  ) as Record;
 }

@@ -97,7 +97,7 @@ export function settingsOf(site: Site, server: Server, role: Role): Settings {
   const derived = { name: server.name, ...common, managers: managerAddresses(site) };
   const io = { kind: role === "mux" ? "xdp" : "linux", interface: server.interface ?? site.interface };
   if (role === "host") return complete({ ...derived, dataFolder: "/var/lib/ananta/agent", io });
-  const settings = complete({ ...derived, io, routes: { kind: "bgp" } });
+  const settings = complete({ ...derived, dataFolder: "/var/lib/ananta/mux", io, routes: { kind: "bgp" } });
   return { ...settings, routes: routesOf(site, server, settings["routes"]) };
 }
 

@@ -7,6 +7,7 @@ import type { HostId } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import type { Clock, Log, Timer } from "../../runtime/env.js";
 import type { JoinMuxCommand, RegisterHostCommand } from "../state/commands/commands.js";
+import type { Mux } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { MuxPoolManagement } from "./mux-pool-management.js";
 import { refusal, type Submission } from "./submission.js";
@@ -27,6 +28,8 @@ export interface NameGuardOptions {
   readonly muxPool: Pick<MuxPoolManagement, "renewedMsAgo" | "leadingMs">;
   /** True if the host has had a stream to a replica under this leader. Clients of the SNAT API have none. */
   readonly isKnown: (host: HostId) => boolean;
+  /** True if the host has a stream to this replica. Agents keep one to the leader. */
+  readonly isConnected: (host: HostId) => boolean;
   readonly ask: (hosts: readonly HostId[], reportHealth: boolean) => void;
 }
 
@@ -40,6 +43,8 @@ interface Waiting {
 export class NameGuard {
   readonly #options: NameGuardOptions;
   readonly #waiting = new Set<Waiting>();
+  /** Latest process that has claimed the name of a MUX, and since when. */
+  readonly #claims = new WeakMap<Mux, { readonly bootId: string; readonly sinceMs: number }>();
   /** Latest refusals by "host NAME" or "MUX NAME", the oldest first. */
   readonly #conflicts = new Map<string, { readonly text: string; readonly atMs: number }>();
 
@@ -49,7 +54,7 @@ export class NameGuard {
 
   /** Calls `pass`, at once or after `ANSWER_MS`, or refuses the submission. */
   admitHost(submission: Submission, command: RegisterHostCommand, pass: () => void): void {
-    const { clock, state, isKnown, ask } = this.#options;
+    const { clock, state, isKnown, isConnected, ask } = this.#options;
     const host = state.hostByName(command.name);
     const who = `host ${command.name}`;
     const locators = command.dips.map(({ locator }) => locator);
@@ -58,10 +63,12 @@ export class NameGuard {
       pass();
       return;
     }
+    // An agent that is busy keeps its streams. Those of one that has ended close at once.
+    const isBusy = (): boolean => isConnected(host.hostId) && state.hostByName(host.name)?.isExpired === false;
     const waiting: Waiting = {
       hostId: host.hostId,
       submission,
-      timer: clock.setTimer(ANSWER_MS, () => waiting.decide(false)),
+      timer: clock.setTimer(ANSWER_MS, () => waiting.decide(isBusy())),
       decide: (isAlive) => {
         waiting.timer.cancel();
         this.#waiting.delete(waiting);
@@ -80,13 +87,19 @@ export class NameGuard {
 
   /** Returns false after a refusal. */
   admitMux(submission: Submission, command: JoinMuxCommand): boolean {
-    const { state, muxPool } = this.#options;
+    const { clock, state, muxPool } = this.#options;
     const mux = state.muxes().find(({ name }) => name === command.name);
     if (mux?.state !== "live" || mux.bootId === command.bootId || mux.address === command.address) return true;
     const renewedMsAgo = muxPool.renewedMsAgo(mux);
     if ((renewedMsAgo ?? muxPool.leadingMs()) >= RENEWAL_MS) return true;
-    if (renewedMsAgo !== null) this.#refuse(submission, `MUX ${command.name}`, command.address);
-    else submission.reply(refusal(new AnantaError("UNAVAILABLE", "the leader has not heard all MUXes yet")));
+    // A MUX that has moved claims its name a moment after its last renewal, and repeats the request.
+    const nowMs = clock.nowMs();
+    const claim = this.#claims.get(mux);
+    const sinceMs = claim?.bootId === command.bootId ? claim.sinceMs : nowMs;
+    this.#claims.set(mux, { bootId: command.bootId, sinceMs });
+    if ((renewedMsAgo ?? Infinity) < nowMs - sinceMs - RENEWAL_MS)
+      this.#refuse(submission, `MUX ${command.name}`, command.address);
+    else submission.reply(refusal(new AnantaError("UNAVAILABLE", `MUX ${command.name} may still run`)));
     return false;
   }
 

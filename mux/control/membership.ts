@@ -21,6 +21,7 @@
  * arrive.
  * (M5) The same holds for a stale MUX. It also announces again when its lease is over and not lost, because it may be
  * the only MUX left (L2).
+ * (M6) A process that cannot join stands in for the one before it, if that is still a member.
  */
 import type { LogIndex } from "../../core/brands.js";
 import type { MuxPeerItem } from "../../dataplane/mux-items.js";
@@ -55,6 +56,8 @@ export interface MembershipFacts extends Standing {
   readonly caughtUp: boolean;
   /** Member with this MUX's name in the projection in force, or null. */
   readonly self: MuxPeerItem | null;
+  /** True if that member has the address of this MUX, and the view is the newest that this process can get. */
+  readonly isSuccessor: boolean;
   readonly lease: LeaseState;
 }
 
@@ -72,7 +75,7 @@ export class Membership {
   private readonly nextOrigin: () => Origin;
   private stopping = false;
   private isAnnouncing = false;
-  /** True if this process has been a member, and was not drained when it last was. */
+  /** True if this process or the one before it has been a member, and was not drained when it last was. */
   private mayStandIn = false;
 
   constructor(bootId: string, timings: MembershipTimings, nextOrigin: () => Origin) {
@@ -95,7 +98,7 @@ export class Membership {
       before = this.state;
       this.state = this.next(before, facts, nowMs);
     }
-    if (facts.self?.bootId === this.bootId) this.mayStandIn = facts.self.drained !== true;
+    if (facts.self?.bootId === this.bootId || facts.isSuccessor) this.mayStandIn = facts.self?.drained !== true;
     this.isAnnouncing = this.state.kind === "announcing" || this.standsIn(facts);
     return this.due(nowMs);
   }

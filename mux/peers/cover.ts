@@ -9,7 +9,7 @@
  * lease therefore ends later, and MUXes cannot relieve each other in a circle, however late messages are.
  * (V2) A peer that has this MUX no longer in its pool relieves it without a lease: hosts may refuse former members.
  */
-import type { PeerStatus } from "./staleness.js";
+import { isAhead, type PeerStatus, type Progress } from "./staleness.js";
 
 /** `lapse` and `knownLapse` of a build that does not count lapses. It withdraws without asking. */
 export const NO_LAPSE = 0;
@@ -32,6 +32,13 @@ export function coverOf(statuses: readonly PeerStatus[], lapse: number): Cover {
   if (announcing.some((status) => relieves(status, lapse))) return "relieved";
   return announcing.length > 0 ? "covered" : "alone";
 }
+
+/**
+ * Cover of a process that has not joined yet, and has the view of `own`. It may serve beside peers that have no Manager
+ * either, and know no more.
+ */
+export const coverOfSuccessor = (statuses: readonly PeerStatus[], own: Progress): Cover =>
+  statuses.some((status) => status.isAnnouncing && (status.isLeased || isAhead(status, own))) ? "relieved" : "alone";
 
 function relieves(status: PeerStatus, lapse: number): boolean {
   if (status.knownLapse === NOT_A_MEMBER) return true; // (V2)

@@ -20,7 +20,7 @@ import { udpPacketBytes, writeUdpPacket } from "../../packet/build.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import type { PacketHeader } from "../../packet/header.js";
 import { UDP_HEADER_BYTES } from "../../packet/udp.js";
-import { type Cover, coverOf, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
+import { type Cover, coverOf, coverOfSuccessor, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
 import {
   isForProcess,
   PEER_MESSAGE_BYTES,
@@ -97,10 +97,14 @@ export class PeerChannel {
    */
   #former: readonly Peer[] = [];
   #self: Peer | null = null;
-  /** Latest membership of this process. A former member sends nothing, but must learn whether the others announce. */
+  /**
+   * Latest membership of this process, or before its first one that of the process before it. Only a member sends, but
+   * the others must learn who announces.
+   */
   #addressee: Peer | null = null;
   /** Time in ms from which silence of the peers means something: they first have to learn of this process. */
   #listensFromMs = Number.POSITIVE_INFINITY;
+  #listener: string | null = null;
   #lapse = nextLapse(NO_LAPSE);
   #generation = -1;
   #bootId: string | null = null;
@@ -127,12 +131,15 @@ export class PeerChannel {
     if (before?.isLeased === true && !own.isLeased) this.#lapse = nextLapse(this.#lapse);
     this.#own = own;
     this.#follow();
-    return { isStale: this.#isStale(own, nowMs), cover: this.#cover(nowMs) };
+    return { isStale: this.#isStale(own, nowMs), cover: this.#cover(own, nowMs) };
   }
 
-  #cover(nowMs: number): Cover {
-    if (this.#addressee !== null) this.#listensFromMs = Math.min(this.#listensFromMs, nowMs + STATUS_MS);
+  #cover(own: OwnStatus, nowMs: number): Cover {
+    if (this.#listener !== (this.#addressee?.item.bootId ?? null)) this.#listensFromMs = nowMs + STATUS_MS;
+    this.#listener = this.#addressee?.item.bootId ?? null;
     const statuses = this.#peers.flatMap(({ item }) => this.#staleness.statusOf(item.muxId, nowMs) ?? []);
+    if (this.#addressee !== null && this.#addressee.item.bootId !== own.bootId)
+      return nowMs < this.#listensFromMs ? "covered" : coverOfSuccessor(statuses, own);
     const cover = coverOf(statuses, this.#lapse);
     return cover === "alone" && this.#peers.length > 0 && nowMs < this.#listensFromMs ? "covered" : cover;
   }
@@ -256,7 +263,8 @@ export class PeerChannel {
     // This process sends nothing before its own join, or after another process has taken its place. Signed with the
     // other process's incarnation, its messages would make that process's messages look stale or replayed.
     this.#self = self === null || self.bootId !== bootId ? null : peerOf(self);
-    this.#addressee = this.#self ?? this.#addressee;
+    const hasJoined = this.#addressee?.item.bootId === bootId;
+    this.#addressee = this.#self ?? (hasJoined || self === null ? this.#addressee : peerOf(self));
     this.#peers = this.#pool
       .members()
       .filter((item) => item.muxId !== self?.muxId)

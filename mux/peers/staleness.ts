@@ -23,7 +23,7 @@ export interface Progress {
   readonly index: number;
 }
 
-const isAhead = (a: Progress, b: Progress): boolean =>
+export const isAhead = (a: Progress, b: Progress): boolean =>
   a.clusterEpoch !== b.clusterEpoch ? a.clusterEpoch > b.clusterEpoch : a.index > b.index;
 
 /** Latest status of a peer. */

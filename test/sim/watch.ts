@@ -317,7 +317,7 @@ export class Watch implements SiteObserver, ClientJudge {
   }
 
   /**
-   * Checks that every MUX that announces and holds its lease knows the owner of this range, unless the VIP was deleted
+   * Checks that every member that announces and holds its lease knows the owner of this range, unless the VIP was deleted
    * there.
    */
   private inForceOnMuxes(vip: string, protocol: number, range: number, why: string): void {
@@ -326,7 +326,12 @@ export class Watch implements SiteObserver, ClientJudge {
       if (process.unit !== mux || this.site?.world.process(name).state !== "running") continue;
       if (seen.ranges.has(`${vipId ?? ""}/${protocol}/${range}`)) continue;
       const status = mux.status();
-      if (status.lease !== "held" || !status.announced.some((address) => address === vip)) continue;
+      if (
+        status.lease !== "held" ||
+        status.membership !== "announcing" ||
+        !status.announced.some((address) => address === vip)
+      )
+        continue;
       throw new Violation(
         "a range in use is in force on every MUX",
         `${rangeKey(vip, protocol, range)} is ${why}, and ${name} (at ${status.inForce.index}) does not know it`,

@@ -17,8 +17,8 @@ const VIP = { metadata: { name: "web" }, vip: { address: "203.0.113.10", outboun
 let site: WholeSite;
 afterEach(() => site.stop());
 
-async function start(name: string): Promise<void> {
-  site = await WholeSite.start({ name, hosts: [[STAYS, LEAVES]], muxes: 2, managers: 5 }, pool(STAYS, LEAVES), VIP);
+async function start(name: string, managers = 5): Promise<void> {
+  site = await WholeSite.start({ name, hosts: [[STAYS, LEAVES]], muxes: 2, managers }, pool(STAYS, LEAVES), VIP);
 }
 
 const leader = () => site.managers.manager(site.managers.leader()!);
@@ -39,13 +39,14 @@ describe("the ports of a machine return by themselves", () => {
     ["its agent starts without it", () => site.stopHost(1).then(() => site.startHost(1, 1))],
     ["it leaves its pool", () => site.apply(pool(STAYS))],
   ])("when %s", async (name, leave) => {
-    await start(name);
+    await start(name, 1);
     expect(holders()).toEqual([STAYS, LEAVES]);
     const heldRanges = (): number => site.agents[0]!.status().heldRanges;
     const before = heldRanges();
     await leave();
-    await site.world.runUntil(() => heldRanges() === before / 2, 70_000, "the agent forgets the ranges");
+    for (let seconds = 0; seconds < 70 && heldRanges() > before / 2; seconds++) await site.advance(1_000);
     await site.advance(1_000);
+    expect(heldRanges()).toBe(before / 2);
     const owned = [...leader().state.snatBlocks({})].filter(({ state }) => state === "owned");
     expect(new Set(owned.map(({ dip }) => dip.address))).toEqual(new Set([STAYS]));
   });
@@ -78,6 +79,12 @@ describe("a clone gets the name only when the original is gone", () => {
     await site.world.run(clone.start());
     const isOriginal = (): boolean => leader().state.hostByName("host-1")?.incarnation === 1;
     await expectRefused(isOriginal, /^host host-1 runs, and a second process at 10.0.9.1 claims/);
+    await site.advance(6_000); // the original connects to the new leader
+    for (const { nodeId } of site.managers.replicas)
+      site.world.links.setOneWay("host-1", `manager-${nodeId}`, { delayMs: [2_000, 2_000] });
+    await site.advance(8_000);
+    site.world.links.clearSpecial();
+    expect(isOriginal(), "a late original").toBe(true);
     site.killHost(1);
     await site.world.runUntil(() => !isOriginal(), 5_000, "the clone's turn");
     await site.advance(11_000);

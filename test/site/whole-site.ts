@@ -55,6 +55,8 @@ export interface WholeSiteOptions {
   readonly ipv4Muxes?: readonly number[];
   /** Number of MUXes. Default `MUXES`. */
   readonly muxes?: number;
+  /** True gives the MUXes data folders. */
+  readonly keepsMuxViews?: boolean;
   /** Number of Manager replicas. Default 3. */
   readonly managers?: number;
   /** Number of hosts that are started at once. Default: all. */
@@ -446,6 +448,7 @@ export class WholeSite {
   async #startMux(n: number): Promise<void> {
     const { name, address: own, addressIpv6, wire } = this.plan.muxes[n]!;
     const config = muxConfig({
+      dataFolder: this.#options.keepsMuxViews === true ? `/data/${name}` : null,
       name,
       clusterId: CLUSTER_ID,
       managers: this.managers.apiAddresses,

@@ -81,6 +81,7 @@ function scene() {
     bootstrap: () => ({ kind: "tick" }),
     configuredEpoch: 1,
     servesAllMuxes: () => true,
+    isHostConnected: () => false,
     askHosts: () => undefined,
     failed: (error) => {
       throw error;

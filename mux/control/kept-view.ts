@@ -1,0 +1,196 @@
+/**
+ * Copy of the MUX's view on disk. With it a MUX that starts while no Manager answers serves the VIPs again
+ * (docs/decisions/0055). There is one record for each item, so that a grant costs one small write, and a head with
+ * position and digest.
+ *
+ * (K1) The head is written last. Items that do not have its digest are not used.
+ * (K2) The copy is not used if the MUX has not run for `AGE_MAX_MS`, or has left the pool since.
+ * (K3) A disk that fails costs the copy, and nothing else.
+ */
+import type { AbstractBatchOptions } from "abstract-level";
+import { AnantaError } from "../../core/errors.js";
+import { utf8 } from "../../core/utf8.js";
+import type { TableDelta } from "../../dataplane/contract.js";
+import { type MuxChange, type MuxItem, muxItemKey } from "../../dataplane/mux-items.js";
+import type { Position } from "../../dataplane/projection-receiver.js";
+import { ProjectionStore } from "../../dataplane/projection-store.js";
+import { decodeChecked, encodeChecked } from "../../runtime/checked-json.js";
+import type { Env, Store, Timer } from "../../runtime/env.js";
+
+/** Delay in ms before a write, because the view changes in bursts. */
+const WRITE_DELAY_MS = 1_000;
+/** Interval in ms at which the head is written while nothing changes. */
+const REFRESH_MS = 600_000;
+/** (K2) A day covers a power cut. After a longer time the VIPs may belong elsewhere. */
+const AGE_MAX_MS = 86_400_000;
+/** Number of records in one write: about a millisecond of work between two batches of packets. */
+const RECORDS_PER_WRITE = 256;
+/** abstract-level leaves this option to its implementations. All implementations in use support it. */
+const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
+/** A MUX that begins again within its process finds the store locked until the last write of the former one is done. */
+const OPEN_ATTEMPTS = 40;
+const OPEN_PAUSE_MS = 25;
+const FORMAT_VERSION = 1;
+const HEAD_KEY = utf8("head");
+const ITEM_PREFIX = "item/";
+const ITEMS = { gte: utf8(ITEM_PREFIX), lt: utf8("item0") }; // "0" follows "/"
+
+interface Head {
+  readonly format: number;
+  readonly clusterId: string;
+  readonly position: Position;
+  readonly digest: string;
+  readonly wallMs: number;
+}
+
+export interface StoredView {
+  readonly position: Position;
+  readonly items: readonly MuxItem[];
+}
+
+type KeptEnv = Pick<Env, "disk" | "clock" | "log">;
+
+export class KeptView {
+  readonly #env: KeptEnv;
+  readonly #store: Store;
+  readonly #clusterId: string;
+  /** Whole view that replaces all records with the next write, or null. */
+  #whole: readonly MuxItem[] | null = null;
+  /** Changes after it by key; null removes the item. */
+  #changes = new Map<string, MuxItem | null>();
+  #inForce: Pick<Head, "position" | "digest"> | null = null;
+  #timer: Timer | null = null;
+  #isDue = false;
+  #writing: Promise<void> | null = null;
+  #isOver = false;
+
+  private constructor(env: KeptEnv, store: Store, clusterId: string) {
+    this.#env = env;
+    this.#store = store;
+    this.#clusterId = clusterId;
+  }
+
+  /** Returns null if the folder cannot be used (K3). */
+  static async open(env: KeptEnv, folder: string, clusterId: string): Promise<KeptView | null> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await env.disk.makeFolder(folder);
+        return new KeptView(env, await env.disk.openStore(`${folder}/view`), clusterId);
+      } catch (caught) {
+        const { code, message } = AnantaError.from(caught);
+        if (code !== "STORAGE_LOCKED" || attempt === OPEN_ATTEMPTS) {
+          env.log.error("the view cannot be kept on disk", { reason: message });
+          return null;
+        }
+      }
+      await new Promise<void>((resolve) => void env.clock.setTimer(OPEN_PAUSE_MS, resolve));
+    }
+  }
+
+  /** Returns null if there is no copy that can be used. Never rejects. */
+  async read(): Promise<StoredView | null> {
+    const found = await this.#read().catch((caught: unknown) => AnantaError.from(caught).message);
+    if (typeof found !== "string") return found;
+    this.#env.log.warn("the stored view is not used", { reason: found });
+    return null;
+  }
+
+  /** Notes a delta that is in force. The first one is a whole view. */
+  follow(delta: TableDelta<MuxItem, MuxChange>, position: Position, digest: string): void {
+    if (this.#isOver) return;
+    this.#inForce = { position, digest };
+    if (delta.kind === "snapshot") {
+      this.#whole = [...delta.items];
+      this.#changes.clear();
+    } else
+      for (const change of delta.changes) {
+        if (change.op === "upsert") this.#changes.set(muxItemKey(change.item), change.item);
+        else this.#changes.set(change.key, null);
+      }
+    if (this.#isDue) return;
+    this.#isDue = true;
+    if (this.#writing === null) this.#schedule();
+  }
+
+  /** `hasLeft`: the MUX is no member any more, so hosts would refuse its packets (K2). */
+  async close(hasLeft: boolean): Promise<void> {
+    await this.#writing;
+    this.#timer?.cancel();
+    if (!this.#isOver)
+      await this.#orGiveUp(hasLeft ? this.#store.batch([{ type: "del", key: HEAD_KEY }], SYNCED) : this.#write());
+    this.#isOver = true;
+    await this.#store.close();
+  }
+
+  /** Returns the view, the reason why it is not used, or null for an empty folder. */
+  async #read(): Promise<StoredView | string | null> {
+    const bytes = await this.#store.get(HEAD_KEY);
+    if (bytes === undefined) return null;
+    const head = decodeChecked(bytes) as Head | null;
+    if (head?.format !== FORMAT_VERSION) return "it is damaged, or of an unknown format";
+    if (head.clusterId !== this.#clusterId) return "it is of another cluster";
+    if (this.#env.clock.wallMs() - head.wallMs > AGE_MAX_MS) return "it is older than a day";
+    const items: MuxItem[] = [];
+    for await (const value of this.#store.values(ITEMS)) {
+      const item = decodeChecked(value) as MuxItem | null;
+      if (item !== null) items.push(item);
+    }
+    const view = new ProjectionStore<MuxItem>(muxItemKey);
+    view.commit(view.plan({ kind: "snapshot", items }));
+    return view.digest() === head.digest ? { position: head.position, items } : "it is damaged or incomplete"; // (K1)
+  }
+
+  #schedule(): void {
+    this.#timer?.cancel();
+    this.#timer = this.#env.clock.setTimer(this.#isDue ? WRITE_DELAY_MS : REFRESH_MS, () => {
+      this.#writing = this.#orGiveUp(this.#write()).then(() => {
+        this.#writing = null;
+        if (!this.#isOver) this.#schedule();
+      });
+    });
+  }
+
+  async #write(): Promise<void> {
+    const [whole, changes, inForce] = [this.#whole, this.#changes, this.#inForce];
+    this.#whole = null;
+    this.#changes = new Map();
+    this.#isDue = false;
+    if (inForce === null) return;
+    if (whole !== null) await this.#store.clear(ITEMS);
+    let batch = [];
+    for (const [name, item] of recordsOf(whole ?? [], changes)) {
+      const key = utf8(ITEM_PREFIX + name);
+      batch.push(
+        item === null ? ({ type: "del", key } as const) : ({ type: "put", key, value: encodeChecked(item) } as const),
+      );
+      if (batch.length < RECORDS_PER_WRITE) continue;
+      await this.#store.batch(batch, SYNCED);
+      batch = [];
+    }
+    const head: Head = {
+      format: FORMAT_VERSION,
+      clusterId: this.#clusterId,
+      ...inForce,
+      wallMs: this.#env.clock.wallMs(),
+    };
+    await this.#store.batch([...batch, { type: "put", key: HEAD_KEY, value: encodeChecked(head) }], SYNCED); // (K1)
+  }
+
+  /** (K3) */
+  async #orGiveUp(write: Promise<void>): Promise<void> {
+    try {
+      await write;
+    } catch (caught) {
+      this.#isOver = true;
+      this.#env.log.error("the view cannot be kept on disk", { reason: AnantaError.from(caught).message });
+    }
+  }
+}
+
+function* recordsOf(
+  whole: readonly MuxItem[],
+  changes: ReadonlyMap<string, MuxItem | null>,
+): Iterable<readonly [string, MuxItem | null]> {
+  for (const item of whole) yield [muxItemKey(item), item];
+  yield* changes;
+}
