@@ -38,3 +38,11 @@ export function preload(folder: string, links: readonly Link[]): string {
   process.env["NODE_OPTIONS"] = `--import=${new URL("./reroute.js", import.meta.url).href}`;
   return flags;
 }
+
+const inFlags = (name: string): string => join(process.env["ANANTA_CHAOS_FULL"] ?? "", name);
+
+/** While this file exists, every synced write of a child takes longer (reroute.ts). */
+export const slowDisksFlag = (): string => inFlags("slow-disks");
+
+/** File with the size of the child's heap after its latest garbage collection, in a soak run. */
+export const heapFile = (name: string): string => inFlags(`${name}.heap`);

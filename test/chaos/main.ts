@@ -8,20 +8,25 @@ import { join, resolve } from "node:path";
 import { mapStacksOnDemand, stackOf } from "../../runtime/stacks.js";
 import { ChaosSite } from "./chaos-site.js";
 import { OTHER_FAULTS } from "./faults.js";
+import { SLOW_FAULTS } from "./faults/slow.js";
 import { finalViolations } from "./final-checks.js";
 import { Nemesis } from "./nemesis.js";
 import { parseOptions, type Options } from "./options.js";
+import { RouteWatch } from "./promises/route-watch.js";
+import { REQUESTS_PER_SECOND_MIN, SOAK_SETTINGS, watchGrowth } from "./soak.js";
 import { report } from "./report.js";
 import { Workload, workloadObjects } from "./workload.js";
 
 const ANSWERS_WITHIN_MS = 30_000;
 const WARM_UP_MS = 2_000;
+const FLAGS = { faults: "--minutes", slow: "--slow --minutes", soak: "--soak" };
 
 const print = (line = ""): void => void process.stdout.write(`${line}\n`);
 
-async function run({ minutes, seed, out, portsFrom, only }: Options): Promise<boolean> {
-  print(`seed ${seed} (the same faults again: npm run chaos -- --minutes ${minutes} --seed ${seed})`);
-  const faults = OTHER_FAULTS.filter(({ name }) => name.includes(only));
+async function run({ minutes, seed, out, portsFrom, only, mode }: Options): Promise<boolean> {
+  print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes} --seed ${seed})`);
+  Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
+  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? SLOW_FAULTS : [])].filter(({ name }) => name.includes(only));
   const events: { readonly atMs: number; readonly text: string }[] = [];
   const note = (text: string): void => void events.push({ atMs: performance.now(), text });
   const say = (text: string): void => {
@@ -40,12 +45,18 @@ async function run({ minutes, seed, out, portsFrom, only }: Options): Promise<bo
 
   const [fromMs, fromPage] = [clock.nowMs(), performance.now()];
   const problems: string[] = [];
+  const routes = new RouteWatch(chaos);
   try {
-    await nemesis.run(fromMs + minutes * 60_000);
+    const untilMs = fromMs + minutes * 60_000;
+    if (mode === "soak") problems.push(...(await watchGrowth(chaos, untilMs)));
+    else await nemesis.run(untilMs);
   } catch (caught) {
     problems.push(`a fault could not be carried out: ${String(caught)}`);
   }
   const toMs = clock.nowMs();
+  routes.stop();
+  const perSecond = Math.floor((1_000 * workload.recorder.operations.length) / (toMs - fromMs));
+  if (mode === "soak" && perSecond < REQUESTS_PER_SECOND_MIN) problems.push(`only ${perSecond} requests per second`);
   say("healing everything");
   chaos.heal();
   await chaos.repaired();
@@ -60,6 +71,7 @@ async function run({ minutes, seed, out, portsFrom, only }: Options): Promise<bo
     {
       ...{ seed, fromMs, toMs, workload },
       workedMs: chaos.work.between(fromMs, toMs),
+      withoutRouteMs: routes.withoutRouteMs,
       leaderKills: nemesis.leaderKills,
       injected: nemesis.injected,
       events: events.map(({ atMs, text }) => ({ atMs: atMs - shift, text })),

@@ -7,17 +7,30 @@ export interface Options {
   readonly portsFrom: number;
   /** Part of the names of the faults to inject; empty: all faults. */
   readonly only: string;
+  /** "slow": the faults of `faults/slow.ts`, too. "soak": only the clients, and no fault. */
+  readonly mode: "faults" | "slow" | "soak";
 }
 
 export function parseOptions(
   args: readonly string[],
   drawnSeed: number,
 ): Options | "help" | { readonly problem: string } {
-  let options: Options = { minutes: 3, seed: drawnSeed, out: ".ananta/chaos", portsFrom: 24_000, only: "" };
+  let options: Options = {
+    minutes: 3,
+    seed: drawnSeed,
+    out: ".ananta/chaos",
+    portsFrom: 24_000,
+    only: "",
+    mode: "faults",
+  };
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     if (name === "--help" || name === "-h") return "help";
-    if (!["--minutes", "--seed", "--only", "--out", "--ports-from"].includes(name))
+    if (name === "--slow") {
+      options = { ...options, mode: "slow" };
+      continue;
+    }
+    if (!["--minutes", "--soak", "--seed", "--only", "--out", "--ports-from"].includes(name))
       return { problem: `unknown option ${name}; --help lists all` };
     const text = inline ?? args[++at] ?? "";
     const value = Number(text);
@@ -27,10 +40,10 @@ export function parseOptions(
     } else if (name === "--only") {
       if (text === "") return { problem: '--only needs a part of a name, for example --only "a host"' };
       options = { ...options, only: text };
-    } else if (name === "--minutes") {
+    } else if (name === "--minutes" || name === "--soak") {
       if (!/^[0-9]+(\.[0-9]+)?$/.test(text) || value < 0.1 || value > 1_440)
-        return { problem: `--minutes needs a number in 0.1..1440, not "${text}"` };
-      options = { ...options, minutes: value };
+        return { problem: `${name} needs a number in 0.1..1440, not "${text}"` };
+      options = { ...options, minutes: value, mode: name === "--soak" ? "soak" : options.mode };
     } else {
       const [min, max] = name === "--seed" ? [0, 0xffffffff] : [1_024, 32_000];
       if (!/^[0-9]+$/.test(text) || value < min || value > max)

@@ -86,6 +86,10 @@ export class Processes {
     for (const name of [...this.#stopped.keys()]) this.resume(name);
   }
 
+  runs(name: string): boolean {
+    return this.#pidOf(name) !== null && !this.isStopped(name);
+  }
+
   isStopped(name: string): boolean {
     return this.#stopped.has(name);
   }

@@ -5,6 +5,7 @@
  * either, because a dead process must refuse connections as without a proxy.
  */
 import { connect, createServer, type Server, type Socket } from "node:net";
+import { Writable } from "node:stream";
 
 export interface Link {
   readonly from: string;
@@ -21,6 +22,8 @@ interface Connection {
   far: Socket | null;
   nearFlows: boolean;
   farFlows: boolean;
+  /** True while its name is being looked up. */
+  isOpening: boolean;
 }
 
 const HOST = "127.0.0.1";
@@ -31,6 +34,8 @@ export class ProxyMesh {
   /** Links that are cut, as "from>to". */
   readonly #cuts = new Set<string>();
   readonly #down = new Set<string>();
+  #distant: { readonly names: readonly string[]; readonly delayMs: number } = { names: [], delayMs: 0 };
+  #openingMs = 0;
 
   static async start(links: readonly Link[]): Promise<ProxyMesh> {
     const mesh = new ProxyMesh();
@@ -52,6 +57,21 @@ export class ProxyMesh {
     }
     this.#cuts.clear();
     this.#adjust();
+  }
+
+  /** Delays all bytes between these processes, in each direction; 0 ends it. Their connections are opened again. */
+  delay(names: readonly string[], delayMs: number): void {
+    this.#distant = { names, delayMs };
+    for (const connection of this.#connections) if (this.#isDistant(connection.link)) destroy(connection);
+  }
+
+  /** Delays each new connection, as a slow name server does; 0 ends it. */
+  delayOpening(delayMs: number): void {
+    this.#openingMs = delayMs;
+  }
+
+  #isDistant({ from, to }: Link): boolean {
+    return this.#distant.names.includes(from) && this.#distant.names.includes(to);
   }
 
   /** Closes the ports of a process that has ended. */
@@ -87,7 +107,19 @@ export class ProxyMesh {
   }
 
   #accept(link: Link, near: Socket): void {
-    const connection: Connection = { link, near, far: null, nearFlows: false, farFlows: false };
+    const connection: Connection = {
+      link,
+      near,
+      far: null,
+      nearFlows: false,
+      farFlows: false,
+      isOpening: this.#openingMs > 0,
+    };
+    if (connection.isOpening)
+      setTimeout(() => {
+        connection.isOpening = false;
+        if (!near.destroyed) this.#flow(connection);
+      }, this.#openingMs).unref();
     this.#connections.add(connection);
     near.setNoDelay(true);
     near.on("error", () => undefined);
@@ -107,19 +139,20 @@ export class ProxyMesh {
     const out = !this.#cuts.has(`${link.from}>${link.to}`);
     const back = !this.#cuts.has(`${link.to}>${link.from}`);
     if (connection.far === null) {
-      if (!out || !back) return; // its handshake does not complete
+      if (!out || !back || connection.isOpening) return; // its handshake does not complete
       connection.far = this.#open(connection);
     }
     const { far } = connection;
+    const delayMs = this.#isDistant(link) ? this.#distant.delayMs : 0;
     if (out !== connection.nearFlows) {
       connection.nearFlows = out;
-      if (out) near.pipe(far);
-      else near.unpipe(far).pause();
+      if (out) near.pipe(delayed(far, delayMs));
+      else near.unpipe().pause();
     }
     if (back !== connection.farFlows) {
       connection.farFlows = back;
-      if (back) far.pipe(near);
-      else far.unpipe(near).pause();
+      if (back) far.pipe(delayed(near, delayMs));
+      else far.unpipe().pause();
     }
   }
 
@@ -129,6 +162,19 @@ export class ProxyMesh {
     far.once("close", () => destroy(connection));
     return far;
   }
+}
+
+/** Returns a stream whose bytes reach the socket `delayMs` later. */
+function delayed(socket: Socket, delayMs: number): Writable {
+  if (delayMs === 0) return socket;
+  const later = (work: () => void, done: () => void): void => {
+    setTimeout(work, delayMs).unref();
+    done();
+  };
+  return new Writable({
+    write: (bytes: Buffer, _encoding, done) => later(() => socket.write(bytes), done),
+    final: (done) => later(() => socket.end(), done),
+  });
 }
 
 function destroy({ near, far }: Connection): void {

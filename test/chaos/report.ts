@@ -18,6 +18,8 @@ export interface Findings {
   readonly toMs: number;
   /** Working time in ms between them (`work-clock.ts`). */
   readonly workedMs: number;
+  /** Time in ms in which the VIP had no route although a MUX ran. */
+  readonly withoutRouteMs: number;
   readonly leaderKills: number;
   readonly injected: readonly Injected[];
   readonly events: Run["events"];
@@ -96,6 +98,7 @@ export function report(findings: Findings, out: string, print: (line: string) =>
     connections: traffic.connections,
     brokenConnections: traffic.broken.length,
     brokenPromises: broken.length,
+    secondsWithoutRoute: Math.round(findings.withoutRouteMs / 100) / 10,
   };
 }
 

@@ -9,12 +9,19 @@ import fsPromises from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { Socket } from "node:net";
 import { basename } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 
 /** For each child by name: the proxy's port by the Manager's port. */
 export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
 
 /** Name of the flag file of the disk with all logs. */
 export const LOG_DISK = "log";
+
+const SYNC_MS = 300;
+/** Interval in ms of the measurements of the heap. Each stops the process for a garbage collection. */
+const HEAP_MS = 20_000;
 
 interface Target {
   port?: number | string;
@@ -48,6 +55,32 @@ if (full !== undefined) {
   fsPromises.statfs = shim as typeof fsPromises.statfs;
   refuseLogLines(`${full}/${LOG_DISK}`);
   syncBuiltinESMExports();
+  const mode = process.env["ANANTA_CHAOS_MODE"];
+  if (mode === "slow") await delaySyncedWrites(`${full}/slow-disks`);
+  if (mode === "soak") reportHeap(`${full}/${basename(config, ".json")}.heap`);
+}
+
+/** Delays synced batches of LevelDB while the flag file exists. Term and vote are in such a batch, too. */
+async function delaySyncedWrites(flag: string): Promise<void> {
+  type Batch = (this: unknown, operations: unknown, options: { readonly sync?: boolean }) => Promise<void>;
+  const store = (await import("level")).Level.prototype as unknown as { _batch: Batch };
+  const batch = store._batch;
+  store._batch = async function (operations, options) {
+    if (options.sync === true && existsSync(flag)) await sleep(SYNC_MS);
+    return batch.call(this, operations, options);
+  };
+}
+
+function reportHeap(path: string): void {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const report = (): void => {
+    collect();
+    fs.writeFileSync(`${path}.new`, String(process.memoryUsage().heapUsed));
+    fs.renameSync(`${path}.new`, path);
+  };
+  report();
+  setInterval(report, HEAP_MS).unref();
 }
 
 /** Lets writes to stdout and stderr fail while the flag file exists. */

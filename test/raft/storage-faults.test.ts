@@ -117,7 +117,7 @@ describe.each<[FaultKind, string]>([
         });
     }
     // every operation of the sequence; change the numbers with the sequence
-    expect(points).toBe(kind === "full" ? 20 : 41);
+    expect(points).toBe(kind === "full" ? 21 : 42);
   });
 });
 

@@ -81,7 +81,7 @@ storageContract("level storage on memory-level", () => {
   });
   let content = new Uint8Array(0);
   const file: DiskFile = {
-    identity: () => file.identity(),
+    identity: () => Promise.resolve("memory"),
     size: () => Promise.resolve(content.length),
     readAt: (offset, count) => Promise.resolve(content.slice(offset, offset + count)),
     writeAt: (offset, bytes) => {

@@ -48,7 +48,19 @@ export const FAULT_KINDS = [
   "transfer storm",
   "overload",
 ] as const;
-export type FaultKind = (typeof FAULT_KINDS)[number];
+
+/** Further kinds of `--mix slow` (slow-faults.ts). They take many seconds to matter. */
+export const SLOW_KINDS = [
+  "2 % of a core",
+  "300 ms per fsync",
+  "150 ms between replicas",
+  "slow name look-ups",
+  "all Managers away",
+  "replica set back",
+  "cloned host",
+] as const;
+export type SlowKind = (typeof SLOW_KINDS)[number];
+export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind;
 
 export interface Fault {
   readonly atMs: number;
@@ -96,6 +108,16 @@ export function drawScript(
       strength: random.nextFloat(),
     };
     if (drawn !== undefined) faults.push({ atMs: Math.round(atMs), kind: drawn, ...fault });
+  }
+  return faults;
+}
+
+/** Slow faults, one about every three seconds, each for up to ten. */
+export function drawSlowScript(random: Random, faultMs: number): readonly Fault[] {
+  const faults: Fault[] = [];
+  for (let atMs = random.below(1_000); atMs < faultMs; atMs += 500 + random.below(5_000)) {
+    const kind = SLOW_KINDS[random.below(SLOW_KINDS.length)]!; // below its length
+    faults.push({ atMs, kind, seed: random.nextUint32(), forMs: 1_000 + random.below(9_000), strength: 1 });
   }
   return faults;
 }

@@ -3,7 +3,6 @@
  * affected at that time. A fault without a possible target (no process left to crash, or the budget is used up) is
  * skipped and not counted.
  */
-import { assertNever } from "../../core/assert.js";
 import { createRandom, type Random } from "../../core/random.js";
 import type { FakeDisk } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
@@ -11,6 +10,7 @@ import type { CrashOptions } from "../kit/virtual-world.js";
 import type { SnatRequesters } from "./clients.js";
 import type { Fault, FaultKind } from "./fault-script.js";
 import { ClusterChanges } from "./cluster-changes.js";
+import { strikeSlowly } from "./slow-faults.js";
 import { WIPED, type ManagerProcess, type Process, type SimSite } from "./site.js";
 
 const POWER_LOSS: CrashOptions = { disk: "power-loss" };
@@ -55,6 +55,7 @@ export class Injector {
     world.links.setDefault({ ...NO_FAULT, ...this.site.plan.link });
     world.links.clearSpecial();
     world.heal();
+    this.site.endClone();
     for (const name of world.names) {
       world.disk(name).mend();
       if (world.process(name).state === "paused") world.resume(name);
@@ -157,7 +158,10 @@ export class Injector {
         this.requesters.overload(20 + Math.floor(fault.strength * OVERLOAD_MAX));
         return true;
       default:
-        return assertNever(kind);
+        return strikeSlowly(kind, fault, {
+          ...{ site: this.site, random, damageable: () => this.damageable(random) },
+          later: (delayMs, work) => this.later(delayMs, work),
+        });
     }
   }
 
@@ -390,4 +394,5 @@ const NO_FAULT: Partial<LinkOptions> = {
   detourMs: 2,
   streamLoss: 0,
   retransmitMs: 60,
+  lookUpMs: 0,
 };

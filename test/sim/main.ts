@@ -8,7 +8,7 @@ import { addReport, emptyTotals, printTotals, resultLine, type Totals } from "./
 import { runWorld, type WorldReport } from "./run-world.js";
 import { shrink } from "./shrink.js";
 import { hashText } from "./trace-hash.js";
-import { drawPlan, type WorldPlan } from "./world-plan.js";
+import { drawPlan, drawSlowPlan, type WorldPlan } from "./world-plan.js";
 
 const SEEDS_DEFAULT = 200;
 /** Number of worlds queued per worker, so that it never waits for the next one. */
@@ -25,11 +25,18 @@ const values = commandLine(USAGE, {
   seed: { type: "string" },
   keep: { type: "string" },
   commit: { type: "string" },
+  mix: { type: "string", default: "short" },
   trace: { type: "boolean", default: false },
   shrink: { type: "boolean", default: false },
   "stop-at-first": { type: "boolean", default: false },
   worker: { type: "boolean", default: false },
 });
+
+if (values.mix !== "short" && values.mix !== "slow") {
+  process.stderr.write(`sim: --mix is short or slow, not "${values.mix}"\n`);
+  process.exit(2);
+}
+const [planOf, mixFlag] = values.mix === "slow" ? [drawSlowPlan, " --mix slow"] : [drawPlan, ""];
 
 if (values.worker) serve();
 else if (values.seed !== undefined) process.exitCode = await one(count("seed", values.seed, 0, 2 ** 32 - 1));
@@ -37,14 +44,14 @@ else process.exitCode = await many();
 
 /** Runs one world and prints its trace. */
 async function one(seed: number): Promise<number> {
-  const plan = kept(drawPlan(seed));
+  const plan = kept(planOf(seed));
   process.stdout.write(`${describePlan(plan)}\n`);
   const report = await runWorld(plan, values.trace ? (line) => process.stdout.write(`${line}\n`) : null);
   process.stdout.write(`${JSON.stringify(report, null, 2)}\n`);
   if (report.violation !== null && values.shrink) {
     const shortest = await shrink(plan, report.violation.invariant, (text) => process.stderr.write(`[sim] ${text}\n`));
     process.stdout.write(
-      `${describePlan(shortest)}\nreplay: npm run sim -- --seed ${seed} --keep ${keepOf(seed, shortest)} --trace\n`,
+      `${describePlan(shortest)}\nreplay: npm run sim --${mixFlag} --seed ${seed} --keep ${keepOf(seed, shortest)} --trace\n`,
     );
   }
   return report.violation === null ? 0 : 1;
@@ -72,7 +79,7 @@ async function many(): Promise<number> {
 function tell(totals: Totals, report: WorldReport, seeds: number, beganMs: number): void {
   if (report.violation !== null)
     process.stdout.write(
-      `VIOLATION in world ${report.seed} after ${Math.round(report.violation.atMs)} ms: ${report.violation.message}\n  replay: npm run sim -- --seed ${report.seed} --trace\n`,
+      `VIOLATION in world ${report.seed} after ${Math.round(report.violation.atMs)} ms: ${report.violation.message}\n  replay: npm run sim --${mixFlag} --seed ${report.seed} --trace\n`,
     );
   if (totals.seeds % 25 === 0 || totals.seeds === seeds)
     process.stderr.write(
@@ -101,7 +108,7 @@ function share(
       worker.send({ seed: next++ });
     };
     for (let n = 0; n < jobs; n++) {
-      const worker = fork(fileURLToPath(import.meta.url), ["--worker"], {
+      const worker = fork(fileURLToPath(import.meta.url), ["--worker", "--mix", values.mix], {
         stdio: "inherit",
         execArgv: [...process.execArgv, "--max-semi-space-size=64"], // short-lived garbage of many worlds: a tenth less time
       });
@@ -131,7 +138,7 @@ function serve(): void {
   let last: Promise<void> = Promise.resolve();
   process.on("message", ({ seed }: { readonly seed: number }) => {
     last = last.then(async () => {
-      const report = await runWorld(drawPlan(seed));
+      const report = await runWorld(planOf(seed));
       process.send?.(report);
     });
   });
@@ -150,7 +157,7 @@ function kept(plan: WorldPlan): WorldPlan {
 }
 
 function keepOf(seed: number, shortest: WorldPlan): string {
-  const all = drawPlan(seed).faults.map((fault) => JSON.stringify(fault));
+  const all = planOf(seed).faults.map((fault) => JSON.stringify(fault));
   return shortest.faults.map((fault) => all.indexOf(JSON.stringify(fault))).join(",");
 }
 

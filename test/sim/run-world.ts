@@ -168,7 +168,12 @@ async function comeBack(site: SimSite, pending: () => number): Promise<void> {
     await within(site, START_MS, "replicas start", () =>
       site.managers.every((one) => one.retired || one.ready || one.damaged !== null),
     );
-    await within(site, ELECTIONS * timeoutMs, "a leader within ten election timeouts", () => site.leader() !== null);
+    await within(
+      site,
+      ELECTIONS * timeoutMs + (plan.recoveryMs ?? 0),
+      "a leader within ten election timeouts",
+      () => site.leader() !== null,
+    );
     await within(site, SETTLE_MS, "every request is answered", () => pending() === 0);
     await within(
       site,

@@ -22,6 +22,7 @@ import type { WorldPlan } from "./world-plan.js";
 export const CLUSTER_ID = "c1".padEnd(32, "0");
 /** Reason of damage for a replica whose disk was erased. */
 export const WIPED = "wiped";
+export const CLONE_DIP = "10.7.0.1" as IpAddress;
 const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
 
@@ -95,6 +96,9 @@ export class SimSite {
   violation: Violation | null = null;
   /** While false, supervisors do not restart processes, because the world is being built or shut down. */
   supervised = true;
+  /** Hosts whose name a clone has taken while they were paused or cut off. They may use ranges in quarantine. */
+  readonly displaced = new Set<string>();
+  private clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
   private readonly observer: SiteObserver;
   private nextNode: number;
 
@@ -211,6 +215,31 @@ export class SimSite {
     one.unit = agent;
     this.observer.agentStarted(one, agent);
     this.follow(one, start, agent.start());
+  }
+
+  /** Runs a second agent with the name of this one, and a machine of its own. Returns false while another one runs. */
+  cloneHost(original: Process<Agent>, forMs: number): boolean {
+    if (this.clone !== null) return false;
+    const config = agentConfig({
+      ...{ name: original.name, clusterId: CLUSTER_ID, managers: this.apiAddresses, dataFolder: "/data" },
+      dips: [{ address: CLONE_DIP, nic: "clone:8002" }],
+      io: { kind: "fabric", listen: "clone:8000", router: this.layout.router, vmListen: "clone:8001" },
+    });
+    this.world.env("clone");
+    const agent = createAgent(this.world.restart("clone"), config, { failed: () => undefined, layout: SMALL_HOST });
+    this.clone = { original, agent };
+    void agent.start();
+    this.world.clock.schedule(forMs, () => this.clone?.agent === agent && this.endClone());
+    return true;
+  }
+
+  /** Ends the clone. An original that has lost its name starts again. */
+  endClone(): void {
+    if (this.clone === null) return;
+    const { original } = this.clone;
+    this.clone = null;
+    this.world.crash("clone");
+    if (this.displaced.has(original.name)) this.crash(original, { disk: "process" }, 0);
   }
 
   /** Adds a replica that was never part of the cluster. It starts as a learner that asks to join. */

@@ -20,7 +20,7 @@ import { hashText, hashValue } from "./trace-hash.js";
 import { OwnershipLedger, rangeKey } from "./ownership-ledger.js";
 import { RouteWatch } from "./route-watch.js";
 import type { ClientJudge } from "./clients.js";
-import { WIPED, type ManagerProcess, type Process, type SimSite, type SiteObserver } from "./site.js";
+import { CLONE_DIP, WIPED, type ManagerProcess, type Process, type SimSite, type SiteObserver } from "./site.js";
 import { Violation, mustHold } from "./violation.js";
 
 /** State of a replica at the previous check. */
@@ -123,7 +123,7 @@ export class Watch implements SiteObserver, ClientJudge {
       const owner = this.ledger.owner(key);
       const dips = this.newestState?.hostByName(host)?.dips ?? [];
       mustHold(
-        owner !== null && dips.includes(owner),
+        owner === null ? this.site?.displaced.has(host) === true : dips.includes(owner),
         "packets leave from owned ranges only",
         () =>
           `${host} sends from ${source}:${port} (${key}), which is ${owner === null ? "nobody's" : `DIP ${owner}'s`}`,
@@ -250,6 +250,9 @@ export class Watch implements SiteObserver, ClientJudge {
     for (const change of applied.muxChanges)
       if (change.op === "upsert" && change.item.kind === "vip")
         this.vipOf.set(change.item.address, String(change.item.vipId));
+    for (const { command } of batch.commands)
+      if (command.kind === "register-host" && command.dips[0]?.address === CLONE_DIP)
+        this.site?.displaced.add(command.name);
     this.ledger.entry(batch, applied, state);
   }
 

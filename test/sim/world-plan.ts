@@ -7,7 +7,7 @@ import { createRandom, type Random } from "../../core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
-import { drawScript, type Fault } from "./fault-script.js";
+import { drawScript, drawSlowScript, type Fault } from "./fault-script.js";
 
 export interface WorldPlan {
   readonly seed: number;
@@ -37,6 +37,8 @@ export interface WorldPlan {
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];
+  /** Further time in ms for the first leader after the faults, because time limits have grown. Default 0. */
+  readonly recoveryMs?: number;
 }
 
 /** One world in this number exceeds the fault budget. */
@@ -86,6 +88,16 @@ export function drawPlan(seed: number): WorldPlan {
     faultMs,
     faults: drawScript(random.fork(), { faultMs, budget }),
   };
+}
+
+const SLOW_FAULT_MS = 15_000;
+
+/** The world of this seed with slow faults in addition to its own, which are spread over the longer time. */
+export function drawSlowPlan(seed: number): WorldPlan {
+  const plan = drawPlan(seed);
+  const own = plan.faults.map((fault) => ({ ...fault, atMs: Math.floor((fault.atMs * SLOW_FAULT_MS) / plan.faultMs) }));
+  const faults = [...own, ...drawSlowScript(createRandom(seed).fork(), SLOW_FAULT_MS)].sort((a, b) => a.atMs - b.atMs);
+  return { ...plan, faultMs: SLOW_FAULT_MS, faults, recoveryMs: SLOW_FAULT_MS };
 }
 
 /**

@@ -241,6 +241,14 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
     () => ({ kind: "drain-mux", name: "mux-1", reason: "kernel", force: false }),
   "no MUX is named mux-9; the MUXes are mux-1": () => ({ kind: "undrain-mux", name: "mux-9" }),
   "no host is named host-9": () => ({ kind: "fence-host", name: "host-9", reason: "gone" }),
+  "host host-1 is not fenced; if it is off for good: ananta host fence host-1 --reason TEXT": (site) => {
+    site.ok("none", { kind: "raise-level", level: 6 });
+    return { kind: "remove-host", name: "host-1" };
+  },
+  "MUX mux-1 is live; stop it": (site) => {
+    site.ok("none", { kind: "raise-level", level: 6 });
+    return { kind: "remove-mux", name: "mux-1" };
+  },
 };
 
 provokeAll("Refused by the Managers", provocations, (provoke) => {
