@@ -68,7 +68,13 @@ describe("a MUX that cannot join after a reboot", () => {
 
   it.each<[string, () => Promise<void> | void]>([
     ["has left the pool", () => site.stopMux(1)],
-    ["has not run for a day", () => (site.killMux(1), site.world.jumpClock("mux-1", { wallMs: 90_000_000 }))],
+    [
+      "has not run for a day",
+      () => {
+        site.killMux(1);
+        site.world.jumpClock("mux-1", { wallMs: 90_000_000 });
+      },
+    ],
     [
       "finds a record damaged",
       () => {

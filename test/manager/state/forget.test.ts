@@ -4,7 +4,7 @@ import type { LogIndex } from "../../../core/brands.js";
 import { type Command, commandFormatOf, FORGETTING_LEVEL } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";
-import { held, pool, registerHost, Site, smallSite } from "./fixture.js";
+import { held, pool, registerHost, type Site, smallSite } from "./fixture.js";
 import { assertInvariants } from "./invariants.js";
 
 const RAISE = { kind: "raise-level", level: FORGETTING_LEVEL } as const;
