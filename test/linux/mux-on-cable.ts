@@ -5,13 +5,14 @@
  *
  *     test --frames-- far ======== eth0, 10.9.0.2 -- MUX
  */
+import { openSync } from "node:fs";
 import type { IpAddress, LogIndex } from "../../core/brands.js";
 import { MUX_LAYOUT } from "../../dataplane/layouts.js";
 import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../linux/bpf/bpf.js";
 import { hookKind } from "../../linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../linux/network/host-network.js";
-import { bind, checked, close, ifNameToIndex, MSG_DONTWAIT, recvfrom, sendto, socket } from "../../linux/system.js";
+import { bind, checked, close, ifNameToIndex, ioctl, MSG_DONTWAIT, recvfrom, sendto, socket } from "../../linux/system.js";
 import { XdpIo } from "../../mux/io/xdp-io.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
@@ -27,6 +28,8 @@ const macText = (mac: Uint8Array): string =>
     .toString("hex")
     .replace(/..(?!$)/g, "$&:");
 
+const TUNSETIFF = 0x4004_54ca;
+const IFF_TUN_WITHOUT_HEADER = 0x1001;
 const AF_PACKET = 17;
 const SOCK_RAW = 3;
 const ETH_P_ALL = 0x0003;
@@ -59,6 +62,22 @@ export function addRouter(name = "eth0", mac: Uint8Array = ROUTER_MAC): void {
   }
 }
 
+/** Adds a neighbour whose hardware address ends with this byte. */
+export function addNeighbour(address: string, lastByte: number, name = "eth0"): void {
+  ip(`neigh replace ${address} lladdr ${macText(Uint8Array.of(2, 0, 0, 0, 0, lastByte))} nud permanent dev ${name}`);
+}
+
+/** Creates a TUN interface, and keeps it open so that it has a carrier. */
+export function openTun(name: string): { close(): void } {
+  const fd = openSync("/dev/net/tun", "r+");
+  const request = Buffer.alloc(40); // struct ifreq
+  request.write(name);
+  request.writeUInt16LE(IFF_TUN_WITHOUT_HEADER, 16);
+  checked("TUNSETIFF", ioctl(fd, TUNSETIFF, request));
+  ip(`link set ${name} up`);
+  return { close: () => void close(fd) };
+}
+
 /** The far end of the cable: sends and receives whole frames. */
 export class Wire {
   readonly #fd: number;
@@ -69,14 +88,15 @@ export class Wire {
   readonly #program = new BpfObject(programFile("minimal.bpf.o"), Uint32Array.of(0));
   readonly #detach: () => void;
 
-  constructor(interfaceName = "far") {
+  /** `takesXdp`: the other end may send with native XDP. */
+  constructor(interfaceName = "far", takesXdp = true) {
     this.#fd = checked("socket AF_PACKET", socket(AF_PACKET, SOCK_RAW, 0));
     const address = new DataView(new ArrayBuffer(20)); // struct sockaddr_ll
     address.setUint16(0, AF_PACKET, true);
     address.setUint16(2, ETH_P_ALL);
     address.setUint32(4, ifNameToIndex(interfaceName), true);
     checked("bind AF_PACKET", bind(this.#fd, address, 20));
-    this.#detach = attachXdp(this.#program.program("take"), interfaceName);
+    this.#detach = takesXdp ? attachXdp(this.#program.program("take"), interfaceName) : () => undefined;
   }
 
   send(packet: Uint8Array, from: Uint8Array = ROUTER_MAC, tag: readonly number[] = [], to = MUX_MAC): void {

@@ -1,0 +1,165 @@
+/** A MUX and the server that it runs on: programs that call a VIP, a Host Agent beside it, and what a kill leaves. */
+import { execFileSync, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
+import { fileURLToPath } from "node:url";
+import { afterEach, beforeAll, describe, expect, it } from "vitest";
+import type { IpAddress } from "../../core/brands.js";
+import { removeStubs } from "../../linux/bpf/mux-attach.js";
+import { hookKind } from "../../linux/bpf/tc-hook.js";
+import { LocatorPublisher } from "../../linux/local-locators.js";
+import { AddressResponder } from "../../linux/network/address-responder.js";
+import { VIP_INTERFACE } from "../../linux/network/vip-interface.js";
+import { markRelayed } from "../../packet/relay-mark.js";
+import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { dipItem, ruleItem, SITE, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
+import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
+import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, until, Wire } from "./mux-on-cable.js";
+import { VIP6 } from "./over-ipv6.js";
+
+const ETHERNET_BYTES = 14;
+const ITEMS = [...SITE, vipItem(2, VIP6), ruleItem(2, 53, 17)];
+const PATIENCE = { timeout: 20_000, interval: 20 };
+const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
+const RUN_TS = new URL("../../scripts/run-ts.mjs", import.meta.url).href;
+
+const CASES = [
+  { hook: "xdp", hooks: "the kernel's best" },
+  { hook: "tc", hooks: "the kernel's best" },
+  { hook: "tc", hooks: "classic" },
+] as const;
+
+describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
+  let undo: (() => void)[] = [];
+  function closing<T extends { close(): void }>(part: T): T {
+    undo.push(() => part.close());
+    return part;
+  }
+
+  beforeAll(() => enterOwnNetwork());
+  afterEach(() => {
+    for (const step of undo.reverse()) step();
+    undo = [];
+    removeCable();
+  });
+
+  describe.each(CASES)("at the $hook hook, with $hooks tc hooks", ({ hook, hooks }) => {
+    function start(): { mux: MuxOnCable; wire: Wire } {
+      makeCable();
+      addRouter();
+      const mux = new MuxOnCable(ITEMS, { hook }, hooks === "classic" ? hooks : hookKind());
+      undo.push(() => mux.stop());
+      return { mux, wire: closing(new Wire()) };
+    }
+
+    /** Waits until datagrams of a program on this server to each VIP leave in the tunnel. */
+    async function callsArrive(wire: Wire): Promise<void> {
+      for (const vip of [VIP, VIP6]) {
+        const socket = closing(createSocket(vip === VIP ? "udp4" : "udp6"));
+        const tunnelled = (): readonly string[] => {
+          socket.send("call", 53, vip, () => undefined);
+          const packets = wire.receive().map((frame) => frame.subarray(ETHERNET_BYTES));
+          const tunnels = packets.filter((packet) => read(packet).destination.startsWith("10.0.0."));
+          return tunnels.map((packet) => readEncapsulated(packet).inner.destination);
+        };
+        await expect.poll(tunnelled, PATIENCE).toContain(vip);
+      }
+    }
+
+    it("takes calls to VIPs for which it answers on the local network", async () => {
+      const { wire } = start();
+      for (const vip of [VIP, VIP6]) ip(`route add ${vip} dev eth0`);
+      closing(new AddressResponder("eth0")).answerFor([VIP, VIP6] as IpAddress[]);
+      await callsArrive(wire);
+    });
+
+    it("takes calls to VIPs that are routes of the kernel", async () => {
+      const { wire } = start();
+      closing(openTun(VIP_INTERFACE));
+      for (const vip of [VIP, VIP6]) ip(`route add ${vip} dev ${VIP_INTERFACE}`);
+      await callsArrive(wire);
+    });
+
+    it.each([
+      { description: "the server's own address", locator: "10.9.0.2", at: "eth0" },
+      { description: "a container on a bridge", locator: "10.1.1.1", at: "eth0" },
+      { description: "a container, with the agent at another card", locator: "10.1.1.1", at: "side" },
+    ])("hands packets to the agent of the server: $description", async ({ locator, at }) => {
+      const { mux, wire } = start();
+      for (const name of ["docker0", "side"]) {
+        ip(`link add ${name} up type bridge`);
+        undo.push(() => ip(`link del ${name}`));
+      }
+      ip("address add 10.1.1.254/24 dev docker0");
+      mux.change(...[1, 2, 3, 4].map((dipId) => upsert(dipItem(dipId, locator))));
+      closing(new LocatorPublisher()).publish({ interface: at, locators: [locator as IpAddress] });
+      const agent = closing(new Wire(at, false));
+      let port = 1_024;
+      const arrived = (packet: (client: string) => Uint8Array) => (): readonly string[] => {
+        wire.send(packet(`198.51.100.7:${port++}`));
+        return agent.receive().map((frame) => read(frame.subarray(ETHERNET_BYTES)).destination);
+      };
+      await expect.poll(arrived((client) => udp(client, `${VIP}:53`)), PATIENCE).toContain(locator);
+      await expect.poll(() => agent.receive().length, PATIENCE).toBe(0);
+      await expect.poll(arrived((client) => tcp(client, `${VIP}:80`, "S")), PATIENCE).toContain(locator);
+      expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
+    });
+
+    it("takes only relays and messages of hosts from the tunnel to an address that it shares with the agent", async () => {
+      const { mux, wire } = start();
+      closing(new LocatorPublisher()).publish({ interface: "eth0", locators: ["10.9.0.2" as IpAddress] });
+      const tunnel = (inner: Uint8Array): Uint8Array => encapsulate(inner, "10.9.0.3", "10.9.0.2");
+      const probe = (kind: number): Uint8Array =>
+        tunnel(udp("169.254.255.5:46804", "169.254.255.5:46804", Uint8Array.of(65, 72, 80, 49, 0, 0, 0, kind)));
+      const segment = tunnel(tcp("198.51.100.7:40000", `${VIP}:80`, "A"));
+      const relay = segment.slice();
+      markRelayed(new DataView(relay.buffer), 0);
+      const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
+      /** True if the process gets the packet. A packet for no rule follows it, and shows when it is through. */
+      const takes = async (packet: Uint8Array): Promise<boolean> => {
+        const before = mux.dataplane.telemetry.totals();
+        for (const each of [packet, udp("198.51.100.7:1", `${VIP}:1`)]) wire.send(each);
+        await until(() => mux.dataplane.telemetry.totals().drops.no_rule > before.drops.no_rule);
+        return mux.dataplane.telemetry.totals().received.packets - before.received.packets === 2;
+      };
+      await expect.poll(() => takes(segment), PATIENCE).toBe(false);
+      const taken = [];
+      for (const packet of [probe(1), probe(2), probe(3), relay, strayFlows]) taken.push(await takes(packet));
+      expect(taken).toEqual([false, true, true, true, true]);
+    });
+  });
+
+  it("tells its neighbours when the hardware address of its VIPs changes, also on a new interface", async () => {
+    makeCable();
+    closing(new AddressResponder("eth0")).answerFor([VIP as IpAddress]);
+    const remembers = async (mac: string, change: () => void): Promise<void> => {
+      ip(`neigh replace ${VIP} lladdr 02:00:00:00:00:77 nud stale dev far`);
+      change();
+      await expect.poll(() => ip(`neigh show ${VIP} dev far`), PATIENCE).toContain(mac);
+    };
+    await remembers("02:00:00:00:00:99", () => ip("link set eth0 address 02:00:00:00:00:99"));
+    ip("link del eth0");
+    makeCable();
+    await remembers("02:00:00:00:00:02", () => undefined);
+  });
+
+  it("leaves classic filters without effect when it is killed, which --remove takes away", async () => {
+    makeCable();
+    const child = spawn("node", ["--import", RUN_TS, KILLED_MUX, "classic"]);
+    const heir = await new Promise<string>((resolve) => child.stdout.once("data", (text) => resolve(String(text))));
+    undo.push(() => process.kill(Number(heir)));
+    const wire = closing(new Wire());
+    const socket = closing(createSocket("udp4").bind(46_802));
+    let received = 0;
+    socket.on("message", () => received++);
+    child.kill("SIGKILL");
+    const count = (): number => {
+      wire.send(udp("10.9.0.3:46802", "10.9.0.2:46802"), undefined, [], MUX_MAC); // a living MUX would take it
+      return received;
+    };
+    await expect.poll(count, PATIENCE).toBeGreaterThan(0);
+    const filters = (): string => String(execFileSync("tc", ["filter", "show", "dev", "eth0", "ingress"]));
+    expect(filters()).toContain("ananta_mux_in");
+    expect(removeStubs()).toEqual(["filters of a MUX at eth0"]);
+    expect(filters()).toBe("");
+  });
+});
