@@ -128,6 +128,7 @@ export class MuxProgram {
       Uint32Array.of(
         ...[options.isMeasured === true ? 1 : 0, own, word(0), word(1), word(2), word(3)],
         ...[vipCount, dipCount, entryCount - 1, vipBuckets - 1, ruleBuckets - 1, queueCount - 1],
+        process.arch === "x64" ? 0 : 1,
       ),
       new Map(),
       {

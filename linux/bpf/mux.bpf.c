@@ -96,9 +96,14 @@ static __always_inline void copy_addresses(const __u32 *key, int family, __u32 *
   }
 }
 
-// Stores one packet in `SAMPLE_ONE_IN`, for the export of flows and the sketch of heavy hitters. Returns the number of
-// stored samples.
-static __noinline int sample(__u32 queue, const void *key, int family, const struct inner *inner, const struct flow *flow) {
+// Counts a record that has just been written. The pipeline must not see the count before the record.
+static __always_inline void publish(__u64 *count) {
+  if (reorders_stores) __sync_lock_test_and_set(count, *count + 1);
+  else ++*count;
+}
+
+// Stores one packet in `SAMPLE_ONE_IN`, for the export of flows and the sketch of heavy hitters.
+static __noinline void sample(__u32 queue, const void *key, int family, const struct inner *inner, const struct flow *flow) {
   queue &= QUEUES - 1;
   struct sample *sample = &shared.samples[queue][shared.queues[queue].samples & (SAMPLES - 1)];
   copy_addresses(key, family, sample->source, sample->destination);
@@ -108,7 +113,7 @@ static __noinline int sample(__u32 queue, const void *key, int family, const str
   sample->dip = flow->dip;
   sample->bytes = inner->bytes;
   sample->tcp_flags = inner->tcp_flags;
-  return 1;
+  publish(&shared.queues[queue].samples);
 }
 
 // Reports a segment to the pipeline. `young` may be null.
@@ -127,7 +132,7 @@ static __always_inline void report(enum new_flow_kind kind, __u32 queue_index, c
   new->sequence = bpf_ntohl(inner->sequence);
   new->tcp_flags = inner->tcp_flags;
   new->now = shared.now;
-  queue->new_flows[kind]++;
+  publish(&queue->new_flows[kind]);
 }
 
 // Returns 0 if a change concerns the flow.
@@ -159,7 +164,7 @@ static __always_inline int count(const struct flow *flow, struct vip *vip, __u32
   queue->outer_bytes += packets * outer_bytes;
   if ((before ^ queue->packets) & -SAMPLE_ONE_IN) {
     struct inner copy = *inner; // so that the original stays in registers
-    queue->samples += sample(from->queue, key, family, &copy, flow);
+    sample(from->queue, key, family, &copy, flow);
   }
   return 1;
 }

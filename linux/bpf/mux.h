@@ -137,3 +137,4 @@ volatile const __u32 vip_count = 1, dip_count = 1;
 volatile const __u32 no_entry = 0; // index in `entries` of flows without an entry
 volatile const __u32 vip_bucket_mask = 0, rule_bucket_mask = 0;
 volatile const __u32 queue_mask = 0; // number of queues in use, less one
+volatile const __u32 reorders_stores = 0; // 1: other processors may see the stores of this one in another order

@@ -24,6 +24,8 @@ export interface RouteHop {
 export interface Route {
   /** True if the destination is an address of this server. */
   readonly isLocal: boolean;
+  /** True for a route to all destinations. */
+  readonly isDefault?: boolean;
   readonly hops: readonly RouteHop[];
   /** MTU in bytes that is set on the route; null: the interface's applies. */
   readonly mtuBytes: number | null;
@@ -66,14 +68,15 @@ export function routeIn(kernel: Kernel, body: DataView): Route | null {
   const found = attributes(body, RTMSG_BYTES);
   const [metrics, multipath] = [found.get(RTA.metrics), found.get(RTA.multipath)];
   const mtuBytes = metrics === undefined ? null : (numberOf(attributes(metrics, 0).get(RTAX_MTU)) ?? null);
-  if (multipath !== undefined) return { isLocal: false, hops: multipathHops(multipath), mtuBytes };
+  const isDefault = body.getUint8(1) === 0; // length of the prefix
+  if (multipath !== undefined) return { isLocal: false, isDefault, hops: multipathHops(multipath), mtuBytes };
   const link = numberOf(found.get(RTA.link));
   // With net.ipv4.nexthop_compat_mode=0 a route has only the number of its nexthop object.
   const hops =
     link === undefined
       ? objectHops(kernel, numberOf(found.get(RTA.nexthopId)) ?? 0, 1)
       : [{ link, gateway: gatewayOf(found), weight: 1, isDead: (body.getUint32(8, true) & RTNH_F_DEAD) !== 0 }];
-  return { isLocal: false, hops, mtuBytes };
+  return { isLocal: false, isDefault, hops, mtuBytes };
 }
 
 function routeRequest({ destination, source, link }: RouteQuery): NetlinkRequest {

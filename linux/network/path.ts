@@ -31,6 +31,8 @@ export interface NextHop {
 export interface Path {
   /** "local": an address of this server, without hops. "direct": on the link. "none": there is no route. */
   readonly kind: "local" | "direct" | "routed" | "none";
+  /** True if no more specific route than a default route leads there. */
+  readonly isDefault?: boolean;
   /** Hops whose interface has a carrier and whose neighbour answers, in a stable order. */
   readonly hops: readonly NextHop[];
   /** Why packets cannot be sent. Null: they can, or a first answer of a neighbour is awaited for some 100 ms. */
@@ -60,7 +62,8 @@ export function candidatesOf(query: PathQuery, view: NetworkView): Candidates {
     const mtuBytes = Math.min(link.mtuBytes, route?.mtuBytes ?? Infinity);
     return [{ link, address: gateway ?? destination, isRouter: gateway !== null, weight, mtuBytes }];
   });
-  if (hops.length > 0) return { kind: hops.some((hop) => hop.isRouter) ? "routed" : "direct", hops, problem: null };
+  const kind = hops.some((hop) => hop.isRouter) ? "routed" : "direct";
+  if (hops.length > 0) return { kind, isDefault: route?.isDefault === true, hops, problem: null };
   const isDefault = destination === ELSEWHERE.ipv4 || destination === ELSEWHERE.ipv6;
   const missing = isDefault ? "there is no default route" : `there is no route to ${destination}`;
   return none(only === undefined ? missing : (linkProblem(only) ?? `${missing} through ${only.name}`));
@@ -92,5 +95,5 @@ export function pathOf(candidates: Candidates, neighbours: Pick<NeighbourKeeper,
     else if (mac !== null || link.isWithoutArp === true) hops.push({ ...hop, mac: mac ?? "" });
   }
   const isBroken = problems.length > 0 && problems.length === candidates.hops.length;
-  return { kind: candidates.kind, hops, problem: isBroken ? [...new Set(problems)].join("; ") : candidates.problem };
+  return { ...candidates, hops, problem: isBroken ? [...new Set(problems)].join("; ") : candidates.problem };
 }

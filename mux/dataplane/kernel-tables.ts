@@ -180,7 +180,7 @@ export class KernelTables {
   /** Makes the program compare the epochs of each flow with its next packet. */
   #changed(): void {
     const next = (this.#shared[SHARED.changes]! + 1) | 0;
-    this.#shared[SHARED.changes] = next === 0 ? 1 : next;
+    Atomics.store(this.#shared, SHARED.changes, next === 0 ? 1 : next); // after the change itself, on every processor
   }
 
   /** Applies path MTUs to what the kernel forwards to a DIP. */
@@ -371,7 +371,7 @@ export class KernelTables {
       const counterAt = SHARED.queues + queue * QUEUE.words + QUEUE.new_flows + kind * 2;
       const place = queue * 2 + kind;
       let number = this.#newFlowsRead[place]!;
-      const written = this.#shared[counterAt]!;
+      const written = Atomics.load(this.#shared, counterAt);
       if (number === written) continue;
       if (((written - number) | 0) > NEW_FLOWS_PER_QUEUE / 2) number = (written - NEW_FLOWS_PER_QUEUE / 2) | 0;
       for (; number !== written; number = (number + 1) | 0) {

@@ -43,7 +43,7 @@ interface Destination {
 
 export interface RoutesOptions {
   readonly config: Pick<XdpIoConfig, "interface" | "ownAddress" | "ownAddressIpv6" | "fixed">;
-  readonly network: Pick<HostNetwork, "follow" | "path" | "view">;
+  readonly network: Pick<HostNetwork, "follow" | "view">;
   readonly table: HopTable;
   /** Called after the hops of a route have changed. */
   readonly changed: () => void;
@@ -234,14 +234,12 @@ export class Routes implements KernelRoutes {
     changed();
   }
 
-  /** Returns the path to a destination for which the kernel has no next hop on the MUX's interface. */
+  /** Returns the path to a destination for which the kernel has no next hop on the MUX's interface (R3). */
   #bestElsewhere(address: IpAddress, path: Path): Path {
     const isIpv6 = address.includes(":");
     const routers = this.#routersOf(isIpv6);
-    if (routers.hops.length === 0 || path.kind === "local" || path.kind === "direct") return path;
-    const ofAll = this.#options.network.path(this.#query(isIpv6 ? ELSEWHERE.ipv6 : ELSEWHERE.ipv4));
-    const addresses = ({ kind, hops }: Path): string => [kind, ...hops.map((hop) => hop.address)].join();
-    return addresses(path) === addresses(ofAll) ? routers : path; // (R3)
+    const lacksIpv6 = isIpv6 && path.kind === "none" && this.#routers[1].current.kind === "none";
+    return routers.hops.length > 0 && (path.isDefault === true || lacksIpv6) ? routers : path;
   }
 
   /** True if the interface of a host on the link works. The host's silence is then no problem of this MUX. */

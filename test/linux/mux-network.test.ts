@@ -118,12 +118,13 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
 
   it("reaches a host behind another card, but prefers its own default route to that card's", async () => {
     makeCable();
-    addRouter();
+    addNeighbour("10.9.0.1", 1);
+    ip("route add default via 10.9.0.1 metric 200");
     ip("link add eth1 address 02:00:00:00:00:22 up type veth peer name far1");
     ip("link set far1 up");
     ip("address add 10.8.0.2/24 dev eth1");
     addNeighbour("10.8.0.1", 0x21, "eth1");
-    ip("route prepend default via 10.8.0.1");
+    ip("route add default via 10.8.0.1 metric 100");
     start("10.0.0.1");
     const back = new Wire("far1");
     try {

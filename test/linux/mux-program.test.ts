@@ -67,6 +67,7 @@ describe("the layouts shared by the pipeline and the XDP program", () => {
       "vip_bucket_mask",
       "rule_bucket_mask",
       "queue_mask",
+      "reorders_stores",
     ]);
   });
 });
