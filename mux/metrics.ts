@@ -172,7 +172,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     },
     {
       name: "ananta_mux_ring_loss_total",
-      help: "Packets lost between the interface and this process, by cause: full rings, or a router that does not answer ARP.",
+      help: "Packets lost between the interface and this process, by cause: full rings, no next hop, or a refusal of the kernel or the driver.",
       type: "counter",
       labels: ["cause"],
       read: () => Object.entries(status().ringLosses).map(([cause, value]) => ({ labels: { cause }, value })),

@@ -26,7 +26,7 @@ export const WAY = {
   none: 16,
 } as const;
 /** Flag beside a way: the interface is a veth whose other end is in another network namespace. */
-export const FAR_END = 8;
+const FAR_END = 8;
 
 export interface Hop {
   readonly way: (typeof WAY)[keyof typeof WAY];

@@ -13,6 +13,7 @@ import { closeSync, existsSync, openSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { IpAddress } from "../../core/brands.js";
 import { checked, ioctl } from "../system.js";
+import { HostNetwork } from "./host-network.js";
 
 const KEEPER = fileURLToPath(new URL("vip-keeper.js", import.meta.url));
 /** Name of the interface that kernel routes point to. */
@@ -31,6 +32,7 @@ export class VipInterface {
   readonly #name: string;
   #keeper: ChildProcess | null = null;
   #feeding: NodeJS.Timeout | null = null;
+  #unwatch: (() => void) | null = null;
 
   constructor(name: string) {
     this.#name = name;
@@ -57,6 +59,16 @@ export class VipInterface {
     keeper.on("exit", () =>
       ended(`the keeper of interface ${this.#name} has ended; this process may have been silent`),
     );
+    const network = HostNetwork.shared;
+    let wasUp = false;
+    this.#unwatch = network.watch(() => {
+      const isUp = network.view.linkNamed(this.#name)?.isUp === true;
+      if (wasUp && !isUp) {
+        feed.end();
+        ended(`other software has removed interface ${this.#name}, or set it down`);
+      }
+      wasUp = isUp;
+    });
   }
 
   change(
@@ -87,6 +99,7 @@ export class VipInterface {
   #forget(): void {
     if (this.#feeding !== null) clearInterval(this.#feeding);
     this.#feeding = null;
+    this.#unwatch?.();
     this.#keeper = null;
   }
 }

@@ -78,7 +78,7 @@ export class Routes implements KernelRoutes {
   /** Sets the MUX's interface; null: it is gone. Also follows the interface of the agent. */
   update(link: Link | null): void {
     const agentLink = this.#options.network.view.linkNamed(this.#agent?.interface ?? "");
-    const links = [link, agentLink].map((each) => `${each?.index} ${each?.name} ${each?.mac}`).join();
+    const links = [link, agentLink].flatMap((each) => [each?.index, each?.name, each?.mac]).join();
     if (links === this.#links) return;
     this.#links = links;
     this.#link = link;

@@ -12,7 +12,17 @@ import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../linux/bpf/bpf.js";
 import { hookKind } from "../../linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../linux/network/host-network.js";
-import { bind, checked, close, ifNameToIndex, ioctl, MSG_DONTWAIT, recvfrom, sendto, socket } from "../../linux/system.js";
+import {
+  bind,
+  checked,
+  close,
+  ifNameToIndex,
+  ioctl,
+  MSG_DONTWAIT,
+  recvfrom,
+  sendto,
+  socket,
+} from "../../linux/system.js";
 import { XdpIo } from "../../mux/io/xdp-io.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";

@@ -98,9 +98,19 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
         wire.send(packet(`198.51.100.7:${port++}`));
         return agent.receive().map((frame) => read(frame.subarray(ETHERNET_BYTES)).destination);
       };
-      await expect.poll(arrived((client) => udp(client, `${VIP}:53`)), PATIENCE).toContain(locator);
+      await expect
+        .poll(
+          arrived((client) => udp(client, `${VIP}:53`)),
+          PATIENCE,
+        )
+        .toContain(locator);
       await expect.poll(() => agent.receive().length, PATIENCE).toBe(0);
-      await expect.poll(arrived((client) => tcp(client, `${VIP}:80`, "S")), PATIENCE).toContain(locator);
+      await expect
+        .poll(
+          arrived((client) => tcp(client, `${VIP}:80`, "S")),
+          PATIENCE,
+        )
+        .toContain(locator);
       expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
     });
 

@@ -50,7 +50,9 @@ async function story(changes: readonly Partial<Server>[], routes: object = BGP):
   };
   const resolve = (): MuxConfig => configOf(settings, { uplink: (each) => uplinkOf(each, network.view), read: String });
   const create = ({ address, addressIpv6, routes: used }: MuxConfig): ReplaceableMux => {
-    const name = [address, addressIpv6, used.kind === "bgp" ? used.routers[0]!.address : null].filter(Boolean).join(" ");
+    const name = [address, addressIpv6, used.kind === "bgp" ? used.routers[0]!.address : null]
+      .filter(Boolean)
+      .join(" ");
     const start = (): Promise<void> => Promise.resolve(void events.push(`start ${name}`));
     return { start, abandon: () => void events.push("end") } as ReplaceableMux;
   };
