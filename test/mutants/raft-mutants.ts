@@ -47,10 +47,10 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     name: "no-pre-vote",
     file: `${CORE}/election.ts`,
     find: `const votes = new Map<NodeId, boolean>([[s.id, true]]);
-  s.role = { kind: "pre-candidate", votes };`,
+  s.role = { kind: "pre-candidate", votes, doubtful: new Set() };`,
     replace: `const votes = new Map<NodeId, boolean>([[s.id, true]]);
   if (s.id > 0) return startElection(s, false);
-  s.role = { kind: "pre-candidate", votes };`,
+  s.role = { kind: "pre-candidate", votes, doubtful: new Set() };`,
     breaks: "a replica that was cut off does not raise the term of the rest (dissertation §9.6)",
     killers: [SCENARIOS, PAPER, EDGES],
   },
