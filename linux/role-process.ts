@@ -47,7 +47,7 @@ export interface RoleProcess<Config> {
 }
 
 const NO_LOG = { write: (): void => undefined };
-const NO_PLACE: ServerPlace = { ready: () => [], leave: () => undefined };
+const NO_PLACE: ServerPlace = { leave: () => undefined };
 
 /**
  * Resolves when the component can be created. With `--check` or `--remove` it runs the command and ends the process.

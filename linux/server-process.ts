@@ -1,9 +1,8 @@
 /**
- * Common tasks of MUX and Host Agent on a server's interfaces: examine the server, claim it, and watch the interface.
+ * Common tasks of MUX and Host Agent on a server's interfaces: examine the server, and claim it.
  */
 import { AnantaError } from "../core/errors.js";
 import type { Log } from "../runtime/env.js";
-import type { Check } from "../runtime/ops-http.js";
 import { refuseUnfit } from "./check/refuse.js";
 import { type Finding, obstacle } from "./check/finding.js";
 import { type Listener, listenerFindings, programsFinding } from "./check/rehearsal.js";
@@ -11,7 +10,6 @@ import { checkOthers, type Server, thisServer } from "./check/server.js";
 import { HostNetwork } from "./network/host-network.js";
 import { claimServer, isRunning } from "./instance.js";
 import type { Removal } from "./removal.js";
-import { UplinkWatch } from "./network/uplink-watch.js";
 import { type Uplink, uplinkOf, type UplinkSettings } from "./network/uplink.js";
 
 /** Throws FAILED_PRECONDITION if the interface does not exist or lacks something. */
@@ -58,25 +56,17 @@ export async function inspectServer(role: string, prepare: () => PreparedStart):
 const NEEDED_TO_LOAD: ReadonlySet<string> = new Set(["libbpf", "capabilities"]);
 
 export interface ServerPlace {
-  readonly ready: () => readonly Check[];
   readonly leave: () => void;
 }
 
 /**
  * Prepares a start. Rejects with FAILED_PRECONDITION if another process of this `role` runs here, or if packets would
- * be lost without any error. `ready` reports the later state of the interface for /readyz.
+ * be lost without any error.
  */
 export async function occupyServer(role: string, { uplink, judge }: ServerUse, log: Log): Promise<ServerPlace> {
   const release = await claimServer(role);
   refuseUnfit(judge(thisServer(uplink, false)), log);
-  const watch = new UplinkWatch(uplink, HostNetwork.shared, log);
-  return {
-    ready: () => [{ name: "interface", ok: watch.problem === null, reason: watch.problem ?? "" }],
-    leave: () => {
-      watch.stop();
-      release();
-    },
-  };
+  return { leave: release };
 }
 
 /** Removes neighbour entries that the kernel keeps for a process that was killed. For `--remove`. */

@@ -104,6 +104,7 @@ export class MuxProgram {
   readonly pools: ArrayBuffer;
   readonly maglev: ArrayBuffer;
   readonly members: ArrayBuffer;
+  readonly ordered = Atomics;
   readonly hops: HopTable;
   readonly #shared: DataView;
   readonly #flows: BpfMap;

@@ -39,6 +39,11 @@ export interface KernelMemory {
   readonly pools: ArrayBuffer;
   readonly maglev: ArrayBuffer;
   readonly members: ArrayBuffer;
+  /** Accesses that no processor moves past the others. */
+  readonly ordered: {
+    load(words: Int32Array, at: number): number;
+    store(words: Int32Array, at: number, value: number): number;
+  };
 }
 
 /** Route of DIPs whose next hops are not known. The program leaves their packets to the pipeline. */
@@ -180,7 +185,7 @@ export class KernelTables {
   /** Makes the program compare the epochs of each flow with its next packet. */
   #changed(): void {
     const next = (this.#shared[SHARED.changes]! + 1) | 0;
-    Atomics.store(this.#shared, SHARED.changes, next === 0 ? 1 : next); // after the change itself, on every processor
+    this.memory.ordered.store(this.#shared, SHARED.changes, next === 0 ? 1 : next); // after the change itself, on every processor
   }
 
   /** Applies path MTUs to what the kernel forwards to a DIP. */
@@ -371,7 +376,7 @@ export class KernelTables {
       const counterAt = SHARED.queues + queue * QUEUE.words + QUEUE.new_flows + kind * 2;
       const place = queue * 2 + kind;
       let number = this.#newFlowsRead[place]!;
-      const written = Atomics.load(this.#shared, counterAt);
+      const written = this.memory.ordered.load(this.#shared, counterAt);
       if (number === written) continue;
       if (((written - number) | 0) > NEW_FLOWS_PER_QUEUE / 2) number = (written - NEW_FLOWS_PER_QUEUE / 2) | 0;
       for (; number !== written; number = (number + 1) | 0) {

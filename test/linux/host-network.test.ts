@@ -1,14 +1,9 @@
-/**
- * Notifications of the kernel, and a process's reports about its interface, on real interfaces of a network namespace.
- */
+/** Notifications of the kernel, on real interfaces of a network namespace. */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../core/brands.js";
 import { HostNetwork } from "../../linux/network/host-network.js";
 import { claimServer } from "../../linux/instance.js";
 import { Neighbour } from "../../linux/network/neighbour.js";
-import { UplinkWatch } from "../../linux/network/uplink-watch.js";
-import { uplinkOf } from "../../linux/network/uplink.js";
-import type { Log, LogFields } from "../../runtime/env.js";
 import { nodeClock } from "../../runtime/node/env.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 
@@ -30,10 +25,6 @@ async function until(test: () => boolean): Promise<void> {
 
 describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
   let network: HostNetwork;
-  let lines: string[];
-  const write = (_event: string, fields?: LogFields): void =>
-    void lines.push(String(fields?.["problem"] ?? fields?.["name"] ?? fields?.["mac"] ?? "well"));
-  const log: Log = { debug: write, info: write, warn: write, error: write, with: () => log };
 
   beforeAll(() => enterOwnNetwork());
   beforeEach(() => {
@@ -44,7 +35,6 @@ describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
     } catch {
       // the first test
     }
-    lines = [];
     makeCable();
     network = new HostNetwork(nodeClock);
   });
@@ -101,27 +91,6 @@ describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
     expect(ip("neigh show dev eth0")).toMatch(/^10\.0\.0\.9 .*PERMANENT\s*$/);
     await until(() => network.view.neighbour(link, ROUTER) === null);
     expect(network.removeNeighbours()).toEqual([]);
-  });
-
-  it("a problem of the interface is logged once, and so is its end", async () => {
-    const watch = new UplinkWatch(uplinkOf({ interface: "eth0" }, network.view), network, log);
-    const steps: [string, string][] = [
-      ["address del 10.0.0.5/24 dev eth0", "it has lost its address 10.0.0.5"],
-      ["address add 10.0.0.5/24 dev eth0", "well"],
-      ["link set eth0 mtu 1400", "its MTU fell from 1500 to 1400"],
-      ["link set eth0 mtu 1500", "well"],
-      ["link set far down", "its cable leads nowhere: no carrier"],
-      ["link set far up", "well"],
-      ["link set eth0 name wan0", "wan0"],
-    ];
-    for (const [at, [words, said]] of steps.entries()) {
-      ip(words);
-      await until(() => lines.length > at);
-      expect(lines[at]).toContain(said);
-    }
-    ip("link del wan0"); // it goes down first
-    await until(() => watch.problem?.includes("it is gone") === true);
-    watch.stop();
   });
 
   it("a second process of a role is refused, and told the first one's id", async () => {

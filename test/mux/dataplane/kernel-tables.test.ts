@@ -51,6 +51,7 @@ function memory(): KernelMemory {
     pools: words(POOL.words * SMALL_LAYOUT.pools),
     maglev: words(65_536),
     members: words(MUX_LAYOUT.members),
+    ordered: Atomics,
   };
 }
 

@@ -97,7 +97,10 @@ function relayedTo(pool: Pool): ReadonlySet<number> {
   for (let port = 2_000; port < 2_060; port++) {
     const out = new PacketBatch();
     pool.mux(1).process(batchOf(udp(`198.51.100.7:${port}`, "203.0.113.10:5000")), pool.nowMs, out);
-    for (const packet of packetsOf(out)) to.add(packet[19]!);
+    for (const packet of packetsOf(out)) {
+      expect([...packet.subarray(4, 6)], "the mark of a relay").toEqual([0xa1, 0x7a]);
+      to.add(packet[19]!);
+    }
   }
   return to;
 }
