@@ -25,6 +25,7 @@ import { addressWords } from "../../packet/address-words.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import type { Clock, Log } from "../../runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
+import { hasStrictFilter, reversePaths } from "./reverse-paths.js";
 
 /** Maximum number of the kernel's routes that are read. The rest of the map is for addresses and locators. */
 const TABLE_MAX = ROUTES_MAX - 4_096;
@@ -46,17 +47,30 @@ export interface RouteInput {
   /** Locators of the machines that only the agent reaches. */
   readonly locators: readonly IpAddress[];
   readonly muxes: readonly IpAddress[];
+  /** Cards that have the programs for this server itself; none: it is no DIP. */
+  readonly serverCards: readonly Link[];
 }
 
 export interface RoutePlan extends RouteTable {
   /** Further cards that lead to a MUX, and on which tunnel packets may therefore arrive. */
   readonly otherWires: readonly Link[];
-  /** Why the default route leads nowhere; null: it works, or there is none. */
+  /** Why the default route leads nowhere; null: it works, or the server has never had one. */
   readonly problem: string | null;
 }
 
 /** A next hop, with the hardware address of its router if that is known. */
-type Way = Omit<Candidate, "address"> & { readonly address: IpAddress | null; readonly mac?: string };
+type Way = Omit<Candidate, "address"> & {
+  readonly address: IpAddress | null;
+  readonly mac?: string;
+  readonly isForced?: boolean;
+};
+
+interface DefaultWays {
+  readonly ways: readonly Way[];
+  readonly problem: string | null;
+}
+
+const NO_WAYS: DefaultWays = { ways: [], problem: null };
 
 export interface HostRoutesOptions {
   readonly config: Pick<LinuxIoConfig, "given">;
@@ -79,6 +93,7 @@ export class HostRoutes {
   #followedBefore = new Map<string, FollowedPath>();
   /** Null: the table is too large. */
   #table: readonly TableRoute[] | null = [];
+  #hadDefault = false;
   #read = { version: "", atMs: -Infinity, pauseMs: 0 };
 
   constructor(options: HostRoutesOptions) {
@@ -103,15 +118,21 @@ export class HostRoutes {
       [DEFAULTS.ipv6, hopsOf(ipv6.ways.length > 0 ? ipv6.ways : ipv4.ways.filter((way) => way.isRouter), "ipv6")],
     ]);
     const links = [uplink, ...otherWires, ...[...ipv4.ways, ...ipv6.ways].map((way) => way.link)];
-    const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff };
-    const outer = this.#addTable(routes, new Set(links.map((link) => link.index)), input, intoServer);
+    const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff, isForced: true };
+    const table = this.#mainTable(uplink) ?? this.#subnets();
+    const outer = this.#addTable(routes, table, new Set(links.map((link) => link.index)), input, intoServer);
     const own = view.addresses
       .filter(({ link, isGlobal }) => isGlobal && outer.has(link))
       .map(({ address }) => address);
     for (const address of [...own, ...locators]) routes.set(hostPrefix(address), [intoServer]);
     for (const path of this.#followedBefore.values()) path.stop();
     this.#followedBefore.clear();
-    return { routes, intoServer, otherWires, problem: ipv4.problem };
+    const cards = new Set(input.serverCards.map(({ index }) => index));
+    const isStrict = cards.size > 0 && [uplink, ...otherWires].some(hasStrictFilter);
+    const entryCards = isStrict ? reversePaths(uplink, cards, table, view) : new Map<string, number>();
+    this.#hadDefault ||= ipv4.ways.length > 0;
+    const problem = this.#hadDefault && ipv4.ways.length === 0 ? "the default route is gone" : ipv4.problem;
+    return { routes, intoServer, entryCards, otherWires, problem };
   }
 
   stop(): void {
@@ -124,10 +145,7 @@ export class HostRoutes {
     return family === "ipv4" ? given?.router : given?.routerIpv6;
   }
 
-  #defaultWays(
-    family: Family,
-    { uplink, machineInterfaces }: RouteInput,
-  ): { ways: readonly Way[]; problem: string | null } {
+  #defaultWays(family: Family, { uplink, machineInterfaces }: RouteInput): DefaultWays {
     const { view } = this.#options.network;
     const facts = view.facts(uplink.index);
     const router = this.#routerOf(family);
@@ -135,36 +153,36 @@ export class HostRoutes {
     // With a source, the kernel takes the interface of an IPv6 look-up only as a wish.
     const bySource: PathQuery = { ...anywhere, interface: uplink.name, router };
     const byUplink = candidatesOf(bySource, view).hops.length > 0 ? bySource : { ...bySource, source: undefined };
-    const isShared = candidatesOf(anywhere, view).hops.some(({ link }) => link.index === uplink.index);
+    const ofKernel = candidatesOf(anywhere, view).hops;
+    const isShared = ofKernel.some(({ link }) => link.index === uplink.index);
     const queries = router !== undefined ? [byUplink] : isShared ? [anywhere] : [byUplink, anywhere];
     const options = queries
-      .map((query) => ({
-        query,
-        hops: candidatesOf(query, view).hops.filter(({ link }) => !machineInterfaces.has(link.index)),
-      }))
-      .filter(({ hops }) => hops.length > 0)
-      .map(({ query, hops }) => {
-        if (!hops.every((hop) => hop.isRouter))
-          return { ways: hops.map((hop) => (hop.isRouter ? hop : { ...hop, address: null })), problem: null };
-        const path = this.#follow(query).current;
-        const live = path.hops.filter(({ link }) => !machineInterfaces.has(link.index));
-        return {
-          ways: live.length > 0 ? live.map((hop) => ({ ...hop, isRouter: true })) : hops,
-          problem: path.problem,
-        }; // (R2)
-      });
-    return options.find(({ problem }) => problem === null) ?? options[0] ?? { ways: [], problem: null };
+      .map((query) => this.#waysOf(query, machineInterfaces))
+      .filter(({ ways }) => ways.length > 0);
+    const { ways, problem } = options.find((option) => option.problem === null) ?? options[0] ?? NO_WAYS;
+    const isForced = ofKernel.some((hop) => hop.isRouter && !ways.some(({ address }) => address === hop.address));
+    return { ways: ways.map((way) => ({ ...way, isForced })), problem };
+  }
+
+  #waysOf(query: PathQuery, without: ReadonlySet<number>): DefaultWays {
+    const hops = candidatesOf(query, this.#options.network.view).hops.filter(({ link }) => !without.has(link.index));
+    if (hops.length === 0 || !hops.every((hop) => hop.isRouter))
+      return { ways: hops.map((hop) => (hop.isRouter ? hop : { ...hop, address: null })), problem: null };
+    const path = this.#follow(query).current;
+    const live = path.hops.filter(({ link }) => !without.has(link.index)).map((hop) => ({ ...hop, isRouter: true }));
+    return { ways: live.length > 0 ? live : hops, problem: path.problem }; // (R2)
   }
 
   /** Adds the routes of the main table. Returns `outer` and the further interfaces that lead to a router (R1). */
   #addTable(
     routes: Map<string, readonly Hop[]>,
+    all: readonly TableRoute[],
     outer: Set<number>,
     input: RouteInput,
     intoServer: Hop,
   ): ReadonlySet<number> {
     const { view } = this.#options.network;
-    const table = (this.#mainTable(input.uplink) ?? this.#subnets()).filter(
+    const table = all.filter(
       ({ prefix, route }) =>
         !prefix.startsWith("fe80:") &&
         (this.#routerOf(familyOfPrefix(prefix)) === undefined ||
@@ -196,7 +214,7 @@ export class HostRoutes {
       const isWatched = this.#followed.size < WATCHED_MAX || this.#followed.has(JSON.stringify(query));
       return !isWatched || this.#follow(query).current.problem === null;
     });
-    return live.length > 0 ? live : ways;
+    return live.length > 0 && live.length < ways.length ? live.map((way) => ({ ...way, isForced: true })) : ways;
   }
 
   #follow(query: PathQuery): FollowedPath {
@@ -241,8 +259,8 @@ const hostPrefix = (address: IpAddress): string => `${address}/${familyOf(addres
 
 /** Returns the hops for packets of this family. */
 function hopsOf(ways: readonly Way[], family: Family): readonly Hop[] {
-  return ways.flatMap(({ link, address, mac = "", mtuBytes, weight }): Hop[] => {
-    const hop = { interface: link.index, mtuBytes, weight };
+  return ways.flatMap(({ link, address, mac = "", mtuBytes, weight, isForced = false }): Hop[] => {
+    const hop = { interface: link.index, mtuBytes, weight, isForced };
     if (address === null) return [{ ...hop, kind: "on-link", to: NOWHERE }];
     // The kernel cannot send an IPv6 packet to an IPv4 neighbour.
     if (family === "ipv6" && familyOf(address) === "ipv4") return mac === "" ? [] : [{ ...byFrame(link, mac), ...hop }];

@@ -39,7 +39,7 @@ import { LoggedPackets } from "./logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
-import { SideWays } from "./side-ways.js";
+import { serverCards, SideWays } from "./side-ways.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
 const BATCH = { packets: 256, bytes: 1 << 20 };
@@ -358,6 +358,7 @@ export class LinuxIo implements PacketIo {
       machineInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
       locators: behind.map(({ locator }) => locator),
       muxes: this.#muxes,
+      serverCards: this.#dips.some(({ nic }) => nic === null) ? serverCards(this.#network.view) : [],
     });
     this.#routeMaps.replace(plan);
     return plan;

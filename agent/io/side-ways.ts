@@ -9,6 +9,7 @@ import type { HookKind } from "../../linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../linux/network/host-network.js";
 import { OwnDestinations } from "../../linux/network/local-destinations.js";
 import type { Link } from "../../linux/network/netlink-messages.js";
+import type { NetworkView } from "../../linux/network/network-view.js";
 import { removeAddresses } from "../../linux/network/own-addresses.js";
 import { LocalPort, removeLocalPrograms } from "../../linux/ports/local-port.js";
 import type { Clock, Log } from "../../runtime/env.js";
@@ -77,17 +78,8 @@ export class SideWays {
     if (uplink === null) return;
     const { port, rules } = this.#server ?? this.#openServer(dips);
     this.#update(rules, dips);
-    // A card without an address may be a port of a bond or a bridge, which sends only what has passed the program.
-    const withAddress = new Set(network.view.addresses.filter(({ isGlobal }) => isGlobal).map(({ link }) => link));
-    const cards = network.view.links.filter(
-      (link) => isCard(link) && (withAddress.has(link.index) || isPlainCard(link)),
-    );
-    if (
-      port.keep(
-        uplink.index,
-        cards.map(({ index }) => index),
-      )
-    )
+    const cards = serverCards(network.view).map(({ index }) => index);
+    if (port.keep(uplink.index, cards))
       log.warn("programs for this server itself were changed, and are attached again");
   }
 
@@ -169,5 +161,13 @@ export class SideWays {
   }
 }
 
-/** True for a physical card that belongs to no bond or bridge. Routes may use it although it has no address. */
-const isPlainCard = ({ kind, master }: Link): boolean => kind === "" && master === 0;
+/**
+ * Returns the cards by which this server's own packets may leave: those with an address, and physical ones that are no
+ * port of a bond or bridge. A port sends only what has passed its master.
+ */
+export function serverCards(view: NetworkView): readonly Link[] {
+  const withAddress = new Set(view.addresses.filter(({ isGlobal }) => isGlobal).map(({ link }) => link));
+  return view.links.filter(
+    (link) => isCard(link) && (withAddress.has(link.index) || (link.kind === "" && link.master === 0)),
+  );
+}

@@ -37,7 +37,7 @@ export const DELIVERED = 0x41;
 
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Maps of host-routes.h. Each process has its own. */
-const ROUTE_MAPS = ["routes", "hops", "routing"] as const;
+const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
 /** Maps that other objects share. */
 export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS] as const;
 /** Maps of connections.h. Programs of older agents lack them. */

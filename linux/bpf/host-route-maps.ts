@@ -13,12 +13,13 @@ const HOPS_PER_ROUTE = 32;
 const HOP_TO_SERVER = 0;
 const HOP_KINDS = ["on-link", "router-ipv4", "router-ipv6", "by-frame", "into-server"] as const;
 const LOSSES = ["no_route", "too_long", "not_rewritten"] as const;
-const HOP = { to: 0, interface: 16, kind: 20, mtu: 24, bytes: 28 };
+const HOP = { to: 0, interface: 16, kind: 20, mtu: 24, isForced: 28, bytes: 32 };
 const ROUTE_BYTES = 4 + 2 * HOPS_PER_ROUTE;
 // Words in `struct routing`.
 const EPOCH = 0;
 const TAP = 1;
-const LOST = 2;
+const ENTRY_COUNT = 2;
+const LOST = 4;
 
 export interface Hop {
   readonly kind: (typeof HOP_KINDS)[number];
@@ -28,6 +29,8 @@ export interface Hop {
   readonly mtuBytes: number;
   /** Share in a multipath route, from 1. */
   readonly weight: number;
+  /** True if the kernel might choose another hop for the server's own packets. */
+  readonly isForced?: boolean;
 }
 
 export interface RouteTable {
@@ -35,11 +38,14 @@ export interface RouteTable {
   readonly routes: ReadonlyMap<string, readonly Hop[]>;
   /** Way back into this server. */
   readonly intoServer: Hop;
+  /** Indexes of the cards at which the server itself must get packets, by the prefix of their source. Default: any. */
+  readonly entryCards?: ReadonlyMap<string, number>;
 }
 
 export class HostRouteMaps {
   readonly #routes: BpfMap;
   readonly #hops: BpfMap;
+  readonly #entryCards: BpfMap;
   readonly #state: Uint32Array;
   /** Places of the stored routes' hops, as text, by prefix. */
   #stored = new Map<string, string>();
@@ -49,10 +55,12 @@ export class HostRouteMaps {
   readonly #free = Array.from({ length: HOPS_MAX - 1 }, (_, at) => at + 1);
   readonly #counted = LOSSES.map(() => 0);
   #intoServer = "";
+  #storedCards: ReadonlyMap<string, number> = new Map();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.#routes = new BpfMap(maps.get("routes")!); // all three are there
+    this.#routes = new BpfMap(maps.get("routes")!); // all are there
+    this.#entryCards = new BpfMap(maps.get("entry_cards")!);
     this.#hops = new BpfMap(maps.get("hops")!);
     this.#state = new Uint32Array(mapMemory(4 * LOST + 8 * LOSSES.length, maps.get("routing")).bytes);
     // Known flows have stored the epochs of earlier processes.
@@ -65,7 +73,8 @@ export class HostRouteMaps {
   }
 
   /** Puts these routes in force, also for known flows. Writes only what has changed. */
-  replace({ routes, intoServer }: RouteTable): void {
+  replace({ routes, intoServer, entryCards = new Map() }: RouteTable): void {
+    this.#replaceCards(entryCards);
     if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
     this.#intoServer = nameOf(intoServer);
     const before = this.#stored;
@@ -96,6 +105,15 @@ export class HostRouteMaps {
     });
   }
 
+  #replaceCards(cards: ReadonlyMap<string, number>): void {
+    const before = this.#storedCards;
+    for (const [prefix, index] of cards)
+      if (before.get(prefix) !== index) this.#entryCards.set(prefixKey(prefix), Uint32Array.of(index));
+    for (const prefix of before.keys()) if (!cards.has(prefix)) this.#entryCards.delete(prefixKey(prefix));
+    this.#storedCards = cards;
+    this.#state[ENTRY_COUNT] = cards.size;
+  }
+
   /** Returns undefined if the map is full. */
   #placeOf(hop: Hop): number | undefined {
     if (hop.kind === "into-server") return HOP_TO_SERVER;
@@ -113,6 +131,7 @@ export class HostRouteMaps {
     value.setUint32(HOP.interface, hop.interface, true);
     value.setUint32(HOP.kind, HOP_KINDS.indexOf(hop.kind), true);
     value.setUint32(HOP.mtu, hop.mtuBytes, true);
+    value.setUint32(HOP.isForced, hop.isForced === true ? 1 : 0, true);
     this.#hops.set(Uint32Array.of(place), value);
   }
 
@@ -124,7 +143,7 @@ export class HostRouteMaps {
   }
 }
 
-const nameOf = ({ kind, interface: index, to, mtuBytes }: Hop): string => `${kind} ${index} ${to.join()} ${mtuBytes}`;
+const nameOf = (hop: Hop): string => [hop.kind, hop.interface, hop.to, hop.mtuBytes, hop.isForced].join();
 
 /** Repeats each hop in proportion to its weight, and at least once, as far as a route has places. */
 function byWeight(all: readonly Hop[]): readonly Hop[] {

@@ -25,9 +25,10 @@ enum hop_kind {
   BY_FRAME,    // `to` begins with the Ethernet addresses of frames
   INTO_SERVER, // the same, and packets arrive at the interface: for another machine, the server itself, or its MUX
 };
+// `is_forced`: the kernel might choose another hop, such as a router that does not answer.
 struct hop {
   struct address to;
-  __u32 interface, kind, mtu;
+  __u32 interface, kind, mtu, is_forced;
 };
 struct prefix {
   __u32 bits;
@@ -43,8 +44,9 @@ struct route {
 enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, LOSSES };
 
 // `epoch` changes with the routes. `tap`: index of the agent's device, which gets packets that are too long.
+// `entry_count`: number of prefixes in `entry_cards`.
 struct routing {
-  __u32 epoch, tap;
+  __u32 epoch, tap, entry_count, unused;
   __u64 lost[LOSSES];
 };
 
@@ -55,6 +57,14 @@ struct {
   __type(key, struct prefix);
   __type(value, struct route);
 } routes SEC(".maps");
+// Cards at which a strict rp_filter accepts packets for this server itself, by the prefix of their source.
+struct {
+  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
+  __uint(max_entries, ROUTES_MAX);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct prefix);
+  __type(value, __u32);
+} entry_cards SEC(".maps");
 struct {
   __uint(type, BPF_MAP_TYPE_ARRAY);
   __uint(max_entries, HOPS_MAX);
@@ -79,6 +89,21 @@ static __always_inline int lose(enum loss loss) {
   struct routing *state = routing_state();
   if (state) __sync_fetch_and_add(&state->lost[loss], 1);
   return TC_ACT_SHOT;
+}
+
+// Returns the index of the card at which this server's network stack must get a packet from `source`.
+static __always_inline __u32 entry_card(const struct address *source, __u32 otherwise) {
+  struct routing *state = routing_state();
+  if (!state || !state->entry_count) return otherwise;
+  struct prefix prefix = { 128, *source };
+  __u32 *card = bpf_map_lookup_elem(&entry_cards, &prefix);
+  return card ? *card : otherwise;
+}
+
+// Passes a packet to this server's network stack as if it had arrived at the card. `ananta_calling` receives it there.
+static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
+  skb->mark = DELIVERED;
+  return bpf_redirect(card, BPF_F_INGRESS);
 }
 
 // Returns the place in `hops` for the packet with this key, or `NO_HOP`.

@@ -27,7 +27,10 @@ volatile const __u64 ipv6_flag = 0;
 // Passes a translated packet from the wire to its machine.
 static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit) {
   const struct flow *flow = hit->flow;
-  if (!flow->interface) return TC_ACT_OK; // to this server's own network stack, without running further programs
+  if (!flow->interface) {
+    __u32 card = entry_card(&hit->key.source, interface_of(skb));
+    return card == interface_of(skb) ? TC_ACT_OK : enter_at(skb, card); // no further program runs
+  }
   if (flow->has_far_end) {
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
     return bpf_redirect_peer(flow->interface, 0);

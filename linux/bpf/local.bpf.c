@@ -7,7 +7,7 @@
 //                                                                 else       -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
 //   ananta_calling   each card, ingress   records connections to the DIP itself
-//   ananta_arriving  tap, ingress         packet from the agent -> uplink's ingress, as if it had arrived there
+//   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
 // All other packets pass unchanged. `ananta_wire` (host.bpf.c) handles tunnel packets from MUXes.
 #include "host-ways.h"
@@ -39,7 +39,7 @@ static __noinline int send_known(struct __sk_buff *skb, int otherwise) {
   if (translate(skb, &hit, 1, ipv6_flag)) return lose(NOT_REWRITTEN);
   const struct hop *hop = hop_of(&hit);
   // On the same card, the kernel's own choice of the router stays.
-  if (!hop || (hop->interface == interface_of(skb) && hop->kind != INTO_SERVER)) return TC_ACT_UNSPEC;
+  if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
   return send_by(skb, hop, &hit);
 }
 
@@ -68,8 +68,7 @@ SEC("tc") int ananta_arriving(struct __sk_buff *skb) {
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return lose(NOT_REWRITTEN);
   note_delivered(&packet);
-  skb->mark = DELIVERED;
-  return bpf_redirect(uplink, BPF_F_INGRESS);
+  return enter_at(skb, entry_card(&packet.source, uplink));
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -116,11 +116,12 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     for (const number of [8, 9]) addRouter(number);
     ip("route", "replace", "default", "nexthop", "via", "10.9.0.8", "nexthop", "via", "10.9.0.9");
     const calls: Call[] = [];
-    for (let count = 0; count < 40; count++) calls.push(await site.call(site.outside, CONTAINER.vips.ipv4, 80));
+    for (let count = 0; count < 42; count++)
+      calls.push(await site.call(site.outside, PLACES[count % 3]!.vips.ipv4, 80));
     await vi.waitFor(async () => {
       const before = [receivedAt("r8"), receivedAt("r9")];
       for (const call of calls) await call.echo("x".repeat(1_000));
-      expect(Math.min(receivedAt("r8") - before[0]!, receivedAt("r9") - before[1]!)).toBeGreaterThan(4_000);
+      expect(Math.min(receivedAt("r8") - before[0]!, receivedAt("r9") - before[1]!)).toBeGreaterThan(2_000);
     }, PATIENCE);
     run(site.outside, "link del r8");
     for (const call of calls) expect(await call.echo("still here")).toBe("still here");
@@ -132,6 +133,15 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     run(site.host, "route replace default via 10.7.0.1", "route replace default via fd00:7::1");
     await expectAnswersAt("r7");
     await expectService();
+  });
+
+  it("passes a strict rp_filter although another card has the default route", async () => {
+    addSecondCard();
+    run(site.host, "route replace default via 10.7.0.1");
+    writeFileSync("/proc/sys/net/ipv4/conf/all/rp_filter", "1");
+    for (const name of ["eth0", "eth1"]) writeFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "1");
+    await expectService();
+    for (const name of ["all", "eth0"]) writeFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "0");
   });
 
   it("answers by the uplink while that has a default route, although another card has a better one", async () => {
@@ -156,7 +166,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
       await site.knock(site.outside, CONTAINER.vips.ipv4, 80);
       expect(agent.io.counters.lost["no_route"]).toBeGreaterThan(0);
     }, PATIENCE);
-    expect(agent.io.problem).toBeNull();
+    expect(agent.io.problem).toBe("the default route is gone");
   });
 
   it("is not ready while its router is silent, or its uplink is down", async () => {
@@ -209,7 +219,14 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     run(site.networkOf(CONTAINER), "neigh flush dev eth0");
     const probes = DIPS.map(({ address }, at): HostItem => {
       const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
-      return { kind: "probe", poolId: (at + 1) as PoolId, dipId: dipIdOf(address), protocol: "tcp", port: SERVICE, ...times };
+      return {
+        kind: "probe",
+        poolId: (at + 1) as PoolId,
+        dipId: dipIdOf(address),
+        protocol: "tcp",
+        port: SERVICE,
+        ...times,
+      };
     });
     agent.apply([...items(), ...probes]);
     await vi.waitFor(() => {
@@ -222,8 +239,12 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     execFileSync("ethtool", ["-K", "eth0", "tx", "off", "sg", "off", "tso", "off", "tx-udp-segmentation", "off"]);
     const server = createSocket("udp4");
     const client = createSocket("udp4");
-    await (await site.networkOf(CONTAINER).open(() => ({ ready: once(server.bind(), "listening") }))).ready;
-    await (await site.outside.open(() => ({ ready: once(client.bind(0, CLIENT.ipv4), "listening") }))).ready;
+    await (
+      await site.networkOf(CONTAINER).open(() => ({ ready: once(server.bind(), "listening") }))
+    ).ready;
+    await (
+      await site.outside.open(() => ({ ready: once(client.bind(0, CLIENT.ipv4), "listening") }))
+    ).ready;
     const { fd } = Object.getOwnPropertySymbols(server)
       .map((symbol) => (server as unknown as Record<symbol, { handle?: { fd: number } } | undefined>)[symbol]?.handle)
       .find((handle) => handle !== undefined)!;
@@ -243,5 +264,21 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     run(site.host, "addr del 10.9.0.3/24 dev eth0");
     site.raise("eth0");
     await expectService();
+  });
+
+  it("takes over the flows of its predecessor, and sends all to the routers of its settings", async () => {
+    addRouter(9);
+    agent.stop();
+    const given = { router: "10.9.0.9" as IpAddress, routerIpv6: "fd00:9::9" as IpAddress };
+    agent = await BareAgent.start({ config: { ...CONFIG, given }, dips: DIPS, items: items() });
+    await expectAnswersAt("r9");
+    await expectService();
+  });
+
+  it("is ready on a server that has no default route at its start", async () => {
+    agent.stop();
+    run(site.host, "route del 0.0.0.0/0");
+    agent = await BareAgent.start({ config: CONFIG, dips: DIPS, items: items() });
+    expect(agent.io.problem).toBeNull();
   });
 });

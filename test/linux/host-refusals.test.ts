@@ -1,0 +1,75 @@
+/** A Host Agent whose programs or sockets the kernel refuses, for a while or for good. */
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { LinuxIo } from "../../agent/io/linux-io.js";
+import { removeFromInterfaces } from "../../agent/io/removal.js";
+import type { AnantaError } from "../../core/errors.js";
+import { HostPrograms } from "../../linux/bpf/host-programs.js";
+import { TcHook } from "../../linux/bpf/tc-hook.js";
+import { ifNameToIndex } from "../../linux/system.js";
+import { silentLog } from "../kit/silent-log.js";
+import { virtualTime } from "../kit/virtual-time.js";
+import { CONFIG, DIPS, HostSite } from "./host-site.js";
+import { ip, isRoot, needsRoot } from "./namespace.js";
+
+/** No descriptor of a program. */
+const NO_FILTER = -1;
+
+describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, () => {
+  const { time, clock } = virtualTime();
+  let site: HostSite;
+  let io: LinuxIo;
+  let failures: AnantaError[];
+
+  const start = (): Promise<void> => {
+    failures = [];
+    const dips = DIPS.filter(({ nic }) => nic === "con0");
+    const failed = (error: AnantaError): void => void failures.push(error);
+    io = new LinuxIo({ config: CONFIG, dips, managers: [], clock, log: silentLog, failed });
+    return io.start(() => undefined);
+  };
+
+  beforeAll(() => {
+    site = new HostSite();
+  });
+  afterEach(() => {
+    vi.restoreAllMocks();
+    io.stop();
+    removeFromInterfaces();
+  });
+  afterAll(() => {
+    site.close();
+  });
+
+  it("does not start without its uplink, and leaves no device behind", async () => {
+    vi.spyOn(HostPrograms.prototype, "filter").mockReturnValue(NO_FILTER);
+    await expect(start()).rejects.toThrow(/eth0 cannot be served: SO_ATTACH_BPF/);
+    expect(ifNameToIndex("ananta-wire")).toBe(0);
+  });
+
+  it("is not ready while a machine's socket fails, and serves it with a later attempt", async () => {
+    await start();
+    const filter = vi.spyOn(HostPrograms.prototype, "filter").mockReturnValue(NO_FILTER);
+    ip("link", "del", "con0");
+    ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
+    site.connectMachine("container", "far1");
+    await time.advance(20_000);
+    expect(io.problem).toMatch(/con0 cannot be served: SO_ATTACH_BPF/);
+    expect(new TcHook(ifNameToIndex("con0"), "ingress").placeOf("ananta_cable"), "nothing leaks").toBe("first");
+    filter.mockRestore();
+    await time.advance(1_000);
+    expect(io.problem ?? "").not.toContain("con0");
+    expect(failures).toEqual([]);
+  });
+
+  it("ends when its uplink has refused the program for ten seconds", async () => {
+    await start();
+    vi.spyOn(TcHook.prototype, "attach").mockImplementation(() => {
+      throw new Error("no memory");
+    });
+    new TcHook(ifNameToIndex("eth0"), "ingress").detach("ananta_wire");
+    await time.advance(9_000);
+    expect([io.problem, failures]).toEqual(["eth0 cannot be served: no memory", []]);
+    await time.advance(3_000);
+    expect(failures[0]?.message).toBe("eth0 cannot be served: no memory");
+  });
+});
