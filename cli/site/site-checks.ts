@@ -127,18 +127,6 @@ function checkServer(site: Site, server: Server, place: readonly PathKey[], comp
   if (usesInterface && (server.interface ?? site.interface) === undefined)
     complain([...place, "interface"], "missing; name the interface towards the router, here or once for the site");
   if (roles.includes("mux")) checkRoutes(site, server, place, complain);
-  if (roles.includes("mux") && roles.includes("host")) checkMachines(site, server, place, complain);
-}
-
-/** Tunnel packets to the address of a MUX are its own, so the server itself cannot be a DIP. */
-function checkMachines(site: Site, server: Server, place: readonly PathKey[], complain: Complain): void {
-  const { dips } = settingsOf(site, server, "host");
-  const isOwn = (dip: unknown): boolean => isMapping(dip) && (dip["locator"] ?? dip["address"]) === server.address;
-  if (Array.isArray(dips) && !dips.some(isOwn)) return;
-  complain(
-    [...place, "roles"],
-    `${server.name} is a mux, so it cannot be a DIP itself; list its machines in host.dips, or remove one of the roles`,
-  );
 }
 
 /** A MUX without a router would get no packets. */

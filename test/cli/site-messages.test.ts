@@ -77,8 +77,6 @@ servers: [{ name: web1, address: 10.0.0.31, roles: [host], interface: eth0 }]`,
     "asn: 64512",
     "asn: 64512, muxes: [web1]",
   ),
-  "servers[5].roles: new1 is a mux, so it cannot be a DIP itself; list its machines in host.dips, or remove one of the roles":
-    withServer("roles: [mux, host]"),
   "servers[3].roles: no router knows the MUX lb1; add it to the muxes of r1": edited(
     "asn: 64512",
     "asn: 64512, muxes: [all3]",

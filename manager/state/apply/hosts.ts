@@ -14,7 +14,13 @@
 import { familyOf } from "../../../core/address.js";
 import type { DipId, HostId, IpAddress } from "../../../core/brands.js";
 import { given } from "../../../core/present.js";
-import { FORGETTING_LEVEL, type HeldRange, type RangeBlock, type RegisterHostCommand } from "../commands/commands.js";
+import {
+  FORGETTING_LEVEL,
+  type HeldRange,
+  type RangeBlock,
+  type RegisterHostCommand,
+  SHARED_ADDRESS_LEVEL,
+} from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
 import type { DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
@@ -130,8 +136,8 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
       return refuse(context, "FAILED_PRECONDITION", message, { locator, host });
     }
     const mux = state.muxes.liveAt(locator);
-    if (mux !== null) {
-      const message = `locator ${locator} of DIP ${name} is the outer address of MUX ${mux.name}`;
+    if (mux !== null && state.featureLevel < SHARED_ADDRESS_LEVEL) {
+      const message = `locator ${locator} of DIP ${name} is the outer address of MUX ${mux.name}; that needs feature level ${SHARED_ADDRESS_LEVEL}`;
       return refuse(context, "FAILED_PRECONDITION", message, { locator, mux: mux.name });
     }
     for (const text of [address, locator]) {

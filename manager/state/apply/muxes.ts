@@ -2,7 +2,12 @@
 import { given } from "../../../core/present.js";
 import { familyOf } from "../../../core/address.js";
 import type { IpAddress } from "../../../core/brands.js";
-import type { JoinMuxCommand, LeaveMuxCommand, LoseMuxCommand } from "../commands/commands.js";
+import {
+  type JoinMuxCommand,
+  type LeaveMuxCommand,
+  type LoseMuxCommand,
+  SHARED_ADDRESS_LEVEL,
+} from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -91,8 +96,8 @@ function addressTaken(context: ApplyContext, { name }: JoinMuxCommand, address: 
     const message = `outer address ${address} is the VIP ${vip.ref.tenant}/${vip.ref.name}`;
     return refuse(context, "FAILED_PRECONDITION", message);
   }
-  if (dip === null) return null;
-  const message = `outer address ${address} is the locator of DIP ${dip.tenant}/${dip.address}`;
+  if (dip === null || state.featureLevel >= SHARED_ADDRESS_LEVEL) return null;
+  const message = `outer address ${address} is the locator of DIP ${dip.tenant}/${dip.address}; that needs feature level ${SHARED_ADDRESS_LEVEL}`;
   return refuse(context, "FAILED_PRECONDITION", message);
 }
 

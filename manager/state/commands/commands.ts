@@ -48,6 +48,9 @@ export interface SubmittedCommand {
 /** First feature level with actors and `record-action`. */
 export const ACTOR_LEVEL = 3;
 
+/** Feature level from which the outer address of a MUX may be the locator of a DIP: one server has both roles. */
+export const SHARED_ADDRESS_LEVEL = 6;
+
 /** Identifies one request of one client. A retry has the same pair and gets the same answer. */
 export interface Origin {
   /**

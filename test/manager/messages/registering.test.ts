@@ -37,7 +37,7 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
   "DIP default/10.0.0.1 is registered by host host-1": () => host("host-9", ["10.0.0.1", "172.16.0.1"]),
   "locator 10.0.0.1 of DIP default/10.0.0.9 already reaches DIP default/10.0.0.1 of host host-1": () =>
     host("host-9", ["10.0.0.9", "10.0.0.1"]),
-  "locator 192.0.2.1 of DIP default/10.0.0.9 is the outer address of MUX mux-1": () =>
+  "locator 192.0.2.1 of DIP default/10.0.0.9 is the outer address of MUX mux-1; that needs feature level 6": () =>
     host("host-9", ["10.0.0.9", "192.0.2.1"]),
   "locator 2001:db8::9 of DIP default/10.0.0.9 is an IPv6 address, and the live MUX mux-1 has none to reach it from":
     () => host("host-9", ["10.0.0.9", "2001:db8::9"]),
@@ -56,7 +56,7 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
   },
   "outer address 192.0.2.1 belongs to the live MUX mux-1": () => mux("192.0.2.1"),
   "outer address 198.51.100.1 is the VIP default/web": () => mux("198.51.100.1"),
-  "outer address 10.0.0.1 is the locator of DIP default/10.0.0.1": () => mux("10.0.0.1"),
+  "outer address 10.0.0.1 is the locator of DIP default/10.0.0.1; that needs feature level 6": () => mux("10.0.0.1"),
   "MUX mux-9 forwards IPv4 only, and VIP 2001:db8::1 is an IPv6 address": (site) => {
     site.configure(vip("six", "2001:db8::1"));
     return mux("192.0.2.9", { capacity: { rules: 10, snatRanges: 10_000 } });
