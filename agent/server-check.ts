@@ -7,7 +7,6 @@ import {
   libraryFinding,
   mtuFinding,
   offloadFinding,
-  reversePathFinding,
   tunFinding,
 } from "../linux/check/checks.js";
 import { dataFolderFinding } from "../linux/check/rehearsal.js";
@@ -19,19 +18,16 @@ export const AGENT_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "C
 /** Returns what an agent with this configuration uses of its server; null: it uses the built-in fabric. */
 export function serverUse({ io, dips, managers, dataFolder }: AgentConfig): ServerUse | null {
   if (io.kind === "fabric") return null;
-  const servesItself = dips.some(({ nic }) => nic === null);
   return {
     uplink: io,
     managers,
-    judge: ({ facts, link, driver, hasDefaultRoute }) => [
+    judge: ({ facts, link, driver }) => [
       libraryFinding(facts),
       capabilityFinding(facts, { needed: AGENT_CAPABILITIES, program: "ananta-agent" }),
       kernelFinding(facts, false),
       interfaceFinding(link, driver),
       mtuFinding(link, io.mtuBytes),
       offloadFinding(link, driver, false),
-      // Packets of clients pass the kernel's own network stack only if the server itself is a DIP.
-      ...(servesItself ? [reversePathFinding(facts, link.name, hasDefaultRoute)] : []),
       tunFinding(facts),
       ipFinding(facts),
       dataFolderFinding(dataFolder),

@@ -162,6 +162,7 @@ static __always_inline int is_for_agent(struct __sk_buff *skb, enum side side, c
   __u32 *what = bpf_map_lookup_elem(&addresses, &ip->destination);
   if (side == WIRE) return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
   if (side == BRIDGE && skb->mark == LIFTED) return 1;
+  if (skb->mark == DELIVERED) return 0; // for this server itself, see `enter_at`
   if (what && *what & GATEWAY) return 0;
   if (side == CABLE) return 1;
   what = bpf_map_lookup_elem(&addresses, &ip->source);

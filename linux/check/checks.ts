@@ -133,23 +133,6 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
   return ok("offloads", "no large receive offload");
 }
 
-/**
- * Checks strict reverse-path filtering. Packets of clients reach this server's own stack through the interface, and the
- * filter drops them unless the kernel would answer through the same interface.
- */
-export function reversePathFinding({ sysctl }: ServerFacts, name: string, hasDefaultRoute: boolean): Finding {
-  const mode = Math.max(
-    ...["all", name].map((scope) => Number(sysctl(`net/ipv4/conf/${scope}/rp_filter`) ?? "0")), // the higher value applies
-  );
-  if (mode !== 1) return ok("rp_filter", "not strict");
-  if (hasDefaultRoute) return ok("rp_filter", `strict, and the default route leads through ${name}`);
-  return obstacle(
-    "rp_filter",
-    `strict on ${name}, and the default route leads elsewhere: the kernel drops packets of clients`,
-    `sysctl -w net.ipv4.conf.${name.replaceAll(".", "/")}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
-  );
-}
-
 export function forwardingFinding({ sysctl }: ServerFacts): Finding {
   return sysctl("net/ipv4/ip_forward") === "1"
     ? warning(

@@ -19,8 +19,6 @@ export interface Server {
   readonly isRunning: boolean;
   /** Name of the XDP program on `link`. Null: there is none, or this process may not ask for its name. */
   readonly xdpProgram: string | null;
-  /** True if the kernel's own default route uses this interface too. */
-  readonly hasDefaultRoute: boolean;
 }
 
 /** `uplink` must belong to an existing interface. */
@@ -34,7 +32,6 @@ export function thisServer(uplink: Uplink, isRunning: boolean): Server {
     isRunning,
     driver: driverFacts(link.name, link.index),
     xdpProgram: link.xdp === null || facts.libbpf === null ? null : programName(link.xdp.programId),
-    hasDefaultRoute: view.facts(link.index)?.router !== null,
   };
 }
 

@@ -32,7 +32,7 @@ export function admitRaise(
 }
 
 /** Returns the reasons why the cluster cannot use the level, one for each replica that prevents it. */
-function withoutLevel(raft: RaftNode, level: number): readonly string[] {
+export function withoutLevel(raft: RaftNode, level: number): readonly string[] {
   const supported = raft.featureLevels();
   return raft.status().members.flatMap(({ id }) => {
     const highest = supported.get(id);

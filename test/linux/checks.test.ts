@@ -10,7 +10,6 @@ import {
   libraryFinding,
   mtuFinding,
   offloadFinding,
-  reversePathFinding,
   routerFinding,
   tunFinding,
   xdpProgramFinding,
@@ -135,18 +134,6 @@ describe("an interface", () => {
     expect(offloadFinding({ ...eth0, kind: "veth" }, card, true).level).toBe("warning");
     expect(offloadFinding({ ...eth0, kind: "veth" }, card, false).level).toBe("ok");
   });
-});
-
-it("a strict source check prevents the start if replies would leave by another interface", () => {
-  const all = "net/ipv4/conf/all/rp_filter";
-  const own = "net/ipv4/conf/eth0/rp_filter";
-  const judge = (sysctls: Record<string, string>, hasDefaultRoute = false) =>
-    reversePathFinding(server(sysctls), "eth0", hasDefaultRoute);
-  expect(judge({ [all]: "0", [own]: "2" }).level).toBe("ok");
-  expect(judge({ [all]: "2", [own]: "1" }).level).toBe("ok"); // the higher one counts
-  expect(judge({ [all]: "1" }, true).level).toBe("ok");
-  for (const strict of [{ [all]: "1", [own]: "0" }, { [own]: "1" }])
-    expect(judge(strict)).toMatchObject({ stopsStart: true, mend: "sysctl -w net.ipv4.conf.eth0.rp_filter=2" });
 });
 
 it("forwarding, the router and the Managers' clocks do not prevent a start", () => {
