@@ -337,10 +337,10 @@ export class LinuxIo implements PacketIo {
 
   #updateAddresses(uplink: Link | null): void {
     const { config } = this.#options;
-    const { addresses } = this.#network.view;
+    const { view } = this.#network;
     const flags = addressFlags(this.#dips, config.gateways, (name) => {
-      const index = this.#interfaces.linkOf(name)?.index;
-      return addresses.filter(({ link }) => link === index).map(({ address }) => address);
+      const index = this.#interfaces.linkOf(name)?.index ?? 0;
+      return view.addressesAt(index).map(({ address }) => address);
     });
     const name = uplink?.name ?? config.interface;
     const text = [name, ...flags].join();

@@ -24,6 +24,9 @@ export class NetworkView {
   readonly #links = new Map<number, Link>();
   readonly #addresses = new Map<string, LinkAddress>();
   readonly #neighbours = new Map<string, NeighbourEntry>();
+  /** Indexes for servers with a thousand interfaces. Null: not built since the last change. */
+  #linksByName: ReadonlyMap<string, Link> | null = null;
+  #addressesByLink: Map<number, LinkAddress[]> | null = null;
   /** Returns the route that the kernel chooses at this moment; null: none. */
   readonly route: (query: RouteQuery) => Route | null;
 
@@ -32,6 +35,7 @@ export class NetworkView {
   }
 
   apply(message: RouteMessage): void {
+    if (message.kind !== "neighbour") this.#linksByName = this.#addressesByLink = null;
     switch (message.kind) {
       case "link":
         put(this.#links, message.link.index, message.link, message.isGone);
@@ -55,7 +59,8 @@ export class NetworkView {
   }
 
   linkNamed(name: string): Link | null {
-    return this.links.find((link) => link.name === name) ?? null;
+    this.#linksByName ??= new Map(this.links.map((link) => [link.name, link]));
+    return this.#linksByName.get(name) ?? null;
   }
 
   linkAt(index: number): Link | null {
@@ -65,6 +70,15 @@ export class NetworkView {
   /** Addresses of all interfaces, including link-local and tentative ones. */
   get addresses(): readonly LinkAddress[] {
     return [...this.#addresses.values()];
+  }
+
+  addressesAt(index: number): readonly LinkAddress[] {
+    if (this.#addressesByLink === null) {
+      const byLink = new Map(this.links.map((link) => [link.index, [] as LinkAddress[]]));
+      for (const address of this.#addresses.values()) byLink.get(address.link)?.push(address);
+      this.#addressesByLink = byLink;
+    }
+    return this.#addressesByLink.get(index) ?? [];
   }
 
   get neighbours(): readonly NeighbourEntry[] {

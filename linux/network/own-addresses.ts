@@ -26,7 +26,7 @@ export const withAddresses =
   (addresses: readonly IpAddress[]): Lacking =>
   ({ index, name }, view) =>
     addresses
-      .filter((address) => !view.addresses.some((other) => other.link === index && other.address === address))
+      .filter((address) => !view.addressesAt(index).some((other) => other.address === address))
       .map(
         (address) => `addr replace ${withBits(address)} dev ${name}${isIpv6(address) ? " nodad preferred_lft 0" : ""}`,
       );
@@ -72,8 +72,7 @@ export class InterfaceSetup {
     const { view } = this.#network;
     const link = view.linkAt(index);
     const commands = link?.isUp === true ? lacking(link, view) : [];
-    const addresses = commands.length === 0 ? [] : view.addresses.filter((address) => address.link === index);
-    return { commands, state: JSON.stringify([commands, link, addresses]) };
+    return { commands, state: commands.length === 0 ? "" : JSON.stringify([commands, link, view.addressesAt(index)]) };
   }
 }
 

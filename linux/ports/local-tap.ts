@@ -26,6 +26,8 @@ const HEAD_BYTES = VNET_BYTES + ETHERNET_BYTES;
 const LONGEST = HEAD_BYTES + 65_535;
 /** Maximum number of packets that wait in the kernel while this process is busy. */
 const QUEUE_PACKETS = 4_096;
+/** Up to this length a loop is faster than a view object. */
+const LOOP_BYTES = 128;
 
 export class LocalTap {
   readonly fd: number;
@@ -96,7 +98,8 @@ export class LocalTap {
     this.#out.fill(0, 0, HEAD_BYTES); // no Ethernet addresses, which the kernel ignores here
     if (isSuperPacket(batch.view, offset, how)) writeSegmentation(view, 0, batch.view, offset, how);
     view.setUint16(VNET_BYTES + 12, batch.view.getUint8(offset) >>> 4 === 4 ? 0x0800 : 0x86dd);
-    this.#out.set(batch.arena.subarray(offset, offset + length), HEAD_BYTES);
+    if (length > LOOP_BYTES) this.#out.set(batch.arena.subarray(offset, offset + length), HEAD_BYTES);
+    else for (let at = 0; at < length; at++) view.setUint8(HEAD_BYTES + at, batch.view.getUint8(offset + at));
     if (write(this.fd, this.#out, HEAD_BYTES + length) < 0) this.#unsent++;
   }
 
