@@ -1,6 +1,6 @@
 /** Processes that keep running on a server of the site, with a log. Later commands find them by their process id. */
 import { spawn } from "node:child_process";
-import { existsSync, mkdirSync, openSync, closeSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, openSync, closeSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { until } from "./commands.js";
 import { inFolder, SITE } from "./plan.js";
 
@@ -54,6 +54,12 @@ export function lastLines(name: string, count = 5): string {
   return readFileSync(logFile(name), "utf8").trimEnd().split("\n").slice(-count).join("\n");
 }
 
+const started = (): readonly string[] => (existsSync(inFolder("pids")) ? readdirSync(inFolder("pids")) : []);
+
 /** Returns the names of started processes that have ended by themselves. */
-export const fallen = (): readonly string[] =>
-  existsSync(inFolder("pids")) ? readdirSync(inFolder("pids")).filter((name) => pidOf(name) === null) : [];
+export const fallen = (): readonly string[] => started().filter((name) => pidOf(name) === null);
+
+/** Forgets the processes whose names begin with `prefix`. They were ended on purpose. */
+export function forgetProcesses(prefix: string): void {
+  for (const name of started()) if (name.startsWith(prefix)) rmSync(pidFile(name));
+}

@@ -8,11 +8,13 @@ import { CommandError, on, until } from "./commands.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
 import { CLIENT, CLIENT_ROUTER, CLUSTER_ID, inFolder, SITE, type Addresses } from "./plan.js";
-import { lastLines, logFile, startProcess } from "./processes.js";
+import { forgetProcesses, lastLines, logFile, startProcess } from "./processes.js";
 import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
 import { makeCertificate, startWeb, type Server } from "./services.js";
 
 const READY_SECONDS = 120;
+/** Number of warnings of each process that a failure shows. */
+const WARNINGS_SHOWN = 2;
 /** Exit code of `ananta` when it finds something wrong with the site. */
 const UNHEALTHY = 3;
 
@@ -55,6 +57,8 @@ export class SmallSite {
       await makeCertificate();
       await makeSwitch(site.server("switch"));
       return await check(site);
+    } catch (caught) {
+      throw new Error(["the last warnings of the site:", ...site.#warnings()].join("\n"), { cause: caught });
     } finally {
       await site.#remove();
     }
@@ -151,6 +155,14 @@ export class SmallSite {
     return this.#processes.filter((name) => readFileSync(logFile(name), "utf8").includes(ENDED));
   }
 
+  #warnings(): readonly string[] {
+    return this.#processes.flatMap((name) => {
+      const lines = readFileSync(logFile(name), "utf8").split("\n");
+      const warnings = lines.filter((line) => line !== "" && !line.includes('"level":"info"'));
+      return warnings.slice(-WARNINGS_SHOWN).map((line) => `${name}: ${line}`);
+    });
+  }
+
   /** Returns the problems that `ananta status` names; none if the site is healthy. */
   async problems(): Promise<readonly string[]> {
     const output = await this.#ananta(`status -o json || test $? = ${UNHEALTHY}`);
@@ -185,6 +197,7 @@ export class SmallSite {
 
   async #remove(): Promise<void> {
     await removeNamespaces((await namespaces()).filter((name) => name.startsWith(`${SITE}-${this.#name}-`)));
+    forgetProcesses(`${this.#name}-`);
     rmSync(inFolder(this.#name), { recursive: true, force: true });
   }
 }
