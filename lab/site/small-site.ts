@@ -3,7 +3,7 @@
  * written by hand. It shares nothing with the site of the lab.
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { program } from "./ananta.js";
+import { program, raiseLevel } from "./ananta.js";
 import { CommandError, on, until } from "./commands.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
@@ -136,8 +136,9 @@ export class SmallSite {
     });
   }
 
-  /** Applies manifests when all MUXes and agents have joined. */
+  /** Raises the feature level, and applies manifests when all MUXes and agents have joined. */
   async apply(manifests: readonly string[]): Promise<void> {
+    await raiseLevel((words) => this.#ananta(words));
     await until(`${this.#followers} MUXes and hosts at the Manager`, READY_SECONDS, async () => {
       if (this.#ended().length > 0) return true;
       const { length } = (await this.#ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
