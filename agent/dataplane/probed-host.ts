@@ -13,7 +13,7 @@ export interface ProbedHost {
   letsHostIn(dipId: DipId, port: number): boolean;
   /** Returns the age in ms of the oldest flow of datagrams through a VIP, by DIP. Examines all flows. */
   oldestDatagramFlows(nowMs: number): ReadonlyMap<number, number>;
-  /** Call this when a machine fails a probe. Its flows of datagrams leave it, unless it takes new ones. */
+  /** Call this when a former member fails its probes. Its flows of datagrams leave it where it takes no new ones. */
   machineFailed(dipId: DipId, nowMs: number): void;
   /** Sends packets of the host itself, each to the machine of its link. */
   processFromHost(batch: PacketBatch, nowMs: number, out: PacketBatch): void;

@@ -188,7 +188,6 @@ export class Health {
     for (const change of changes) {
       const { poolId, dipId, healthy, reason } = change;
       this.#options.log.info(healthy ? "member is healthy" : "member is unhealthy", { poolId, dipId, reason });
-      if (!healthy) this.#options.host.machineFailed(dipId, nowMs);
       this.#changes.push({ ...change, atMs: nowMs });
       if (this.#changes.length > CHANGES_MAX) this.#changes.shift();
     }

@@ -98,15 +98,16 @@ export class HealthMonitor {
       if (removedMs !== null && !hasFlowFrom(probe.dipId, removedMs)) this.#members.delete(key);
   }
 
-  /** Ends the former probes that have failed, and returns their DIPs. */
+  /**
+   * Ends the former probes of machines that fail all of them, and returns these machines. One that has left two pools
+   * may still serve the flows of the second.
+   */
   takeFailedFormer(): readonly DipId[] {
-    const failed: DipId[] = [];
-    for (const [key, { probe, removedMs, byProbe }] of this.#members) {
-      if (removedMs === null || byProbe !== false) continue;
-      failed.push(probe.dipId);
-      this.#members.delete(key);
-    }
-    return failed;
+    const former = [...this.#members].filter(([, { removedMs }]) => removedMs !== null);
+    const alive = new Set(former.filter(([, { byProbe }]) => byProbe !== false).map(([, { probe }]) => probe.dipId));
+    const failed = former.filter(([, { probe }]) => !alive.has(probe.dipId));
+    for (const [key] of failed) this.#members.delete(key);
+    return failed.map(([, { probe }]) => probe.dipId);
   }
 
   /** Returns the attempts that start now. Each ends with `finished`, or here with a timeout. */

@@ -1,6 +1,7 @@
 /** A client of UDP keeps its port while its member leaves the pool. It stays there until the member is dead. */
 import { describe, expect, it } from "vitest";
 import { Health } from "../../agent/health/health.js";
+import type { PoolId } from "../../core/brands.js";
 import { createRandom } from "../../core/random.js";
 import { fastpathHostKey } from "../../dataplane/fastpath-message.js";
 import type { HostItem } from "../../dataplane/host-items.js";
@@ -117,6 +118,15 @@ describe.each([false, true])("a former member (with a drain timeout: %s)", (drai
     for (let second = 0; second < 135; second++) site.pass(1_000);
     expect(site.health.counters.probed).toBe(0);
   });
+});
+
+it.each([false, true])("a former member keeps its client when the probe of another pool fails (left: %s)", (left) => {
+  const site = new Site(true);
+  site.host.bench.change(agentKit.upsert(probeItem({ poolId: 2 as PoolId, intervalSeconds: 1, timeoutSeconds: 1 })));
+  site.talk(1);
+  site.replace(false);
+  if (left) site.host.bench.change(agentKit.remove("probe/2/1"));
+  expect(site.talk(30)).toBe(1);
 });
 
 it("a client leaves a former member whose host has forgotten the flow sooner than the MUX", () => {

@@ -4,7 +4,7 @@
  *
  *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
  *     the machine answers "port unreachable"       its service has stopped
- *     a health probe of the machine fails          `StrayFlows` walks over its entries
+ *     a former member fails its probes             `StrayFlows` walks over its entries
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
  */

@@ -6,7 +6,7 @@
  *     starting
  *   - every minute while there are stray flows, because MUXes forget flows that they do not see
  *
- * A machine that fails a probe causes the same three walks. They disown its flows of datagrams (`disowned-flows.ts`).
+ * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).
  */
 import type { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
