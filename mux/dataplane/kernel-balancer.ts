@@ -86,7 +86,7 @@ export class KernelBalancer {
     words[at + VIP.id] = 0;
     words.set(address, at + VIP.address);
     words[at + VIP.vip] = slot;
-    words[at + VIP.id] = vipId;
+    Atomics.store(words, at + VIP.id, vipId);
   }
 
   removeVip(address: AddressWords): void {
@@ -111,7 +111,7 @@ export class KernelBalancer {
     words[at + RULE.vip_id] = item.vipId;
     words[at + RULE.pool] = pool.index;
     words[at + RULE.distribution] = item.distribution ?? 0;
-    words[at + RULE.service] = serviceOf(item);
+    Atomics.store(words, at + RULE.service, serviceOf(item));
   }
 
   removeRule(item: Pick<MuxRuleItem, "vipId" | "protocol" | "port">): void {
@@ -147,7 +147,7 @@ export class KernelBalancer {
     const maglev = this.#maglev;
     for (let slot = 0; slot < placed.size; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
     this.#pools[at + POOL.first] = placed.first;
-    this.#pools[at + POOL.slots] = placed.size;
+    Atomics.store(this.#pools, at + POOL.slots, placed.size);
   }
 
   removePool(poolId: number): void {
@@ -198,7 +198,7 @@ export class KernelBalancer {
   }
 
   #update(): void {
-    this.#shared[SHARED.balances] = this.#hasKey && !this.#isPaused ? 1 : 0;
+    Atomics.store(this.#shared, SHARED.balances, this.#hasKey && !this.#isPaused ? 1 : 0);
   }
 }
 
