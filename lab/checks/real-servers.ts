@@ -109,7 +109,7 @@ async function checkAndStart(page: string, name: "lb1" | "web1"): Promise<Progra
 async function checkAndStartWithSystemd(page: string, lb1: PageServer): Promise<void> {
   await lb1.receive(join(ofServer("lb1"), "etc"));
   const [check = "false", enable = "false"] = commandsOn(page, "lb1");
-  for (const command of [check, block(page, "make the user of the processes:"), enable]) await lb1.run(command);
+  for (const command of [block(page, "make the user of the processes:"), check, enable]) await lb1.run(command);
 }
 
 /** Resolves with a summary if curl reaches nginx. Without `lb1`, all servers are namespaces. */
