@@ -4,7 +4,7 @@ import { kernelFeatures } from "../../linux/bpf/features.js";
 import { hookKind } from "../../linux/bpf/tc-hook.js";
 
 let count = 0;
-for (const name of ["mux", "host", "host-bridge", "local"]) {
+for (const name of ["mux", "host", "host-bridge", "local", "relay"]) {
   const object = new BpfObject(programFile(`${name}.bpf.o`));
   for (const program of object.programNames) {
     try {

@@ -10,6 +10,7 @@
  * lacks. The kernel sees every packet too: a tc program drops what is not its business (`host.bpf.c`).
  */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import { attachSocketProgram } from "../bpf/socket-program.js";
 import {
   bind,
   checked,
@@ -33,7 +34,6 @@ const ETH_P_ALL = 0x0003;
 const SOL_SOCKET = 1;
 const SO_RCVBUFFORCE = 33;
 const SO_MARK = 36;
-const SO_ATTACH_BPF = 50;
 const SOL_PACKET = 263;
 const PACKET_RX_RING = 5;
 const PACKET_STATISTICS = 6;
@@ -86,6 +86,7 @@ export class PacketSocket {
   readonly #view: DataView;
   readonly #words: Int32Array;
   readonly #count: number;
+  readonly #releaseFilter: (() => void) | null = null;
   #rx = 0;
   #tx = 0;
   #waiting = 0;
@@ -125,13 +126,14 @@ export class PacketSocket {
       const room = new Int32Array([roomBytes]);
       checked("SO_RCVBUFFORCE", setsockopt(this.fd, SOL_SOCKET, SO_RCVBUFFORCE, room, 4));
       if (typeof filter === "function") filter(this.fd);
-      else checked("SO_ATTACH_BPF", setsockopt(this.fd, SOL_SOCKET, SO_ATTACH_BPF, new Int32Array([filter]), 4));
+      else this.#releaseFilter = attachSocketProgram(this.fd, filter);
       address.setUint16(2, ETH_P_ALL);
       checked(`bind AF_PACKET to interface ${index}`, bind(this.fd, address, 20));
       this.#memory = mapMemory(frames * FRAME_BYTES * 2, this.fd);
     } catch (caught) {
       close(this.fd);
       close(this.#longFd);
+      this.#releaseFilter?.();
       throw caught; // an agent tries again every second
     }
     this.#frames = new Uint8Array(this.#memory.bytes);
@@ -243,6 +245,7 @@ export class PacketSocket {
     if (this.#retry !== null) clearTimeout(this.#retry);
     close(this.fd);
     close(this.#longFd);
+    this.#releaseFilter?.();
     this.#memory.free();
   }
 }
