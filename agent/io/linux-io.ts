@@ -144,7 +144,14 @@ export class LinuxIo implements PacketIo {
     });
     this.#routes = new HostRoutes({ config, network, clock, log, changed: () => this.#checkSoon() });
     this.#routeMaps = new HostRouteMaps(programs.maps);
-    this.#wire = new WirePort(() => clock.nowMs());
+    this.#wire = new WirePort(
+      () => clock.nowMs(),
+      (batch, index) => {
+        const dips = this.#interfaces.atIndex(index)?.dips;
+        this.#unknownNic += dips?.link(batch) ?? batch.count;
+        if (dips !== undefined) this.#receive(batch);
+      },
+    );
     this.#problems = new InterfaceProblems(log);
     this.#interfaces = new ServedInterfaces({
       ...{ programs, network, log },

@@ -43,7 +43,7 @@ struct route {
 // Reasons for which the programs drop a packet that they have accepted.
 enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, LOSSES };
 
-// `epoch` changes with the routes. `tap`: index of the agent's device, which gets packets that are too long.
+// `epoch` changes with the routes. `tap`: index of the agent's device, see `hand_over`.
 // `entry_count`: number of prefixes in `entry_cards`.
 struct routing {
   __u32 epoch, tap, entry_count, unused;
@@ -143,19 +143,23 @@ static __always_inline int to_neighbour(__u32 interface, const struct address *n
   return bpf_redirect_neigh(interface, &next, sizeof next, 0);
 }
 
+// Passes a packet to the agent through its tap device. Two numbers take the place of the Ethernet addresses. `mtu`: the
+// packet is too long for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes
+// from the machines at the interface `from`.
+static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 from) {
+  struct routing *state = routing_state();
+  __u32 words[2] = { bpf_htonl(mtu), bpf_htonl(from) };
+  if (!state || bpf_skb_store_bytes(skb, 0, words, sizeof words, 0)) return lose(NOT_REWRITTEN);
+  return bpf_redirect(state->tap, 0);
+}
+
 // Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.
 static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop, const struct hit *hit) {
   if (!hop) return lose(NO_ROUTE);
   __u32 header_bytes = hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
   header_bytes += hit->tcp_bytes ? hit->tcp_bytes : UDP_HEADER_BYTES;
   __u32 longest = skb->gso_size ? header_bytes + skb->gso_size : skb->len - ETH_HLEN;
-  if (longest > hop->mtu) {
-    // The agent does what a router would. It reads the MTU from the place of the Ethernet addresses.
-    struct routing *state = routing_state();
-    __u32 mtu = bpf_htonl(hop->mtu);
-    if (!state || bpf_skb_store_bytes(skb, 0, &mtu, sizeof mtu, 0)) return lose(TOO_LONG);
-    return bpf_redirect(state->tap, 0);
-  }
+  if (longest > hop->mtu) return hand_over(skb, hop->mtu, 0);
   if (hop->kind == ON_LINK) return to_neighbour(hop->interface, &hit->key.destination, hit->is_ipv6);
   if (hop->kind < BY_FRAME) return to_neighbour(hop->interface, &hop->to, hop->kind == ROUTER_IPV6);
   if (bpf_skb_store_bytes(skb, 0, &hop->to, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);

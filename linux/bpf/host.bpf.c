@@ -39,9 +39,17 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit)
   return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
 }
 
+// True for several datagrams of a machine in one packet (UDP_SEGMENT). Before Linux 6.2 a packet socket cannot receive
+// it. On the way to the tap device the kernel cuts it.
+static __always_inline bool has_datagrams(struct __sk_buff *skb, enum side side, const struct hit *hit) {
+  if (side == WIRE || !hit->has_key) return false;
+  return hit->key.protocol == IPPROTO_UDP && ((volatile struct __sk_buff *)skb)->gso_size;
+}
+
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   struct hit hit;
   enum verdict verdict = judge(skb, side, IN_PLACE, interface_of(skb), &hit);
+  if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
   if (verdict == FOR_AGENT) verdict = judge_connection(skb, side, &hit, 1);
   if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
   if (hit.record) count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
@@ -106,7 +114,7 @@ static __noinline bool is_for_mux(struct __sk_buff *skb) {
 static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side side) {
   struct hit hit;
   if (skb->pkt_type == PACKET_OUTGOING || judge(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT) return false;
-  return judge_connection(skb, side, &hit, 0) == FOR_AGENT;
+  return !has_datagrams(skb, side, &hit) && judge_connection(skb, side, &hit, 0) == FOR_AGENT;
 }
 
 // A function of its own, so that its stack frame and that of `is_for_mux` do not add up.

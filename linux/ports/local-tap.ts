@@ -103,9 +103,9 @@ export class LocalTap {
     if (write(this.fd, this.#out, HEAD_BYTES + length) < 0) this.#unsent++;
   }
 
-  /** First four bytes of the Ethernet header of the last packet that was read. */
-  get firstWord(): number {
-    return this.#inView.getUint32(VNET_BYTES);
+  /** Returns word 0, 1 or 2 of the Ethernet header of the last packet that was read. */
+  headerWord(word: number): number {
+    return this.#inView.getUint32(VNET_BYTES + 4 * word);
   }
 
   /** Number of packets that the kernel refused since the last call. */

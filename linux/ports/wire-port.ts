@@ -3,7 +3,9 @@
  * (`host-routes.h`), so the kernel finds neighbours, and does the work of offloads that a card lacks.
  *
  *     send --> tap device --> `ananta_sending` --> a card, or back into this server
- *                  ^-- too long for the hop --'        this port then does what a router would
+ *
+ * The programs also hand packets over through this device (`hand_over`): those that are too long for their hop, for
+ * which this port does what a router would, and the datagrams of a machine's super-packet.
  */
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import { TokenBucket } from "../../dataplane/token-bucket.js";
@@ -16,25 +18,30 @@ import { type ErrorSources, TooLongPackets } from "./too-long-packets.js";
 const TAP = "ananta-wire";
 /** Maximum number of ICMP errors per second, as Linux sends by default (`icmp_msgs_per_sec`). */
 const ERRORS_PER_SECOND = 1_000;
-/** Maximum number of long packets that one turn of the event loop handles. */
+/** Maximum number of handed-over packets that one turn of the event loop handles. */
 const READS_MAX = 256;
+
+/** Receives a packet of the machines at the interface with this index. The batch is valid only during the call. */
+export type FromMachine = (batch: PacketBatch, interfaceIndex: number) => void;
 
 export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
   /** Addresses of this server for ICMP errors. */
   sources: ErrorSources = { ipv4: null, ipv6: null };
   readonly #tap = new LocalTap(TAP);
   readonly #nowMs: () => number;
+  readonly #fromMachine: FromMachine;
   readonly #stopWaiting: () => void;
-  readonly #long = new PacketBatch({ packets: 1 });
+  readonly #packet = new PacketBatch({ packets: 1 });
   readonly #how: Segmentation = { ...NOT_CUT };
   readonly #limit = new TokenBucket(ERRORS_PER_SECOND, ERRORS_PER_SECOND);
   readonly #packets = new TooLongPackets();
   #tooLong = 0;
 
   /** Throws if another process has the device. */
-  constructor(nowMs: () => number) {
+  constructor(nowMs: () => number, fromMachine: FromMachine) {
+    this.#fromMachine = fromMachine;
     this.#nowMs = nowMs;
-    this.#stopWaiting = onReadable(this.#tap.fd, () => this.#readLong());
+    this.#stopWaiting = onReadable(this.#tap.fd, () => this.#read());
   }
 
   /** Index of the tap device. */
@@ -51,7 +58,8 @@ export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
 
   takeLost(losses: PortLosses): void {
     losses.not_sent += this.#tap.takeUnsent();
-    losses.too_long += this.#tooLong + this.#tap.takeDropped();
+    losses.queue_full += this.#tap.takeDropped();
+    losses.too_long += this.#tooLong;
     this.#tooLong = 0;
   }
 
@@ -60,17 +68,22 @@ export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
     this.#tap.close();
   }
 
-  #readLong(): void {
-    const long = this.#long;
-    for (let left = READS_MAX; left > 0 && this.#tap.receive(long, WIRE_LINK, this.#how) > 0; left--) {
-      const mtuBytes = this.#tap.firstWord;
-      let out = this.#how.kind === 0 ? this.#packets.fragments(long, mtuBytes) : null;
-      if (out === null) {
-        this.#tooLong++;
-        if (this.#limit.take(this.#nowMs())) out = this.#packets.error(long, mtuBytes, this.sources);
-      }
-      for (let index = 0; index < (out?.count ?? 0); index++) this.#tap.send(out!, index, NOT_CUT);
-      long.clear();
+  #read(): void {
+    const packet = this.#packet;
+    for (let left = READS_MAX; left > 0 && this.#tap.receive(packet, WIRE_LINK, this.#how) > 0; left--) {
+      const mtuBytes = this.#tap.headerWord(0);
+      if (mtuBytes === 0) this.#fromMachine(packet, this.#tap.headerWord(1));
+      else this.#answerTooLong(packet, mtuBytes);
+      packet.clear();
     }
+  }
+
+  #answerTooLong(packet: PacketBatch, mtuBytes: number): void {
+    let out = this.#how.kind === 0 ? this.#packets.fragments(packet, mtuBytes) : null;
+    if (out === null) {
+      this.#tooLong++;
+      if (this.#limit.take(this.#nowMs())) out = this.#packets.error(packet, mtuBytes, this.sources);
+    }
+    if (out !== null) for (let index = 0; index < out.count; index++) this.#tap.send(out, index, NOT_CUT);
   }
 }

@@ -40,20 +40,29 @@ describe.skipIf(!isRoot).each([
   const machines = new Map<Name, Network>();
   const at = (name: Name): Network => machines.get(name)!;
   const addressOf = (name: Name, family: Family): IpAddress => `${subnet[family]}${NUMBERS[name]}` as IpAddress;
-  const dips = DIP_NAMES.flatMap((name) => FAMILIES.map((family) => ({ name, family, address: addressOf(name, family) })));
+  const dips = DIP_NAMES.flatMap((name) =>
+    FAMILIES.map((family) => ({ name, family, address: addressOf(name, family) })),
+  );
 
   /** The VIPs are internal addresses, so machines call them with their own. Only `app` has outbound NAT. */
   const view = (): readonly HostItem[] => [
     ...items().filter(({ kind }) => kind === "mux" || kind === "site"),
-    ...["10.0.0.0/8", "fd00::/16", "203.0.113.0/24", "2001:db8:113::/48"].map((prefix) => ({ kind: "internal", prefix }) as const),
+    ...["10.0.0.0/8", "fd00::/16", "203.0.113.0/24", "2001:db8:113::/48"].map(
+      (prefix) => ({ kind: "internal", prefix }) as const,
+    ),
     ...dips.flatMap(({ name, family, address }, place): HostItem[] => {
       const ids = { dipId: (place + 1) as DipId, vipId: (place + 1) as VipId, vip: vipOf(name, family) };
       const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
-      const outbound: HostItem[] = [{ kind: "outbound", ...ids }, { kind: "range", ...ids, protocol: 6, range: 200 }];
+      const outbound: HostItem[] = [
+        { kind: "outbound", ...ids },
+        { kind: "range", ...ids, protocol: 6, range: 200 },
+      ];
       return [
         { kind: "dip", dipId: ids.dipId, address, locator: address, tenant: "default" },
         { kind: "probe", poolId: (place + 1) as PoolId, dipId: ids.dipId, protocol: "tcp", port: SERVICE, ...times },
-        ...([6, 17] as const).map((protocol) => ({ kind: "endpoint", ...ids, protocol, port: 80, dipPort: SERVICE }) as const),
+        ...([6, 17] as const).map(
+          (protocol) => ({ kind: "endpoint", ...ids, protocol, port: 80, dipPort: SERVICE }) as const,
+        ),
         ...(name === "app" ? outbound : []),
       ];
     }),
@@ -76,20 +85,24 @@ describe.skipIf(!isRoot).each([
     );
   }
 
+  function makeBridge(): void {
+    run(site.host, "link add br0 address 02:00:00:00:00:99 up type bridge mcast_snooping 0");
+    if (isUplink) run(site.host, "addr flush dev eth0", "link set eth0 master br0");
+    const own = isUplink ? 2 : 1;
+    run(site.host, `addr add ${subnet.ipv4}${own}/24 dev br0`, `addr add ${subnet.ipv6}${own}/64 dev br0 nodad`);
+    if (isUplink) run(site.host, "route replace default via 10.9.0.1", "route replace default via fd00:9::1");
+  }
+
   beforeAll(async () => {
     HostNetwork.shared.close(); // it belongs to the network namespace of the layout before
     site = new HostSite();
-    run(site.host, "link add br0 address 02:00:00:00:00:99 up type bridge mcast_snooping 0");
     for (const name of ["iptables", "ip6tables"].map((table) => `/proc/sys/net/bridge/bridge-nf-call-${table}`))
       if (existsSync(name)) writeFileSync(name, "1");
     // Connections are tracked. A strict firewall also drops bridged packets that belong to none.
     const rule = `ct state invalid ${isUplink ? "accept" : "drop"}`;
     execFileSync("nft", [`add table inet host { chain forward { type filter hook forward priority 0; ${rule}; }; }`]);
-    if (isUplink) run(site.host, "addr flush dev eth0", "link set eth0 master br0");
-    const own = isUplink ? 2 : 1;
-    run(site.host, `addr add ${subnet.ipv4}${own}/24 dev br0`, `addr add ${subnet.ipv6}${own}/64 dev br0 nodad`);
-    if (isUplink) run(site.host, "route replace default via 10.9.0.1", "route replace default via fd00:9::1");
-    else run(site.outside, "route add 10.5.0.0/24 via 10.9.0.2", "route add fd00:5::/64 via fd00:9::2");
+    makeBridge();
+    if (!isUplink) run(site.outside, "route add 10.5.0.0/24 via 10.9.0.2", "route add fd00:5::/64 via fd00:9::2");
     for (const name of Object.keys(NUMBERS) as Name[]) {
       machines.set(name, Network.create());
       plug(name);
@@ -166,6 +179,16 @@ describe.skipIf(!isRoot).each([
     ip("link", "del", "db");
     plug("db");
     expect((await site.call(at("app"), vipOf("db", "ipv4"), 80)).peer.address).toBe(addressOf("app", "ipv4"));
+  });
+
+  it("are served after the bridge was made again", async () => {
+    ip("link", "del", "br0");
+    makeBridge();
+    for (const name of Object.keys(NUMBERS)) ip("link", "set", name, "master", "br0");
+    for (const family of FAMILIES) {
+      expect((await site.call(site.outside, vipOf("db", family), 80)).peer.address).toBe(CLIENT[family]);
+      expect((await site.call(at("app"), vipOf("db", family), 80)).peer.address).toBe(addressOf("app", family));
+    }
   });
 
   it("have no programs at their ports after --remove", () => {
