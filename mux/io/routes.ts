@@ -65,25 +65,31 @@ export class Routes implements KernelRoutes {
   #links = "";
   /** Present name of the interface. */
   #name: string;
+  #sources: readonly IpAddress[];
   #routers: readonly [ipv4: FollowedPath, ipv6: FollowedPath];
   #agent: { readonly interface: string; readonly locators: ReadonlySet<IpAddress> } | null = null;
 
   constructor(options: RoutesOptions) {
     this.#options = options;
     this.#name = options.config.interface;
+    this.#sources = this.#presentSources();
     this.#routers = this.#followRouters();
     this.#writeAll();
   }
 
-  /** Sets the MUX's interface; null: it is gone. Also follows the interface of the agent. */
+  /** Sets the MUX's interface; null: it is gone. Also follows its addresses, and the interface of the agent. */
   update(link: Link | null): void {
-    const agentLink = this.#options.network.view.linkNamed(this.#agent?.interface ?? "");
-    const links = [link, agentLink].flatMap((each) => [each?.index, each?.name, each?.mac]).join();
-    if (links === this.#links) return;
+    const { view } = this.#options.network;
+    const agentLink = view.linkNamed(this.#agent?.interface ?? "");
+    const [name, sources] = [link?.name ?? this.#name, this.#presentSources()];
+    const links = [link, agentLink].flatMap((each) => [each?.index, each?.mac]).join();
+    const isSameQuery = name === this.#name && sources.join() === this.#sources.join();
+    if (isSameQuery && links === this.#links) return;
     this.#links = links;
     this.#link = link;
-    if (link !== null && link.name !== this.#name) {
-      this.#name = link.name;
+    if (!isSameQuery) {
+      this.#name = name;
+      this.#sources = sources;
       const before = this.#followed();
       this.#routers = this.#followRouters();
       for (const [record, each] of this.#destinations) each.followed = this.#follow(record, each.address);
@@ -189,10 +195,20 @@ export class Routes implements KernelRoutes {
     return this.#options.network.follow(this.#query(address), () => this.#write(record));
   }
 
+  /**
+   * Returns the addresses of the MUX that the server still has. The kernel finds no route from any other, and packets
+   * must go on until a successor with the new address is ready.
+   */
+  #presentSources(): readonly IpAddress[] {
+    const { config, network } = this.#options;
+    const present = new Set(network.view.addresses.map(({ address }) => address));
+    return [config.ownAddress, config.ownAddressIpv6].flatMap((own) => (own !== null && present.has(own) ? [own] : []));
+  }
+
   #query(destination: IpAddress): PathQuery {
-    const { ownAddress, ownAddressIpv6, fixed } = this.#options.config;
+    const { fixed } = this.#options.config;
     const isIpv6 = destination.includes(":");
-    const source = isIpv6 ? (ownAddressIpv6 ?? undefined) : ownAddress;
+    const source = this.#sources.find((address) => address.includes(":") === isIpv6);
     const router = isIpv6 ? fixed?.routerIpv6 : fixed?.router;
     return { destination, source, ...(router === undefined ? {} : { router, interface: this.#name }) };
   }

@@ -152,6 +152,9 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
     await until(() => mux.io.counters.ringLosses!["router-unresolved"]! > 0);
     ip("address del 10.9.0.2/24 dev eth0");
     await says("eth0 has lost its address 10.9.0.2");
+    ip("address add 10.9.0.22/24 dev eth0");
+    addRouter();
+    await forwardsTo("02>01"); // routers that have not noticed yet
     ip("link set far down");
     await says("eth0 has no carrier");
     ip("link set far up");
