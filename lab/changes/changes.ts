@@ -1,7 +1,7 @@
 /** Changes of a network, chosen at random. The seed alone decides their order. */
 import type { Random } from "../../core/random.js";
 import { until } from "../site/commands.js";
-import { addAddresses, makeBridge } from "../site/network.js";
+import { addAddresses, hardwareAddress, makeBridge } from "../site/network.js";
 import { VIP, type Addresses } from "../site/plan.js";
 import { nextHopsAt } from "../site/router.js";
 import { onSwitch } from "../site/small-site.js";
@@ -95,7 +95,7 @@ const address: Kind = (network) => [
   })),
 ];
 
-const hardwareAddress: Kind = (network, random) => {
+const hardware: Kind = (network, random) => {
   const bytes = Array.from({ length: 5 }, () => random.below(256).toString(16).padStart(2, "0"));
   const cards = [...network.routersOn, ...linked(network)].map(({ name }) => ({ name, card: "eth0" }));
   if (network.isBridgeUp) cards.push({ name: "dock", card: BRIDGE.name }, { name: "box", card: "eth0" });
@@ -151,27 +151,28 @@ const remakeBridge = ({ site }: Network): Change => ({
 
 const bridge: Kind = (network) => (network.isBridgeUp ? [setBridge(network, false), remakeBridge(network)] : []);
 
-const remakeContainerInterface = (network: Network): Change => ({
-  text: "the interface of box is made again",
+/** The new interface has the hardware address of the former one, as a VLAN or a bond has. */
+const remakeInterface = ({ site }: Network, name: string, connect: () => Promise<void>): Change => ({
+  text: `the interface of ${name} is made again`,
   async make() {
-    await network.site.on("box", "ip link del eth0");
-    await network.connectBox();
+    const address = await hardwareAddress(site.card(name));
+    await site.on(name, "ip link del eth0");
+    await connect();
+    await site.on(name, `ip link set eth0 address ${address}`);
   },
 });
 
 const networkInterface: Kind = (network) => [
-  ...linked(network).map((server) => ({
-    text: `the interface of ${server.name} is made again`,
-    async make() {
-      await network.site.on(server.name, "ip link del eth0");
+  ...linked(network).map((server) =>
+    remakeInterface(network, server.name, async () => {
       await network.plugIn(server.name, onSwitch(server.n));
       await network.configure(server);
-    },
-  })),
-  ...(network.isBridgeUp ? [remakeContainerInterface(network)] : []),
+    }),
+  ),
+  ...(network.isBridgeUp ? [remakeInterface(network, "box", () => network.connectBox())] : []),
 ];
 
-const KINDS: readonly Kind[] = [router, gateway, address, hardwareAddress, mtu, link, bridge, networkInterface];
+const KINDS: readonly Kind[] = [router, gateway, address, hardware, mtu, link, bridge, networkInterface];
 
 /** Returns one change for each part that is off or down, which brings it back. */
 export const repairs = (network: Network): readonly Change[] => [

@@ -163,6 +163,7 @@ export const randomChanges = (plan: Plan): Check => ({
       const steps = await walk(network, plan, connections);
       await site.untilHealthy(PATIENCE_SECONDS);
       const survived = await downloads.alive(DOWNLOADS_SECONDS);
-      return expect(survived === DOWNLOADS, `${survived} downloads went on; ${summary(steps)}`);
+      const { open } = await downloads.progress();
+      return expect(survived === DOWNLOADS, `${survived} of ${open} open downloads went on; ${summary(steps)}`);
     }),
 });

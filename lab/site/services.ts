@@ -32,6 +32,7 @@ http {
   client_max_body_size 1g;
   client_body_temp_path ${folder}/body;
   keepalive_timeout 600;
+  send_timeout 3600; # a slow download may leave no room in its socket for minutes
   keepalive_requests 1000000;
   server {
     listen 8080 backlog=4096;
