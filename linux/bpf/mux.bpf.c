@@ -103,7 +103,8 @@ static __always_inline void publish(__u64 *count) {
 }
 
 // Stores one packet in `SAMPLE_ONE_IN`, for the export of flows and the sketch of heavy hitters.
-static __noinline void sample(__u32 queue, const void *key, int family, const struct inner *inner, const struct flow *flow) {
+static __noinline void sample(__u32 queue, const void *key, int family, const struct inner *inner,
+                              const struct flow *flow) {
   queue &= QUEUES - 1;
   struct sample *sample = &shared.samples[queue][shared.queues[queue].samples & (SAMPLES - 1)];
   copy_addresses(key, family, sample->source, sample->destination);
@@ -378,11 +379,13 @@ SEC("xdp") int take(struct xdp_md *ctx) {
 
 #define PACKET_OTHERHOST 3
 #define PACKET_OUTGOING 4
-#define FROM_AGENT 0x41 // mark of packets from the Host Agent to this server's own network stack
+// Marks of a Host Agent (`host.h`): packets to a machine of this server, and from one.
+#define DELIVERED 0x41
+#define LIFTED 0x42
 
-// False for packets of VLAN interfaces, for other network cards, and from the agent.
+// False for packets of VLAN interfaces, for other network cards, and of the agent.
 static __always_inline bool is_ours(const struct __sk_buff *skb) {
-  return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != FROM_AGENT;
+  return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != DELIVERED && skb->mark != LIFTED;
 }
 
 static __always_inline enum verdict judge_skb(struct __sk_buff *skb, void *ip, void *end, __u16 type, int acts, struct target *target) {
