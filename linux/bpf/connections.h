@@ -9,7 +9,7 @@
 // The agent gets the packets themselves if it has not kept up with the log, and for endpoints with security groups,
 // floating IP or several ways to one port of the machine, which it does not add to `endpoints`.
 #pragma once
-#include "host.h"
+#include "host-probes.h"
 
 #define LOG_SIZE 16384
 #define LOG_SPARE 1024   // for packets that other processors are writing
@@ -53,6 +53,17 @@ static __always_inline int is_odd_source(const struct address *source) {
   return first == 0 || first == LOOPBACK || address >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
 }
 
+// True if the agent has read the log lately, or will do so: it is only late.
+static __always_inline bool is_logged_for_agent(const struct log_state *state, __u32 now) {
+  return now - state->alive <= ALIVE_SEEN || is_agent_late(now);
+}
+
+// True while the kernel translates the connection. For a late agent, its time counts until the agent's last look.
+static __always_inline bool is_young(const struct connection *known, const struct log_state *state, __u32 now) {
+  if (known->epoch != state->epoch) return false;
+  return now - known->begun <= YOUNG_SEEN || ((__s32)(state->alive - known->begun) <= YOUNG_SEEN && is_agent_late(now));
+}
+
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
 static __always_inline int has_usual_options(struct __sk_buff *skb, const struct hit *hit) {
   __u8 option[2];
@@ -86,7 +97,7 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
     if (!endpoint) return FOR_AGENT;
     struct flow_key inside = { endpoint->in.address, hit->key.source, { { 0, 0, 0, endpoint->from } }, endpoint->in.port, hit->key.source_port, IPPROTO_TCP };
     if ((hit->tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) == TCP_SYN) {
-      if (now - state->alive > ALIVE_SEEN || is_odd_source(&hit->key.source) || is_same(&hit->key.source, &endpoint->in.address)) return FOR_AGENT;
+      if (!is_logged_for_agent(state, now) || is_odd_source(&hit->key.source) || is_same(&hit->key.source, &endpoint->in.address)) return FOR_AGENT;
       // an open flow of the client or of the machine has these ports
       if (bpf_map_lookup_elem(&flows, &hit->key) || bpf_map_lookup_elem(&flows, &inside)) return FOR_AGENT;
       known = bpf_map_lookup_elem(&connections, &inside);
@@ -95,12 +106,12 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
       if (acts) bpf_map_update_elem(&connections, &inside, &begun, BPF_ANY);
     } else {
       known = bpf_map_lookup_elem(&connections, &inside);
-      if (!known || known->epoch != state->epoch || now - known->begun > YOUNG_SEEN || known->endpoint.port != to.port || !is_same(&known->endpoint.vip, &to.vip)) return FOR_AGENT;
+      if (!known || !is_young(known, state, now) || known->endpoint.port != to.port || !is_same(&known->endpoint.vip, &to.vip)) return FOR_AGENT;
     }
     hit->flow = &endpoint->in;
   } else {
     known = bpf_map_lookup_elem(&connections, &hit->key);
-    if (!known || known->epoch != state->epoch || now - known->begun > YOUNG_SEEN) return FOR_AGENT;
+    if (!known || !is_young(known, state, now)) return FOR_AGENT;
     endpoint = bpf_map_lookup_elem(&endpoints, &known->endpoint);
     if (!endpoint) return FOR_AGENT;
     hit->flow = &endpoint->out;

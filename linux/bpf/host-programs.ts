@@ -42,6 +42,8 @@ const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
 export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS] as const;
 /** Maps of connections.h. Programs of older agents lack them. */
 const CONNECTION_MAPS = ["endpoints", "connections", "log_state", "log_packets"] as const;
+/** Maps of host-probes.h. Each process has its own. */
+const PROBE_MAPS = ["answers"] as const;
 const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...CONNECTION_MAPS]);
 
 const BPF_F_IPV6 = 1 << 7;
@@ -67,7 +69,8 @@ export class HostPrograms {
     this.maps = mapsOf(object, SHARED_MAPS);
     this.connectionMaps = mapsOf(object, CONNECTION_MAPS);
     this.#addresses = object.map("addresses");
-    const reload = (): BpfObject => loadHostObject(new Map([...this.maps, ...this.connectionMaps]));
+    const all = new Map([...this.maps, ...this.connectionMaps, ...mapsOf(object, PROBE_MAPS)]);
+    const reload = (): BpfObject => loadHostObject(all);
     this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
   }
 

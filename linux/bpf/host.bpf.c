@@ -14,10 +14,8 @@
 #define PACKET_OUTGOING 4
 #define TCP_LENGTH_AT 12 // the high four bits have the header's length in words
 
-// Messages inside tunnels (dataplane/host-probe.ts, dataplane/stray-flows.ts), and the mark of relayed packets.
+// Messages inside tunnels (dataplane/stray-flows.ts), and the mark of relayed packets.
 #define FASTPATH_ADDRESS 0xa9feff04
-#define HOST_PROBE_ADDRESS 0xa9feff05
-#define HOST_PROBE 1
 #define STRAY_FLOWS_PORT 46803
 #define RELAY_ID 0xa17a
 
@@ -51,6 +49,9 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   enum verdict verdict = judge(skb, side, IN_PLACE, interface_of(skb), &hit);
   if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
   if (verdict == FOR_AGENT) verdict = judge_connection(skb, side, &hit, 1);
+  if (verdict == FOR_AGENT && side == WIRE && hit.has_key && hit.outer_bytes &&
+      hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
+    return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
   if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
   if (hit.record) count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
   else log_packet(skb, side);
@@ -89,7 +90,10 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   if (ip.protocol == IPPROTO_TCP && !bpf_skb_load_bytes(skb, transport + TCP_LENGTH_AT, &hit.tcp_bytes, 1))
     hit.tcp_bytes = (hit.tcp_bytes >> 4) * 4;
   // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
-  bool ends_here = read_tunnel(skb, IN_PLACE, &ip) && has_flag(&ip.destination, LOCATOR);
+  bool is_tunnel = read_tunnel(skb, IN_PLACE, &ip);
+  bool ends_here = is_tunnel && has_flag(&ip.destination, LOCATOR);
+  if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
+    note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
   return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key)), &hit);
 }
 
