@@ -7,6 +7,7 @@
  *
  *     member goes down    other protocols move at once; TCP flows stay, or are reset if the pool says so
  *     another one is up   the same for other protocols, if the member got them while all were down (fail open)
+ *     host is silent      the same, if the member drains or has left
  *     drain is over       all flows end
  *     DIP ends            all flows are stale: the Maglev table selects another DIP
  */
@@ -105,6 +106,12 @@ export class MemberTable {
     this.resets[slot] = 0;
     this.#goneCount++;
     return slot;
+  }
+
+  /** Makes the DIP's flows stale, except those of TCP, in each pool for which `takesFlows` is false. */
+  releaseResting(dipId: number, takesFlows: (poolId: number, slot: number) => boolean): void {
+    for (const slot of this.#ofDip.get(dipId) ?? [])
+      if (!takesFlows(this.#slots.keyWord(slot, 0), slot)) this.#raise(slot, false, true);
   }
 
   /** Updates the members of a DIP that has a new slot or another locator. */

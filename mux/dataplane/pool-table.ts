@@ -61,6 +61,11 @@ export class PoolTable {
     return this.#count;
   }
 
+  /** True if the pool exists, and the member in this slot gets its new flows. */
+  takesFlows(poolId: number, member: number): boolean {
+    return this.#pools.get(poolId)?.takesFlows(member) === true;
+  }
+
   /** Stores a pool, and returns it. The member table must have its members already. */
   put(item: MuxPoolItem, members: MemberTable): Pool {
     const pool = this.#ref(item.poolId);

@@ -91,6 +91,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { before, after } of steps) if (after !== null) this.#put(after, before);
     if (!this.#avoided.isEmpty && steps.some(({ after }) => after?.kind === "dip")) this.avoid(this.#avoided.avoided);
+    else if (steps.some(({ before }) => before?.kind === "pool")) this.#releaseSilent();
     this.#store.commit(steps);
     this.#index = index;
     this.#generation++;
@@ -103,6 +104,17 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     const pools = this.#avoided.outdated();
     if (pools.length > 0) this.beforeChange();
     for (const pool of pools) this.#put(pool, null);
+    this.#releaseSilent();
+  }
+
+  /** Moves flows of datagrams away from members of silent hosts that get no new flows. Their clients would stay. */
+  #releaseSilent(): void {
+    const { silentHosts } = this.#avoided.avoided;
+    if (silentHosts.size === 0) return;
+    const takesFlows = (poolId: number, member: number): boolean => this.pools.takesFlows(poolId, member);
+    this.dips.visitHosts((hostId, slot) => {
+      if (silentHosts.has(hostId)) this.members.releaseResting(this.dips.dipId(slot), takesFlows);
+    });
   }
 
   /**

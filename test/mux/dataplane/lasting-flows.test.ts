@@ -6,6 +6,7 @@ import { overIpv6, VIP6 } from "../../linux/over-ipv6.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
 import {
   dip,
+  dipItem,
   equalMembers,
   MuxBench,
   poolItem,
@@ -146,6 +147,27 @@ describe.each([4, 6])("over IPv%i", (family) => {
     expect(bench.mux.telemetry.gauges().entries).toMatchObject({ "flows-untrusted": SMALL_LAYOUT.untrustedFlows });
     bench.change(pool(2));
     expect([datagram(1), datagram(2)]).toEqual([1, 1]);
+  });
+
+  describe("when the host of member 1 is silent,", () => {
+    const failOpen = (item: MuxItem): MuxChange => upsert({ ...item, failOpen: true } as MuxItem);
+    const draining = { dipId: dip(1), weight: 0, state: MEMBER_DRAINING } as const;
+    const silence = (): void => bench.mux.tables.avoid({ silentHosts: new Set([1]), downMembers: new Set() });
+
+    it.each([
+      { what: "has left", change: pool(2), isSilentFirst: false },
+      { what: "leaves later", change: pool(2), isSilentFirst: true },
+      { what: "drains", change: upsert(poolItem(draining, ...equalMembers(2))), isSilentFirst: false },
+      { what: "is in a pool that fails open", change: failOpen(poolItem(...equalMembers(1, 2))), isSilentFirst: false },
+    ])("its datagrams move and its connections stay, if it $what", ({ change, isSilentFirst }) => {
+      start({ ...dipItem(1), hostId: 1 } as MuxItem);
+      const segment = (flags: string): number => memberOf(tcp("198.51.100.7:40000", `${VIP}:80`, flags));
+      expect([datagram(1), datagram(1), segment("S"), segment("A")]).toEqual([1, 1, 1, 1]);
+      if (isSilentFirst) silence();
+      bench.change(change);
+      if (!isSilentFirst) silence();
+      expect([datagram(1), segment("A")]).toEqual([2, 1]);
+    });
   });
 
   it("datagrams that went to a dead member while all were down leave it when another one is up", () => {
