@@ -31,21 +31,33 @@ import { TCP_CHECKSUM } from "../../packet/tcp.js";
 import { translateAddress, translateAddressIpv6 } from "../../packet/translate.js";
 import { UDP_CHECKSUM } from "../../packet/udp.js";
 import type { DisownedFlows } from "./flows/disowned-flows.js";
+import type { FlowLife } from "./flows/flow-life.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
+import { refusalOf } from "./inbound-admission.js";
 import type { SecondChance } from "./second-chance.js";
+import { isIpv6Number } from "./tables/addresses.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 import type { PacketSender } from "./packet-sender.js";
+
+interface IcmpStages {
+  readonly sender: PacketSender;
+  readonly life: FlowLife;
+  readonly chance: SecondChance;
+  readonly disowned: DisownedFlows;
+}
 
 export class IcmpErrors {
   readonly #parts: HostParts;
   readonly #sender: PacketSender;
+  readonly #life: FlowLife;
   readonly #chance: SecondChance;
   readonly #disowned: DisownedFlows;
   /** The packet that the error quotes. */
   readonly #quoted = new HostPacket();
 
-  constructor(parts: HostParts, sender: PacketSender, chance: SecondChance, disowned: DisownedFlows) {
+  constructor(parts: HostParts, { sender, life, chance, disowned }: IcmpStages) {
+    this.#life = life;
     this.#parts = parts;
     this.#chance = chance;
     this.#disowned = disowned;
@@ -107,7 +119,7 @@ export class IcmpErrors {
     const entry = nat.findOutside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
     if (entry === NOT_FOUND) {
       const verdict = this.#chance.error(packet, this.#quoted, nowMs, out);
-      return verdict === CONTINUE ? DROP.icmp_unmatched : verdict;
+      return verdict === CONTINUE ? this.#byEndpoint(packet, nowMs, out) : verdict;
     }
     this.#chance.found(packet);
     const at = this.#sender.copy(packet, packet.dipId, out);
@@ -118,6 +130,28 @@ export class IcmpErrors {
     if (nat.remotePortInside(entry) !== destinationPort)
       this.#setQuoted(packet.inner, view, at, false, destination, nat.remotePortInside(entry));
     counters.count(packet.slot, nat.counter[entry]!, packet.inner.totalBytes);
+    return DONE;
+  }
+
+  /** Translates an error about a flow that has no entry, for lack of room or after a restart. */
+  #byEndpoint(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+    const { tables, counters } = this.#parts;
+    const { endpoints } = tables;
+    const { slot, dipId } = packet;
+    const { inner, source: vip, destination: client } = this.#quoted;
+    const { protocol, sourcePort: vipPort } = inner;
+    if (!hasPorts(protocol) || !this.#life.hasUnknownFlows(protocol, nowMs)) return DROP.icmp_unmatched;
+    const endpoint = endpoints.find(vip, protocol, vipPort, dipId);
+    const own = tables.address[slot]!; // a slot in use
+    if (endpoint === NOT_FOUND || isIpv6Number(vip) !== isIpv6Number(own)) return DROP.icmp_unmatched;
+    const request = { slot, source: client, isHairpin: false, inner: { protocol, destinationPort: vipPort } };
+    if (refusalOf(tables, request, endpoint) !== CONTINUE) return DROP.icmp_unmatched;
+    const at = this.#sender.copy(packet, dipId, out);
+    if (at < 0) return DROP.output_full;
+    const dip = endpoints.isFloating(endpoint) ? vip : own;
+    this.#setAddress(packet.inner, out.view, at, false, dip);
+    this.#setQuoted(packet.inner, out.view, at, true, dip, endpoints.dipPortFor(endpoint, vipPort));
+    counters.count(slot, counters.vipPlace(endpoints.vipId(endpoint)), packet.inner.totalBytes);
     return DONE;
   }
 

@@ -88,7 +88,7 @@ export class HostPipeline {
     this.chance = new SecondChance(parts, sender, life);
     this.disowned = new DisownedFlows(parts, sender, life);
     this.strays = new StrayFlows(parts, this.chance, this.disowned, sender);
-    const icmp = new IcmpErrors(parts, sender, this.chance, this.disowned);
+    const icmp = new IcmpErrors(parts, { sender, life, chance: this.chance, disowned: this.disowned });
     const outbound = new Outbound(parts, sender, life);
     this.fastpath = new HostFastpath(parts, sender);
     const fragments = new HostFragments(parts, sender, layout, hashKey, holdMs);

@@ -1,6 +1,5 @@
 /** The kernel answers the probes of MUXes for an agent that is late, and goes on beginning connections meanwhile. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
 import {
   appendHostProbe,
   HOST_ANSWER,
@@ -31,7 +30,7 @@ const IPV6 = { mux: "fd00::1", host: "fd00::2" };
 const AGENT_MARK = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const PROBE = { hostId: 3, sequence: 77, muxMark: new Uint8Array(8).fill(9) };
 const FIRST = Uint32Array.of(0);
-const words = (address: string): Int32Array => addressWords(address as IpAddress)!;
+const words = (address: string): Int32Array => addressWords(address)!;
 
 function message(kind: HostProbeMessage["kind"], from: string, to: string, format: TunnelFormat): Uint8Array {
   const out = new PacketBatch({ packets: 1 });

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import type { HostItem } from "../../../dataplane/host-items.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
-import { DIP, dipItem, endpointItem, HOST, rangeItem, VIP } from "./agent-kit.js";
+import { DIP, dipItem, endpointItem, HOST, rangeItem, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 import { EitherHost, FAMILIES, type IcmpKind } from "./either-family.js";
 
 const OWN = `${DIP}:50000`;
@@ -116,6 +116,14 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
       const host = new EitherHost(family, items);
       expect(host.fromNetwork(host.error(kind, ROUTER, about))).toEqual([]);
     });
+  });
+
+  it("an error about a connection to a VIP reaches the machine also when a flood has left it no entry", () => {
+    const host = new EitherHost(family, HOST);
+    const tooBig = host.error({ 4: [3, 4], 6: [2, 0] }, ROUTER, tcp(`${VIP}:80`, "198.51.100.7:40000", "A"));
+    expect(host.fromMux(tooBig)).toEqual([]);
+    for (let port = 1; port <= SMALL_LAYOUT.flows; port++) host.fromMux(tcp(`198.51.100.8:${port}`, `${VIP}:80`, "S"));
+    expect(host.fromMux(tooBig)).toEqual([`${ROUTER} > ${DIP}`]);
   });
 
   const unroutable = {
