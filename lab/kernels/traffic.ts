@@ -53,7 +53,7 @@ async function passTraffic(site: GuestSite, tunnel: Tunnel): Promise<string> {
     return ananta("status");
   });
   const seen = [await transfer(site), await manyFlows(site), await callOut(site)];
-  const bytes = Number(/bytes (\d+)/.exec(await on("router", "nft list table ip tunnels"))?.[1]);
+  const bytes = Number(/bytes (\d+)/.exec(await on("router", "nft list table ip lab"))?.[1]);
   expect(bytes > FILE_BYTES, `${bytes} bytes in the tunnel`);
   return seen.join(", ");
 }
@@ -64,7 +64,7 @@ async function carryOnly(tunnel: Tunnel): Promise<void> {
   await on(
     "router",
     `nft -f - <<< "flush ruleset
-       table ip tunnels {
+       table ip lab {
          chain forward {
            type filter hook forward priority 0
            ${TUNNELS[tunnel]} counter

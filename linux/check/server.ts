@@ -35,15 +35,15 @@ export function thisServer(uplink: Uplink, isRunning: boolean): Server {
   };
 }
 
-const ANSWER_MS = 2_000;
+/** Time limits in ms. They are generous, because a busy server must not fail the check. */
+const ROUTER_MS = 3_000;
+const MANAGER_MS = 10_000;
 
 /** Checks whether the router and the Managers answer. */
 export async function checkOthers(uplink: Uplink, managers: readonly string[]): Promise<readonly Finding[]> {
   const routers = [uplink.router, uplink.routerIpv6].filter((router) => router !== null);
-  const [macs, aheadMs] = await Promise.all([
-    Promise.all(routers.map((router) => macOf(uplink.interface, router))),
-    aheadOfManagers(managers),
-  ]);
+  const macs = await Promise.all(routers.map((router) => macOf(uplink.interface, router)));
+  const aheadMs = await aheadOfManagers(managers);
   return [
     ...routers.map((router, at) => routerFinding(router, macs[at] ?? null, uplink.interface)),
     clockFinding(aheadMs, managers),
@@ -66,7 +66,7 @@ function macOf(interfaceName: string, address: IpAddress): Promise<string | null
       if (mac !== null) finish(mac);
     };
     const unwatch = network.watch(look);
-    const timer = setTimeout(() => finish(null), ANSWER_MS);
+    const timer = setTimeout(() => finish(null), ROUTER_MS);
     look();
   });
 }
@@ -74,7 +74,7 @@ function macOf(interfaceName: string, address: IpAddress): Promise<string | null
 /** Uses the first Manager that answers; null: none does. */
 async function aheadOfManagers(managers: readonly string[]): Promise<number | null> {
   const answers = managers.map(async (manager) => {
-    const wallMs = await remoteWallMs(manager, ANSWER_MS);
+    const wallMs = await remoteWallMs(manager, MANAGER_MS);
     if (wallMs === null) throw new Error(manager);
     return Date.now() - wallMs;
   });
