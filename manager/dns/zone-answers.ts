@@ -165,12 +165,22 @@ export class ZoneAnswers {
         ),
       );
     };
-    const fits = (record: NameRecord): boolean => isAlias(record) || typeOf(record.address) === type;
+    const fits = (record: NameRecord): boolean => !isAlias(record) && typeOf(record.address) === type;
     if (weights === undefined) return only(encode(isAlias(all[0]) ? all : all.filter(fits)));
-    const drawn = all.flatMap((record, at) => (fits(record) ? [{ record, weight: weights[at] ?? 1 }] : []));
-    if (drawn.length === 0) return only(noData(name, zone, ttlSeconds));
+    // Resolvers keep an alias for all types (RFC 1034 §3.6.2), so it has the same chance for each. The addresses of this
+    // type divide the chance of all addresses.
+    const weighted = all.map((record, at) => ({ chosen: [record], weight: weights[at] ?? 1 }));
+    const those = (has: (record: NameRecord) => boolean) => weighted.filter(({ chosen }) => chosen.every(has));
+    const total = (some: typeof weighted): number => some.reduce((sum, { weight }) => sum + weight, 0);
+    const ofAddresses = total(those((record) => !isAlias(record)));
+    const fitting = all.some(fits) ? those(fits) : [{ chosen: [], weight: 1 }];
+    const drawn = [
+      ...fitting.map(({ chosen, weight }) => ({ chosen, weight: weight * ofAddresses })),
+      ...those(isAlias).map(({ chosen, weight }) => ({ chosen, weight: weight * total(fitting) })),
+    ].filter(({ weight }) => weight > 0);
+    if (drawn.length <= 1) return only(encode(drawn[0]?.chosen ?? []));
     let sum = 0;
-    return { bodies: drawn.map(({ record }) => encode([record])), sums: drawn.map(({ weight }) => (sum += weight)) };
+    return { bodies: drawn.map(({ chosen }) => encode(chosen)), sums: drawn.map(({ weight }) => (sum += weight)) };
   }
 
   /**

@@ -150,8 +150,14 @@ describe("changes", () => {
     const mixed = weighted([...at("203.0.113.1", "2001:db8::1").records, { hostName: "east.example.net" }], [1, 5, 3]);
     const ipv4 = count(mixed, "A");
     expect(Object.keys(ipv4).sort()).toEqual(["203.0.113.1", "east.example.net"]);
-    expect(ipv4["203.0.113.1"]).toBeGreaterThan(180);
-    expect(ipv4["203.0.113.1"]).toBeLessThan(320);
+    // An alias has its own share of all weights, whichever addresses there are of the type.
+    const few = weighted([...at("203.0.113.1").records, { hostName: "east.example.net" }], [2, 1]);
+    for (const counts of [ipv4, count(mixed, "AAAA"), count(few, "AAAA")]) {
+      expect(counts["east.example.net"]).toBeGreaterThan(250);
+      expect(counts["east.example.net"]).toBeLessThan(420);
+    }
+    const equal = { ttlSeconds: 10, records: [...at("203.0.113.1").records, { hostName: "east.example.net" }] };
+    expect(count(dnsServer(new FixedNames({ "w.global.example.com": equal })), "AAAA")).toEqual({ none: 1_000 });
     expect(count(weighted(at("203.0.113.1").records, [1]), "AAAA")).toEqual({ none: 1_000 });
   });
 });
