@@ -4,8 +4,18 @@ import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 const DAY_MS = 86_400_000;
 /** Time in days before the end of a certificate from which on `ananta status` warns. */
 const WARNING_DAYS = 14;
+/**
+ * Part of its lifetime that a certificate must have left at most, too. Authorities of short-lived certificates renew them
+ * earlier: SPIRE with half left, cert-manager with a third.
+ */
+export const WARNING_PART = 1 / 4;
 /** Maximum number of certificates that are named. */
 const NAMED_MAX = 10;
+
+interface CertificateTimes {
+  readonly certificateExpiresAtMs?: number | null;
+  readonly certificateLifetimeMs?: number | null;
+}
 
 /** `nowMs` is the wall-clock time in ms since 1970. */
 export function expiringCertificates(
@@ -20,12 +30,26 @@ export function expiringCertificates(
   },
   nowMs: number,
 ): readonly string[] {
-  const all: readonly (readonly [who: string, expiresAtMs: number])[] = [
-    ...replicas.map(({ nodeId, answer }) => [`replica ${nodeId ?? "?"}`, answer?.certificateExpiresAtMs ?? 0] as const),
-    ...muxes.map(({ mux }) => [`MUX ${mux.name ?? ""}`, mux.counters?.certificateExpiresAtMs ?? 0] as const),
-    ...hosts.map(({ host }) => [`host ${host.name ?? ""}`, host.certificateExpiresAtMs ?? 0] as const),
+  // Only replicas with a stream of a host know its certificate.
+  const reported = new Map(
+    replicas
+      .flatMap(({ answer }) => answer?.hosts ?? [])
+      .map((host) => [`${host.name ?? ""} ${host.certificateExpiresAtMs ?? 0}`, host]),
+  );
+  const all: readonly (readonly [who: string, certificate: CertificateTimes | null | undefined])[] = [
+    ...replicas.map(({ nodeId, answer }) => [`replica ${nodeId ?? "?"}`, answer] as const),
+    ...muxes.map(({ mux }) => [`MUX ${mux.name ?? ""}`, mux.counters] as const),
+    ...hosts.map(({ host }) => {
+      const name = host.name ?? "";
+      return [`host ${name}`, reported.get(`${name} ${host.certificateExpiresAtMs ?? 0}`)] as const;
+    }),
   ];
-  const soon = all.filter(([, atMs]) => atMs !== 0 && atMs - nowMs < WARNING_DAYS * DAY_MS);
+  const soon = all.flatMap(([who, certificate]) => {
+    const atMs = certificate?.certificateExpiresAtMs ?? 0;
+    const lifetimeMs = certificate?.certificateLifetimeMs || Infinity; // older builds report none
+    const isSoon = atMs !== 0 && atMs - nowMs < Math.min(WARNING_DAYS * DAY_MS, lifetimeMs * WARNING_PART);
+    return isSoon ? [[who, atMs] as const] : [];
+  });
   const named = soon
     .slice(0, NAMED_MAX)
     .map(([who, atMs]) => `the certificate of ${who} ${whenText(atMs - nowMs)}: renew it`);

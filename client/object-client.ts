@@ -1,4 +1,5 @@
 /** The objects that operators write: VIPs, backend pools, tenants and others. */
+import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
 import { AnantaError } from "../core/errors.js";
 import { ananta } from "../proto/gen/wire.js";
 import { Client, type CallOptions } from "./client.js";
@@ -33,7 +34,8 @@ export interface Applied {
 export class ObjectClient extends Client {
   /** Writes all objects or none. Unchanged objects keep their generation. */
   async apply(objects: readonly ApiObject[], options: CallOptions = {}): Promise<Applied> {
-    return (await this.change(operator.apply, { objects: [...objects] }, options)).response;
+    const request = { objects: [...objects], featureLevel: FEATURE_LEVEL_MAX };
+    return (await this.change(operator.apply, request, options)).response;
   }
 
   /** Returns null when the object does not exist. */

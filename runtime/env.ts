@@ -25,6 +25,8 @@ export interface Env {
   readonly log: Log;
   /** Returns the time in ms since 1970 when the certificate of this process expires; 0: it has none. */
   certificateExpiresAtMs(): number;
+  /** Returns the time in ms from the start of that certificate to its end; 0: there is none. */
+  certificateLifetimeMs(): number;
   /** Returns the CPU time in ms that this process has used. */
   cpuMs(): number;
 }

@@ -29,13 +29,13 @@ export interface ReportedPorts {
 }
 
 export class PortReports {
-  readonly #env: Pick<Env, "clock" | "certificateExpiresAtMs">;
+  readonly #env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">;
   readonly #dataplane: ReportedPorts;
   readonly #sentAtMs = new WeakMap<Stream, number>();
   #problem = "";
   #walked: { readonly atMs: number; readonly message: ananta.v1.PortsInUse.$Properties } | null = null;
 
-  constructor(env: Pick<Env, "clock" | "certificateExpiresAtMs">, dataplane: ReportedPorts) {
+  constructor(env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">, dataplane: ReportedPorts) {
     this.#env = env;
     this.#dataplane = dataplane;
   }
@@ -75,6 +75,7 @@ export class PortReports {
       withoutPorts,
       problem: this.#problem,
       certificateExpiresAtMs: this.#env.certificateExpiresAtMs(),
+      certificateLifetimeMs: this.#env.certificateLifetimeMs(),
       otherRegion: this.#dataplane.otherRegionBytes().slice(0, LINES_MAX),
     };
   }

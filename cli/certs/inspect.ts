@@ -5,11 +5,12 @@ import { dirname, join } from "node:path";
 import { AnantaError } from "../../core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../core/identity.js";
 import { nameInOneLine } from "../../runtime/node/tls/certificates.js";
+import { WARNING_PART } from "../certificate-expiry.js";
 import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } from "./authority.js";
 import { failed, readIfPresent } from "./files.js";
 
 const DAY_MS = 86_400_000;
-/** Time in days before the end of a certificate from which it is reported. */
+/** Time in days before the end of a certificate from which it is reported, if it is in its last `WARNING_PART`. */
 const EXPIRES_SOON_DAYS = 30;
 
 export interface CertificateFacts {
@@ -83,6 +84,7 @@ function facts(path: string, certificate: X509Certificate, around: Surroundings)
   const identity = parseIdentity(uri);
   const endMs = Date.parse(certificate.validTo);
   const daysLeft = Math.floor((endMs - around.nowMs) / DAY_MS);
+  const isLate = endMs - around.nowMs < (endMs - Date.parse(certificate.validFrom)) * WARNING_PART;
   const problem = problemOf(certificate, identity, around);
   return {
     path,
@@ -97,7 +99,7 @@ function facts(path: string, certificate: X509Certificate, around: Surroundings)
     notAfter: new Date(endMs).toISOString(),
     daysLeft,
     problem,
-    warning: problem === "" && daysLeft < EXPIRES_SOON_DAYS ? "expires soon" : "",
+    warning: problem === "" && daysLeft < EXPIRES_SOON_DAYS && isLate ? "expires soon" : "",
   };
 }
 

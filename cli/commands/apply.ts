@@ -1,5 +1,6 @@
 /** `ananta apply -f FILE`: applies all objects of all files, or none. */
 import { Command } from "commander";
+import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
 import { wireApplyObject } from "../../manager/api/objects/wire.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
@@ -42,6 +43,7 @@ async function apply(context: Context, command: Command) {
   const request = {
     objects: objects.map((object): ApiObject => wireApplyObject(object)),
     dryRun: options.dryRun === true,
+    featureLevel: FEATURE_LEVEL_MAX,
   };
   const { response } = await client.change(operator.apply, request).catch((caught: unknown) => files.refuse(caught));
   printWarnings(context, response.warnings);

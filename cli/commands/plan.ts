@@ -6,6 +6,7 @@
  * for scripts: it shows fields only, and has its own exit code for differences.
  */
 import { Command } from "commander";
+import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
 import { API_VERSION, validateDocument } from "../../manager/api/objects/schema.js";
 import { documentFromWire, wireApplyObject } from "../../manager/api/objects/wire.js";
 import type { ApplyObject } from "../../manager/state/commands/commands.js";
@@ -83,7 +84,7 @@ async function changesOf(context: Context, command: Command) {
   const byKey = new Map(stored.map((object) => [objectKey(object.ref), object]));
   const changes = files.objects.map((wanted) => objectChange(byKey.get(objectKey(wanted.ref)) ?? null, wanted));
   const check = async (): Promise<void> => {
-    const request = { objects: files.objects.map(wireApplyObject), dryRun: true };
+    const request = { objects: files.objects.map(wireApplyObject), dryRun: true, featureLevel: FEATURE_LEVEL_MAX };
     const { response } = await client.change(operator.apply, request).catch((caught: unknown) => files.refuse(caught));
     printWarnings(context, response.warnings);
   };

@@ -11,6 +11,19 @@ type Caller = Pick<CallContext, "identity" | "peer">;
 export const actorOf = ({ identity, peer }: Caller): string =>
   identity === null ? peer.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1") || "unknown" : identityPath(identity);
 
+/**
+ * True if another replica has passed the request on, and so records it. Any caller can set the flags that say so. A
+ * replica is known by its certificate, or in plain text by its boot id.
+ */
+export function isFromReplica(
+  { state, bootId: own }: Pick<ReplicaView, "state" | "bootId">,
+  { identity }: Caller,
+  { passedOnBy }: { readonly passedOnBy?: string | null },
+): boolean {
+  if (identity !== null) return identity.role === "manager";
+  return passedOnBy !== own && state.replicas().some(({ bootId }) => bootId === passedOnBy);
+}
+
 /** Time limit in ms for the record of an action that is done already. */
 const RECORD_MS = 2_000;
 

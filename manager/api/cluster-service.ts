@@ -203,7 +203,8 @@ export class ClusterService {
       throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
     const channel = this.#replica.env.network.connect(at);
     try {
-      return await channel.call(method, { ...request, passedOn: true }, { deadlineMs: budget(call) });
+      const passed = { ...request, passedOn: true, passedOnBy: this.#replica.bootId };
+      return await channel.call(method, passed, { deadlineMs: budget(call) });
     } finally {
       channel.close();
     }

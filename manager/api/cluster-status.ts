@@ -42,7 +42,7 @@ export interface ClusterStatusOptions {
   readonly version: string;
   readonly build: string;
   readonly pid: number;
-  readonly env: Pick<Env, "clock" | "certificateExpiresAtMs">;
+  readonly env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">;
 }
 
 /** Text that says what must happen after a restore before ports are granted again. */
@@ -158,6 +158,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
     ageMs: replica.quorumAgeMs(),
     pid: options.pid,
     certificateExpiresAtMs: options.env.certificateExpiresAtMs(),
+    certificateLifetimeMs: options.env.certificateLifetimeMs(),
     version: options.version,
     build: options.build,
     checkpointIndex: options.checkpoints.newest?.index ?? 0,
@@ -248,6 +249,7 @@ function* hostsNow(
         .slice(0, DIPS_NAMED_MAX)
         .map((dip) => withoutPortsText(state.dip(dip.dipId)?.address ?? String(dip.dipId), dip)),
       certificateExpiresAtMs: portReports.certificateExpiresAtMs(host.hostId),
+      certificateLifetimeMs: portReports.certificateLifetimeMs(host.hostId),
       otherRegion: portReports.otherRegion(host.hostId).flatMap(({ vipId, bytes }) => {
         const ref = state.vip(vipId)?.ref;
         return ref === undefined || (tenant !== null && ref.tenant !== tenant)

@@ -1,5 +1,6 @@
 /** Service for operators and their tools (proto/ananta/v1/operator.proto). Any replica answers. */
 import { AnantaError } from "../../core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../runtime/env.js";
 import { checkOrigin } from "../projection/origin.js";
@@ -9,9 +10,12 @@ import type { ApplyObject, Command, DeleteObjectsCommand } from "../state/comman
 import type { ObjectKind, ObjectRef } from "../state/objects.js";
 import type { CommandResult, ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
+import { nameProblems } from "./access/own-names.js";
+import { TenantShares } from "./access/tenant-shares.js";
 import { actorOf } from "./audit.js";
 import { whenInForce, whenMuxesHave } from "./in-force.js";
 import { endedByDeletion, endedConnections } from "./objects/ended-connections.js";
+import { levelOfClient, withLaterFields } from "./objects/later-fields.js";
 import { checkMirrorTimes } from "./objects/mirror-times.js";
 import { levelProblems, problemsError } from "./objects/request-problems.js";
 import { objectPage } from "./objects/pages.js";
@@ -29,20 +33,47 @@ const OBJECTS_MAX = 1_000;
 
 export class OperatorService {
   readonly #replica: ReplicaView;
+  readonly #shares: TenantShares;
 
   constructor(replica: ReplicaView) {
     this.#replica = replica;
+    this.#shares = new TenantShares(replica.state);
   }
 
   async apply(
     request: ananta.v1.ApplyRequest.$Properties,
     call: CallContext,
   ): Promise<ananta.v1.ApplyResponse.$Properties> {
-    const objects = checkCount(request.objects ?? [], "objects");
-    const wanted = unique(objectsFromWire(objects));
-    checkVipPrefixes(wanted, this.#replica.config.vipPrefixes, this.#replica.state);
-    checkMirrorTimes(wanted, this.#replica.state, this.#replica.env.clock.wallMs());
-    await this.#checkLevel(wanted, call);
+    const { config, env, state } = this.#replica;
+    const messages = checkCount(request.objects ?? [], "objects");
+    const given = unique(objectsFromWire(messages));
+    checkVipPrefixes(given, config.vipPrefixes, state);
+    checkMirrorTimes(given, state, env.clock.wallMs());
+    await this.#checkLevel(given, call);
+    const level = levelOfClient(request.featureLevel ?? 0, given);
+    const isOlder = level < FEATURE_LEVEL_MAX;
+    const tenant = call.identity?.tenant ?? null;
+    if (isOlder || tenant !== null) await readPoint(this.#replica, false, budget(call));
+    const kept = isOlder ? withLaterFields(given, messages, level, state) : { objects: given, warnings: [] };
+    const { objects } = kept;
+    const write = async () => {
+      const answer = await this.#apply(objects, request, call);
+      return { ...answer, warnings: [...kept.warnings, ...answer.warnings] };
+    };
+    if (tenant === null) return write();
+    const problems = [
+      ...nameProblems(objects, config.dns?.zones ?? [], state),
+      ...this.#shares.problems({ tenant, objects }),
+    ];
+    if (problems[0] !== undefined) throw problemsError(problems[0].code, problems);
+    return this.#shares.during({ tenant, objects }, write);
+  }
+
+  async #apply(
+    wanted: readonly ApplyObject[],
+    request: ananta.v1.ApplyRequest.$Properties,
+    call: CallContext,
+  ): Promise<ananta.v1.ApplyResponse.$Properties & { readonly warnings: string[] }> {
     const command: Command = { kind: "apply-objects", objects: wanted };
     if (request.dryRun === true) {
       const { index } = await readPoint(this.#replica, false, budget(call));

@@ -1,7 +1,8 @@
 /** All services of a replica's gRPC server. */
 import type { ananta } from "../../proto/gen/wire.js";
-import { bidi, serverStream, unary, type Handler } from "../../runtime/env.js";
+import { bidi, serverStream, unary, type CallContext, type Handler } from "../../runtime/env.js";
 import { checkAgain } from "./access/own-requests.js";
+import { isFromReplica } from "./audit.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -73,6 +74,11 @@ export function handlers(services: Services): readonly Handler[] {
     cluster,
     clusterStatus,
   } = services;
+  /** A request that was passed on is not recorded here, so only replicas may say that of theirs. */
+  const checked = <Request extends { passedOn?: boolean | null; passedOnBy?: string | null }>(
+    request: Request,
+    call: CallContext,
+  ): Request => ({ ...request, passedOn: request.passedOn === true && isFromReplica(replica, call, request) });
   return [
     unary(methods.OPERATOR_APPLY, (request, call) => operator.apply(request, call)),
     unary(methods.OPERATOR_GET, (request, call) => operator.get(request, call)),
@@ -117,15 +123,17 @@ export function handlers(services: Services): readonly Handler[] {
     unary(methods.OPERATOR_START_CAPTURE, (request, call) =>
       onNewestState(replica, call, () => captures.start(request, call)),
     ),
-    unary(methods.OPERATOR_STOP_CAPTURE, (request) => captures.stop(request)),
+    unary(methods.OPERATOR_STOP_CAPTURE, (request, call) => captures.stop(request, call)),
     unary(methods.OPERATOR_LIST_CAPTURES, () => captures.list()),
     unary(methods.OPERATOR_READ_CAPTURE, (request, call) => captures.read(request, call)),
     unary(methods.OPERATOR_HISTORY, (request, call) => changeReports.history(request, call)),
     unary(methods.CLUSTER_MEMBERS, (request, call) => cluster.members(request, call)),
-    unary(methods.CLUSTER_ADD_REPLICA, (request, call) => cluster.addReplica(request, call)),
-    unary(methods.CLUSTER_PROMOTE_REPLICA, (request, call) => cluster.promoteReplica(request, call)),
-    unary(methods.CLUSTER_REMOVE_REPLICA, (request, call) => cluster.removeReplica(request, call)),
-    unary(methods.CLUSTER_TRANSFER_LEADERSHIP, (request, call) => cluster.transferLeadership(request, call)),
+    unary(methods.CLUSTER_ADD_REPLICA, (request, call) => cluster.addReplica(checked(request, call), call)),
+    unary(methods.CLUSTER_PROMOTE_REPLICA, (request, call) => cluster.promoteReplica(checked(request, call), call)),
+    unary(methods.CLUSTER_REMOVE_REPLICA, (request, call) => cluster.removeReplica(checked(request, call), call)),
+    unary(methods.CLUSTER_TRANSFER_LEADERSHIP, (request, call) =>
+      cluster.transferLeadership(checked(request, call), call),
+    ),
     unary(methods.CLUSTER_RAISE_FEATURE_LEVEL, (request, call) => cluster.raiseFeatureLevel(request, call)),
     serverStream(methods.CLUSTER_SAVE_SNAPSHOT, (request, stream) => cluster.saveSnapshot(request, stream)),
     unary(methods.SNAT_REGISTER, (request, call) => snat.register(request, call)),

@@ -40,6 +40,7 @@ interface Report {
   readonly withoutPorts: readonly DipWithoutPorts[];
   readonly certificateExpiresAtMs: number;
   readonly problem: string;
+  readonly certificateLifetimeMs: number;
   readonly otherRegion: readonly { readonly vipId: VipId; readonly bytes: number }[];
 }
 
@@ -85,6 +86,7 @@ export class PortReports {
       }),
       certificateExpiresAtMs: certificateExpiresAtMs ?? 0,
       problem: (report.problem ?? "").slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " "),
+      certificateLifetimeMs: report.certificateLifetimeMs ?? 0,
       otherRegion: (otherRegion ?? []).map(({ vipId, bytes }) => ({ vipId: (vipId ?? 0) as VipId, bytes: bytes ?? 0 })),
     });
   }
@@ -109,6 +111,11 @@ export class PortReports {
   /** Returns the time in ms since 1970 when the certificate of the host's agent expires; 0: none, or no report. */
   certificateExpiresAtMs(host: HostId): number {
     return this.#reports.get(host)?.certificateExpiresAtMs ?? 0;
+  }
+
+  /** Returns the time in ms from the start of that certificate to its end; 0: not known. */
+  certificateLifetimeMs(host: HostId): number {
+    return this.#reports.get(host)?.certificateLifetimeMs ?? 0;
   }
 
   /** Returns the traffic of the host with clients of other regions, by VIP. */

@@ -3,17 +3,17 @@
  * the answer.
  *
  * (C1) A redirect is an answer like any other. It is never followed.
- * (C2) An address that only reaches this machine or its link is refused, whether it was written or resolved. The
- *      setting `endpointCheckPrefixes` allows exceptions.
+ * (C2) An address that only reaches this machine or its link is refused, whether it was written or resolved, and
+ *      so is one that is not for the tenant. The setting `endpointCheckPrefixes` allows exceptions.
  * (C3) The first address of a name that takes the connection is judged, because clients use that one, too.
  */
 import { parseIpAddress, unusableAddress } from "../../core/address.js";
 import type { IpAddress } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import { type CheckOutcome, httpRequest, judgeHttp } from "../../core/http-check.js";
-import { parsePrefix, prefixContains } from "../../core/prefix.js";
 import type { Env, ServiceConnection } from "../../runtime/env.js";
 import type { EndpointCheck } from "../state/regions/global-endpoint.js";
+import { isInPrefixes } from "./foreign-addresses.js";
 
 /** Maximum number of bytes that are read of an answer. Its status comes first. */
 const ANSWER_BYTES_MAX = 16_384;
@@ -27,13 +27,15 @@ export interface CheckResult {
 
 export interface CheckerOptions {
   readonly env: Pick<Env, "clock" | "services">;
-  /** Canonical prefixes of local addresses that may be checked all the same. */
+  /** Canonical prefixes of addresses that may be checked all the same. */
   readonly allowedPrefixes: readonly string[];
+  /** Says what an address is that the owner of the check may not reach; null: it may. */
+  readonly foreign?: (address: IpAddress) => string | null;
 }
 
 /** `address` is that of the endpoint, for checks without their own. Never rejects. */
 export async function checkEndpoint(
-  { env, allowedPrefixes }: CheckerOptions,
+  { env, allowedPrefixes, foreign }: CheckerOptions,
   check: EndpointCheck,
   address: string,
   timeoutMs: number,
@@ -44,10 +46,11 @@ export async function checkEndpoint(
     const literal = parseIpAddress(name);
     const addresses =
       literal === null ? await inTime(env, env.services.resolve(name, timeoutMs), timeoutMs) : [literal];
-    const local = addresses.find((found) => !isAllowed(found, allowedPrefixes));
-    if (local !== undefined) {
-      const what = literal === null ? `${name} resolves to ${local}, which is` : `${local} is`;
-      const why = unusableAddress(local) ?? "not a usable address";
+    for (const found of addresses) {
+      const why =
+        parseIpAddress(found) === null ? "not a usable address" : (unusableAddress(found) ?? foreign?.(found) ?? null);
+      if (why === null || isInPrefixes(found, allowedPrefixes)) continue; // (C2)
+      const what = literal === null ? `${name} resolves to ${found}, which is` : `${found} is`;
       return { failure: `refused: ${what} ${why}`, roundTripMs: 0 };
     }
     let result: CheckResult = { failure: `${name} has no address`, roundTripMs: 0 };
@@ -59,14 +62,6 @@ export async function checkEndpoint(
   } catch (caught) {
     return { failure: AnantaError.from(caught).message, roundTripMs: 0 };
   }
-}
-
-function isAllowed(address: IpAddress, allowedPrefixes: readonly string[]): boolean {
-  if (parseIpAddress(address) !== null && unusableAddress(address) === null) return true;
-  return allowedPrefixes.some((text) => {
-    const prefix = parsePrefix(text);
-    return prefix !== null && prefixContains(prefix, address);
-  });
 }
 
 /** Rejects if the promise takes longer. */

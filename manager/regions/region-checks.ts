@@ -8,7 +8,7 @@
  * (K2) A result that may not take effect yet (`endpoint-health`) is considered again until it does, or until the next
  *      check replaces it.
  */
-import type { NodeId } from "../../core/brands.js";
+import type { IpAddress, NodeId } from "../../core/brands.js";
 import { parseIpAddress } from "../../core/address.js";
 import type { Env, Timer } from "../../runtime/env.js";
 import { afterResult, type EndpointResult } from "../state/regions/endpoint-health.js";
@@ -17,6 +17,7 @@ import type { StateMachine } from "../state/state-machine.js";
 import type { GlobalEndpointObject, VipObject } from "../state/vip-map.js";
 import { CheckShares } from "./check-shares.js";
 import { type CheckerOptions, checkEndpoint } from "./endpoint-check.js";
+import { type AddressFacts, foreignAddress } from "./foreign-addresses.js";
 import { vipHealth } from "./vip-health.js";
 
 /** Interval in ms at which results that are not settled are considered again (K2). */
@@ -28,9 +29,10 @@ const REASON_LENGTH_MAX = 200;
 const SPREAD_MS = 2;
 
 type Facts = Parameters<typeof vipHealth>[1] &
+  AddressFacts &
   Pick<StateMachine, "endpointHealth" | "globalEndpoints" | "regionRevision" | "vipAt">;
 
-export interface RegionChecksOptions extends CheckerOptions {
+export interface RegionChecksOptions extends Pick<CheckerOptions, "allowedPrefixes"> {
   readonly env: Pick<Env, "clock" | "random" | "services">;
   readonly nodeId: NodeId;
   readonly state: Facts;
@@ -117,16 +119,20 @@ export class RegionChecks {
     const { spec, endpoint } = target;
     const checks = [...spec.checks, ...endpoint.checks];
     const ownVip = this.#ownVip(endpoint);
-    const ownFailure = ownVip === null ? null : vipHealth(ownVip, this.#options.state).failure;
+    const { env, allowedPrefixes, state } = this.#options;
+    const { tenant, name } = target.result;
+    const vipFailure = ownVip === null ? null : vipHealth(ownVip, state).failure;
+    // The reason names pools and repeats what operators wrote.
+    const ownFailure = vipFailure === null || ownVip?.ref.tenant === tenant ? vipFailure : "the VIP does not serve";
+    const checker = { env, allowedPrefixes, foreign: (address: IpAddress) => foreignAddress(address, tenant, state) };
     const outcomes = await Promise.all(
-      checks.map((check) => checkEndpoint(this.#options, check, endpoint.address, spec.timeoutSeconds * 1_000)),
+      checks.map((check) => checkEndpoint(checker, check, endpoint.address, spec.timeoutSeconds * 1_000)),
     );
     if (target.isStopped) return;
     const failure = ownFailure ?? outcomes.find((outcome) => outcome.failure !== null)?.failure ?? null;
     this.counters[failure === null ? "passed" : "failed"] += 1;
     target.failures = failure === null ? 0 : target.failures + 1;
-    const { tenant, name } = target.result;
-    const known = this.#options.state.endpointHealth(tenant, name, endpoint.name);
+    const known = state.endpointHealth(tenant, name, endpoint.name);
     const isTolerated = known?.isUp === true && target.failures <= spec.toleratedFailures; // (K1)
     const direct = outcomes.filter((_, at) => checks[at]?.address === "");
     const measured = [...direct, ...outcomes].find(({ roundTripMs }) => roundTripMs > 0)?.roundTripMs ?? 0;

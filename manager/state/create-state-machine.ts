@@ -150,6 +150,8 @@ export function createStateMachine(): InspectableStateMachine {
     },
     dip: (id) => state.dips.get(id),
     dipAt: (tenant, address) => state.dips.find(tenant, address),
+    tenantsAt: (address) =>
+      state.dips.withAddress(address).flatMap((dip) => (dip.hostId !== null || dip.pools.size > 0 ? [dip.tenant] : [])),
     dipAtLocator: (locator) => state.dips.atLocator(locator),
     muxItemsOf: (ref) => {
       const object = state.objects.get(ref);

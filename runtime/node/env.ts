@@ -59,6 +59,7 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
     log,
     tls: secured,
     certificateExpiresAtMs: () => secured?.store.current.expiresAtMs ?? 0,
+    certificateLifetimeMs: () => secured?.store.current.lifetimeMs ?? 0,
     cpuMs: () => {
       const { user, system } = process.cpuUsage();
       return Math.round((user + system) / 1_000);

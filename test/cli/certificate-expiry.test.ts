@@ -31,3 +31,17 @@ test("status warns of certificates that end within 14 days, whichever replica kn
   });
   expect(clusterView(surveys, NOW_MS - 20 * DAY_MS).health).toBe("healthy");
 });
+
+test.each([
+  [0, 0],
+  [40, 0],
+  [46, 3],
+])("%i minutes into certificates for an hour, status has %i warnings", (minutes, count) => {
+  const times = { certificateExpiresAtMs: NOW_MS + 3_600_000, certificateLifetimeMs: 3_600_000 };
+  const [first, second] = [survey(1, 0, {}), survey(2, 0, {})];
+  const muxes = [{ name: "mux-1", state: "live", connectedHere: true, counters: times }];
+  Object.assign(first.answer, { muxes });
+  Object.assign(second.answer, { ...times, muxes, hosts: [{ name: "host-1", ...times }] });
+  const { problems } = clusterView([first, second], NOW_MS + minutes * 60_000);
+  expect(problems.filter((problem) => problem.includes("certificate"))).toHaveLength(count);
+});

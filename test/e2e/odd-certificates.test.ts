@@ -8,7 +8,7 @@ import { inspect } from "../../cli/certs/inspect.js";
 import { unary } from "../../runtime/env.js";
 import { createNodeEnv } from "../../runtime/node/env.js";
 import { textCodec } from "../kit/network-contract.js";
-import { type OddCertificate, oddCertificate } from "./odd-certificates.js";
+import { type OddCertificate, type OddOptions, oddCertificate } from "./odd-certificates.js";
 
 const ECHO = { path: "/test.v1.Odd/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
 const ANNA = ["spiffe://site-a/operator/anna"];
@@ -51,11 +51,26 @@ function answerTo({ cert, key }: OddCertificate, address: string): Promise<strin
   });
 }
 
-test.each([
+test.each<[string, OddOptions, string]>([
   ["without subject and issuer", {}, 'the certificate of (no name) is from the authority "(no name)"'],
   ["of the site's authority without any name", { issuer: root }, "the certificate of (no name) has no SPIFFE ID"],
   ["with a very long name", { subject: `CN=${"x".repeat(5_000)}` }, `of ${"x".repeat(64)} is from`],
   ["with a name of other scripts", { subject: "O=Büro \u{1f600}" }, "is from the authority"],
+  [
+    "of an authority",
+    { issuer: root, uris: ANNA, isAuthority: true, usages: ["keyCertSign", "digitalSignature"] },
+    "may sign others",
+  ],
+  [
+    "that is only marked as an authority",
+    { issuer: root, uris: ANNA, isAuthority: true, usages: ["digitalSignature"] },
+    "may sign others",
+  ],
+  [
+    "that may sign revocation lists",
+    { issuer: root, uris: ANNA, usages: ["cRLSign", "digitalSignature"] },
+    "may sign others",
+  ],
   ["with two identities", { issuer: root, uris: [...ANNA, "spiffe://site-a/mux/1"] }, "has no SPIFFE ID"],
 ])("a certificate %s is refused, and the server goes on", async (_what, options, reason) => {
   const address = await serve();
@@ -68,4 +83,26 @@ test("`certs show` reads a certificate without a subject", async () => {
   expect(await inspect(path, 1_800_000_000_000)).toMatchObject([
     { identity: "operator/anna", subject: "", problem: "" },
   ]);
+});
+
+test("an intermediate in ca.crt is trusted without its root, and the root's other intermediates are not", async () => {
+  const [own, other] = await Promise.all(
+    ["CN=own", "CN=other"].map((subject) => oddCertificate({ subject, issuer: root, isAuthority: true })),
+  );
+  const address = await serve(own);
+  const answerFor = async (issuer: OddCertificate, options: OddOptions = {}): Promise<string> => {
+    const leaf = await oddCertificate({ issuer, uris: ANNA, ...options });
+    return answerTo({ ...leaf, cert: leaf.cert + issuer.cert }, address);
+  };
+  expect(await answerFor(own!)).toBe("accepted");
+  expect(await answerFor(other!)).toContain("does not know");
+  expect(await answerFor(root)).toContain("does not know");
+  expect(await answerFor(own!, { validMs: [1e12, 1.1e12] })).toContain("expired");
+});
+
+test("`certs show` warns of a certificate for an hour only in its last quarter", async () => {
+  const own = await oddCertificate({ issuer: root, uris: ANNA, validMs: [1.8e12, 1.8e12 + 3_600_000] });
+  const path = join(folderOf(own, root), "node.crt");
+  const warnings = [30, 50].map(async (minutes) => (await inspect(path, 1.8e12 + minutes * 60_000))[0]?.warning);
+  expect(await Promise.all(warnings)).toEqual(["", "expires soon"]);
 });

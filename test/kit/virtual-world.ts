@@ -317,6 +317,7 @@ export class VirtualWorld {
       network: this.network.forProcess(virtualProcess, random.fork(), log),
       datagrams: this.#datagrams.forProcess(virtualProcess),
       certificateExpiresAtMs: () => 0,
+      certificateLifetimeMs: () => 0,
       cpuMs: () => 0,
       services: this.services.forProcess(virtualProcess),
       disk: disk.forProcess(virtualProcess),

@@ -14,9 +14,11 @@ afterEach(async () => {
   expect(managers.failures).toEqual([]);
 });
 
-async function start(name: string): Promise<void> {
+async function start(name: string, hasTls = false): Promise<void> {
   const raft = { snapshotEveryEntries: 100, trailingEntries: 20 };
   managers = new VirtualManagers(new VirtualWorld({ seed: testSeed(name) }), { count: 3, overrides: { raft } });
+  for (const id of hasTls ? [1, 2, 3] : [])
+    managers.world.env(replicaName(id), { identity: parseIdentity(`spiffe://site/manager/${id}`)! });
   await managers.startAll();
 }
 
@@ -118,5 +120,25 @@ describe("the history of changes", () => {
       page = answer.nextPage ?? "";
     }
     expect(changes.map(({ name }) => name)).toEqual(Array.from({ length: 300 }, (_, at) => `p${299 - at}`));
+  });
+});
+
+describe.each(["operator/anna", null])("an action of %s is recorded once", (who) => {
+  const ownWords = { passedOnBy: "0".repeat(32) };
+  test.each([false, true])("when the request says that a replica has passed it on: %s", async (isClaimed) => {
+    sequence = 0;
+    await start("passed on", who !== null);
+    await raiseLevel(3);
+    await as(who, methods.OPERATOR_APPLY, { origin: origin(), objects: [vipObject("web", "203.0.113.1", {})] });
+    await managers.world.advance(2_000);
+    await as(who, methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1", onlyHere: isClaimed, ...ownWords });
+    // Each replica gets one of the requests.
+    for (let count = 0; count < 3; count++, sequence++) {
+      await as(who, methods.CLUSTER_TRANSFER_LEADERSHIP, { passedOn: isClaimed, ...ownWords });
+      await managers.world.advance(2_000);
+    }
+    const lines = await told(1);
+    const countOf = (action: string): number => lines.filter((line) => line.includes(action)).length;
+    expect([countOf("ended flows"), countOf("made leader")]).toEqual([1, 3]);
   });
 });

@@ -65,13 +65,14 @@ export class CaptureService {
       throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
   }
 
-  async stop(request: ananta.v1.StopCaptureRequest.$Properties): Promise<Response> {
+  async stop(request: ananta.v1.StopCaptureRequest.$Properties, call: CallContext): Promise<Response> {
     const name = checkName(request.name, "name");
     const { places } = await this.#ask(this.#all(), { stop: name });
     const has = ({ captures }: ananta.v1.CapturePlace.$Properties): boolean => (captures ?? []).length > 0;
     const found = (places ?? []).filter((place) => has(place) || place.answered !== true);
-    if (found.some(has)) return { places: found };
-    throw new AnantaError("NOT_FOUND", `no MUX or host that answers has a capture "${name}"`);
+    if (!found.some(has)) throw new AnantaError("NOT_FOUND", `no MUX or host that answers has a capture "${name}"`);
+    await recordAction(this.#replica, call, { action: "stopped", subject: { kind: "Capture", tenant: "", name } });
+    return { places: found };
   }
 
   list(): Promise<Response> {

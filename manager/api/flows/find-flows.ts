@@ -26,6 +26,8 @@ const LIMIT_DEFAULT = 100;
 const LIMIT_MAX = 1_000;
 /** Maximum number of searches at a time, since each one asks every host. */
 const SEARCHES_MAX = 8;
+/** Part of them that may be for one tenant. */
+const TENANT_SEARCHES_MAX = SEARCHES_MAX / 2;
 const RETRY_AFTER_MS = 500;
 
 /** Flows and answers by name of the host. */
@@ -39,7 +41,8 @@ interface Found {
 export class FindFlows {
   readonly #replica: ReplicaView;
   readonly #agentStreams: AgentStreams;
-  #searches = 0;
+  /** Tenant of each search in progress; "": all tenants. */
+  readonly #searches: string[] = [];
 
   constructor(replica: ReplicaView, agentStreams: AgentStreams) {
     this.#replica = replica;
@@ -49,15 +52,21 @@ export class FindFlows {
   async find(request: Request): Promise<Response> {
     const limit = checkLimit(request.limit ?? 0);
     const { query, hosts } = this.#question(request, limit);
-    if (this.#searches >= SEARCHES_MAX)
-      throw new AnantaError("STAGE_OVERLOADED", `${SEARCHES_MAX} searches for flows are in progress; try again`, {
-        retryAfterMs: RETRY_AFTER_MS,
-      });
-    this.#searches++;
+    const tenant = request.tenant ?? "";
+    const own = this.#searches.filter((other) => other === tenant).length;
+    if (this.#searches.length >= SEARCHES_MAX || (tenant !== "" && own >= TENANT_SEARCHES_MAX))
+      throw new AnantaError(
+        "STAGE_OVERLOADED",
+        `${this.#searches.length} searches for flows are in progress; try again`,
+        {
+          retryAfterMs: RETRY_AFTER_MS,
+        },
+      );
+    this.#searches.push(tenant);
     try {
       return await this.#ask(request, query, hosts, limit);
     } finally {
-      this.#searches--;
+      this.#searches.splice(this.#searches.indexOf(tenant), 1);
     }
   }
 

@@ -12,7 +12,7 @@ import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { MuxStreams } from "../../projection/mux-streams.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { isVip, type VipObject } from "../../state/vip-map.js";
-import { recordAction } from "../audit.js";
+import { isFromReplica, recordAction } from "../audit.js";
 import { OPERATOR_RESET_FLOWS } from "../methods.js";
 import { askOtherReplicas } from "../other-replicas.js";
 
@@ -44,12 +44,15 @@ export class ResetFlows {
     ]);
     const hostCounts = new Map([...hosts].map(([id, flows]) => [state.host(id)?.name ?? String(id), flows]));
     const muxCounts = new Map(muxes);
-    if (request.onlyHere !== true) {
-      await this.#askOthers(request, hostCounts, muxCounts);
+    if (request.onlyHere !== true) await this.#askOthers(request, hostCounts, muxCounts);
+    if (request.onlyHere !== true || !isFromReplica(this.#replica, call, request))
       await recordAction(this.#replica, call, { action: "ended flows", subject });
-    }
     // A DIP without a host has no flows, so no host is asked.
-    const concerned = state.hosts().filter(({ hostId }) => dip === null || hostId === dip.hostId);
+    const tenant = call.identity?.tenant ?? null;
+    const concerned = state
+      .hosts()
+      .filter(({ hostId }) => dip === null || hostId === dip.hostId)
+      .filter(({ dips }) => tenant === null || dips.some((id) => state.dip(id)?.tenant === tenant));
     return {
       hosts: concerned.filter(({ dips }) => dips.length > 0).map(({ name }) => answerOf(name, hostCounts)),
       muxes: state
@@ -64,7 +67,7 @@ export class ResetFlows {
       for (const { name, flows, answered } of answers ?? [])
         if (answered === true) counts.set(name ?? "", (counts.get(name ?? "") ?? 0) + (flows ?? 0));
     };
-    const question = { ...request, onlyHere: true };
+    const question = { ...request, onlyHere: true, passedOnBy: this.#replica.bootId };
     for (const answer of await askOtherReplicas(this.#replica, OPERATOR_RESET_FLOWS, question, OTHERS_DEADLINE_MS)) {
       add(hosts, answer.hosts);
       add(muxes, answer.muxes);

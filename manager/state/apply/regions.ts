@@ -24,9 +24,9 @@ export function reportEndpoints(context: ApplyContext, { results }: ReportEndpoi
 }
 
 /** Maximum number of checks of a site, so that its Managers can make all of them every 10 s. */
-const CHECKS_MAX = 4_000;
+export const CHECKS_MAX = 4_000;
 
-const checksOf = ({ checks, endpoints }: GlobalEndpointSpec): number =>
+export const checksOf = ({ checks, endpoints }: GlobalEndpointSpec): number =>
   endpoints.reduce((sum, endpoint) => sum + Math.max(1, checks.length + endpoint.checks.length), 0);
 
 /** Checks what depends on other GlobalEndpoints: the DNS name is unique, and the site has a limited number of checks. */

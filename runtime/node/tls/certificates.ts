@@ -14,6 +14,8 @@ export interface Certificates {
   readonly identity: Identity;
   /** Time in ms since 1970 when the first of these expires: the certificate, or an authority that it depends on. */
   readonly expiresAtMs: number;
+  /** Time in ms for which the certificate itself is valid. */
+  readonly lifetimeMs: number;
   /** For connections that this process opens. */
   readonly context: SecureContext;
   /** For connections that it accepts. */
@@ -45,7 +47,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
   const contextOptions: SecureContextOptions = {
     cert: texts.certificate,
     key: texts.key,
-    ca: texts.authorities,
+    ca: authorities.map((authority) => asTrustAnchor(authority, authorities)),
     minVersion: "TLSv1.3",
     ecdhCurve: CURVES,
     ciphers: CIPHERS,
@@ -55,6 +57,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
     paths,
     identity,
     expiresAtMs: Math.min(...needed.map(({ validTo }) => Date.parse(validTo))),
+    lifetimeMs: Date.parse(own.validTo) - Date.parse(own.validFrom),
     context: contextOf(contextOptions, paths),
     contextOptions,
     warnings: [
@@ -67,6 +70,36 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
       ...needed.flatMap((certificate) => timeProblem(certificate, nowMs) ?? []),
     ],
   };
+}
+
+/** DER of OpenSSL's trust settings: "trusted for any extended key usage" (OID 2.5.29.37.0). */
+const TRUSTED_FOR_ALL = Buffer.from("300830060604551d2500", "hex");
+
+/**
+ * PEM of an authority at which a chain may end. OpenSSL ends chains only at self-signed certificates, unless one has
+ * trust settings. RFC 5280 §6.1 and SPIFFE allow any authority, such as the issuing one without its root.
+ */
+function asTrustAnchor(authority: X509Certificate, all: readonly X509Certificate[]): string {
+  if (!authority.ca || issuersOf([authority], all).length > 0) return authority.toString();
+  const lines = Buffer.concat([authority.raw, TRUSTED_FOR_ALL])
+    .toString("base64")
+    .replaceAll(/.{1,64}/g, "$&\n");
+  return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
+}
+
+/** Key usages that only an authority may have: keyCertSign and cRLSign, in the first byte of the bit string. */
+const SIGNING_USAGES = 0x06;
+/** DER of the extension "key usage" (OID 2.5.29.15), critical or not, up to that byte. */
+const KEY_USAGE = /0603551d0f(?:0101(?:ff|00))?04..03....(..)/g;
+
+/** DER of the extension "basic constraints" (OID 2.5.29.19) with cA. Node.js shows it only together with keyCertSign. */
+const IS_AUTHORITY = /0603551d13(?:0101(?:ff|00))?04..30..0101ff/;
+
+/** True for a certificate that may sign others. X509-SVID §5.2 forbids it as the identity of a peer. */
+export function isSigning(certificate: X509Certificate): boolean {
+  const der = certificate.raw.toString("hex");
+  const usages = [...der.matchAll(KEY_USAGE)].map(([, byte = ""]) => Number.parseInt(byte, 16));
+  return IS_AUTHORITY.test(der) || usages.some((usage) => (usage & SIGNING_USAGES) !== 0);
 }
 
 function contextOf(options: SecureContextOptions, { certificate }: CertificatePaths): SecureContext {

@@ -5,7 +5,7 @@
 import type { X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
-import { type Certificates, commonName, identityOf, isoTime, nameOf, timeProblem } from "./certificates.js";
+import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
 
 export type PeerCheck =
   | { readonly kind: "accepted"; readonly identity: Identity; readonly expiresAtMs: number }
@@ -51,6 +51,8 @@ export function checkCertificate(certificate: X509Certificate, code: string | nu
       `the certificate of ${nameOf(certificate)} has no SPIFFE ID such as spiffe://SITE/mux/NAME as its only URI name: ` +
         "make it with ananta certs",
     );
+  if (isSigning(certificate))
+    return refused(`the certificate of ${identityPath(identity)} may sign others: use one that is no authority`);
   const own = certificates.identity.trustDomain;
   if (identity.trustDomain !== own)
     return refused(

@@ -1,0 +1,38 @@
+/**
+ * [pure] Addresses that the checks of a tenant may not reach. The Managers call them from inside the site, where the
+ * tenant itself may have no access, and the tenant reads the results.
+ */
+import type { IpAddress } from "../../core/brands.js";
+import { parsePrefix, prefixContains } from "../../core/prefix.js";
+import type { StateMachine } from "../state/state-machine.js";
+import { isTenant } from "../state/vip-map.js";
+
+export type AddressFacts = Pick<StateMachine, "dipAtLocator" | "object" | "tenantsAt" | "vipAt">;
+
+/** RFC 1918, RFC 6598 and RFC 4193. */
+const PRIVATE = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];
+
+export const isInPrefixes = (address: IpAddress, prefixes: readonly string[]): boolean =>
+  prefixes.some((text) => {
+    const prefix = parsePrefix(text);
+    return prefix !== null && prefixContains(prefix, address);
+  });
+
+/** Says what the address is, if it is not for the tenant; null: it may be checked. It names no other tenant. */
+export function foreignAddress(address: IpAddress, tenant: string, state: AddressFacts): string | null {
+  const foreign = `not an address of tenant ${tenant}`;
+  const vip = state.vipAt(address);
+  if (vip !== null) {
+    const isOpen = vip.spec.scope === "public" && vip.spec.reach !== "region";
+    return isOpen || vip.ref.tenant === tenant ? null : foreign;
+  }
+  // Tenants may use the same addresses. The Managers reach the machine that has it as its locator.
+  const machine = state.dipAtLocator(address);
+  if (machine !== null && machine.hostId !== null) return machine.tenant === tenant ? null : foreign;
+  // Any tenant can name any address in a pool, so that alone must not end the checks of a public one.
+  if (!isInPrefixes(address, PRIVATE)) return null;
+  const object = state.object({ kind: "Tenant", tenant, name: tenant });
+  const spaces = object !== null && isTenant(object) ? object.spec.addressSpaces : [];
+  if (spaces.length > 0) return isInPrefixes(address, spaces) ? null : `outside the addressSpaces of tenant ${tenant}`;
+  return state.tenantsAt(address).some((other) => other !== tenant) ? foreign : null;
+}

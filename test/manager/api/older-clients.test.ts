@@ -1,0 +1,57 @@
+/** A client of an older build reads an object without the fields that it does not know, and applies it again. */
+import { beforeEach, expect, test } from "vitest";
+import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
+import type { WireObject } from "../../../manager/api/objects/wire.js";
+import { testSeed } from "../../kit/virtual-world.js";
+import { vipObject } from "../../site/whole-site.js";
+import { type RegionsSite, startRegion } from "../regions/regions-site.js";
+
+let site: RegionsSite;
+let sequence = 0;
+const vip = (spec: Parameters<typeof vipObject>[2] = {}): WireObject => vipObject("web", "203.0.113.9", spec);
+const tenant = (spec: object = {}): WireObject => ({ metadata: { name: "default" }, tenant: spec });
+
+const apply = (object: WireObject, featureLevel = 0, replica = 1) => {
+  const origin = { session: String(++sequence).padStart(32, "0"), sequence: 1 };
+  return site.managers.call(replica, OPERATOR_APPLY, { origin, objects: [object], featureLevel });
+};
+async function storedVip(): Promise<readonly unknown[]> {
+  const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "Vip", name: "web" } });
+  return [object?.vip?.reach === "region", object?.vip?.description ?? ""];
+}
+
+beforeEach(async () => {
+  site = await startRegion(testSeed("older clients"));
+  await apply(tenant({ regionNetworks: ["10.0.0.0/8"] }));
+  await apply(vip({ reach: "region", description: "staff" }));
+});
+
+test.each([
+  ["names no level", vip({ hairpin: "drop" }), 0, [true, "staff"]],
+  ["knows descriptions", vip(), 2, [true, ""]],
+  ["shows that it knows descriptions", vip({ description: "new" }), 0, [true, "new"]],
+  ["names no level but opens the VIP in so many words", vip({ reach: "global" }), 0, [false, "staff"]],
+  ["knows all fields", vip(), FEATURE_LEVEL_MAX, [false, ""]],
+])("a client that %s removes only what it knows", async (_what, object, featureLevel, expected) => {
+  await apply(object, featureLevel);
+  expect(await storedVip()).toEqual(expected);
+});
+
+test("a Tenant keeps its networks, is unchanged, and the client is told", async () => {
+  const { outcomes, warnings } = await apply(tenant());
+  expect(outcomes?.[0]?.change).toBe("unchanged");
+  expect(warnings?.[0]).toMatch(/^Tenant default keeps its regionNetworks, which this client may not know/);
+});
+
+test("a replica that has missed the field keeps it all the same", async () => {
+  await apply(vip(), FEATURE_LEVEL_MAX);
+  const { managers, world } = site;
+  const leader = managers.leader()!;
+  const behind = 1 + (leader % 3);
+  world.pause(`manager-${behind}`);
+  await apply(vip({ reach: "region" }), FEATURE_LEVEL_MAX, leader);
+  world.resume(`manager-${behind}`);
+  await apply(vip(), 0, behind);
+  expect(await storedVip()).toEqual([true, ""]);
+});

@@ -1,0 +1,247 @@
+/**
+ * Two tenants that use the same private addresses. Anna of "shop" tries every call and every field that names an
+ * address, a name or a machine: none reaches or shows what belongs to "bank", and none takes all of a shared limit.
+ */
+import { beforeEach, describe, expect, test } from "vitest";
+import { AnantaError } from "../../../core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { parseIdentity } from "../../../core/identity.js";
+import { RIGHTS, methodName } from "../../../manager/api/access/rights.js";
+import * as methods from "../../../manager/api/methods.js";
+import type { WireObject } from "../../../manager/api/objects/wire.js";
+import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
+import type { Method } from "../../../runtime/env.js";
+import { answering } from "../../kit/fake-services.js";
+import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
+import { VirtualManagers } from "../../site/virtual-managers.js";
+import { poolObject, ruleObject, vipObject } from "../../site/whole-site.js";
+import { provokeAll } from "../messages/document.js";
+
+const ANNA = "tenant/shop/anna";
+const OLGA = "operator/olga";
+/** Both tenants have a machine with this address. The Managers reach the bank's by it. */
+const SHARED = "10.0.0.4";
+const BANK_VIP = "203.0.113.2";
+
+let world: VirtualWorld;
+let sessionCount = 0;
+const origin = () => ({ session: String(++sessionCount).padStart(32, "0"), sequence: 1 });
+
+function start<Request, Response>(
+  path: string,
+  method: Method<Request, Response>,
+  request: Request,
+): Promise<Response> {
+  const env = world.env(path.replaceAll("/", "-"), { identity: parseIdentity(`spiffe://site/${path}`)! });
+  const channel = env.network.connect("manager-1:7400");
+  const answer =
+    method.kind === "unary"
+      ? channel.call(method, request, { deadlineMs: 30_000 })
+      : new Promise<Response>((message, closed) => channel.subscribe(method, request).listen({ message, closed }));
+  return answer.finally(() => channel.close());
+}
+const as: typeof start = (path, method, request) => world.run(start(path, method, request));
+const apply = (path: string, ...objects: WireObject[]) =>
+  as(path, methods.OPERATOR_APPLY, { origin: origin(), objects });
+/** The answer or the refusal, as text. */
+const said = (answer: Promise<unknown>): Promise<string> =>
+  answer.then(
+    (value) => `accepted ${JSON.stringify(value)}`,
+    (caught: unknown) => AnantaError.from(caught).message,
+  );
+
+const globalEndpoint = (
+  dnsName: string,
+  { tenant = "shop", name = "mine", address = "192.0.2.66" } = {},
+): WireObject => ({
+  metadata: { name, tenant },
+  globalEndpoint: { dnsName, endpoints: [{ name: "one", address }], checks: [{ protocol: "tcp", port: 80 }] },
+});
+
+beforeEach(async () => {
+  world = new VirtualWorld({ seed: testSeed("tenants") });
+  const nameServers = [{ name: "ns.west.example", addresses: ["192.0.2.11"] }];
+  const global = { zone: "global.example", nameServers: [{ name: "ns.global.example", addresses: ["192.0.2.11"] }] };
+  const dns = dnsConfigOf(dnsSettings.parse({ listen: ["127.0.0.1:53"], zone: "west.example", nameServers, global }));
+  await new VirtualManagers(world, { count: 1, overrides: { dns } }).startAll();
+  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
+    await as(OLGA, methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
+  const spec = (pool: string) => ({ rules: [ruleObject(`tcp/80 -> ${pool}:80`)], outbound: { pools: [pool] } });
+  await apply(
+    OLGA,
+    ...["shop", "bank"].map((name) => ({ metadata: { name }, tenant: { addressSpaces: ["10.0.0.0/16"] } })),
+    poolObject("web", [SHARED], {}, "shop"),
+    vipObject("web", "203.0.113.1", spec("web"), "shop"),
+    poolObject("secret", [SHARED, "10.0.0.5"], {}, "bank"),
+    vipObject("secret", BANK_VIP, spec("secret"), "bank"),
+    vipObject("secret-inside", "198.51.100.2", { scope: "internal" }, "bank"),
+    { metadata: { name: "secret", tenant: "bank" }, securityGroup: { rules: [] } },
+    globalEndpoint("www.pay.global.example", { tenant: "bank", name: "secret" }),
+  );
+  const machines = [
+    ["secret-host", { tenant: "bank", address: SHARED }],
+    ["own-host", { tenant: "shop", address: SHARED, locator: "10.0.9.4" }],
+  ] as const;
+  for (const [host, dip] of machines)
+    await as(`host/${host}`, methods.SNAT_REGISTER, { origin: origin(), host, bootId: "c".repeat(32), dips: [dip] });
+});
+
+describe("calls", () => {
+  const DENIED = /may not/;
+  const flow = { protocol: 6, source: "198.51.100.1", sourcePort: 1_024, destinationPort: 80 };
+  const banks = { kind: "Vip", tenant: "bank", name: "secret" };
+  const row = <Request>(method: Method<Request, unknown>, request: Request, expected = /^accepted/) =>
+    [methodName(method.path), request, method as Method<unknown, unknown>, expected] as const;
+  const naming = (object: WireObject, expected: RegExp) =>
+    row(methods.OPERATOR_APPLY, { objects: [object], dryRun: true }, expected);
+  const named = (dnsName: string, expected = /is not a name of tenant shop/) =>
+    naming(globalEndpoint(dnsName), expected);
+  const rows = [
+    naming(poolObject("more", [], {}, "bank"), DENIED),
+    naming({ metadata: { name: "shop", tenant: "shop" }, tenant: { weight: 9 } }, DENIED),
+    naming({ metadata: { name: "copy", tenant: "shop" }, mirrorSession: { dip: SHARED } }, DENIED),
+    naming(poolObject("more", ["10.1.0.1"], {}, "shop"), /none of the address spaces/),
+    naming(poolObject("more", [], { securityGroups: ["secret"] }, "shop"), /does not exist in tenant shop/),
+    naming(vipObject("more", "203.0.113.3", { rules: [ruleObject("tcp/80 -> secret:80")] }, "shop"), /does not exist/),
+    naming(vipObject("more", "203.0.113.3", { outbound: { pools: ["secret"] } }, "shop"), /does not exist/),
+    naming(vipObject("more", BANK_VIP, {}, "shop"), /is the address of/),
+    naming(vipObject("more", "10.0.0.5", {}, "shop"), /belongs to DIP/),
+    ...["west.example", "bank.west.example", "login.bank.west.example", "new.west.example"].map((name) => named(name)),
+    ...["global.example", "ns.global.example", "_acme-challenge.global.example"].map((name) => named(name)),
+    ...["pay.global.example", "_a.www.pay.global.example", "a.bank.global.example"].map((name) => named(name)),
+    named("www.pay.global.example"),
+    ...["a.shop.west.example", "a.shop.global.example", "free.global.example"].map((name) => named(name, /^accepted/)),
+    row(methods.OPERATOR_DELETE, { refs: [banks] }, DENIED),
+    row(methods.OPERATOR_CHECK_DELETE, { refs: [banks] }, DENIED),
+    row(methods.OPERATOR_GET, { ref: banks }, DENIED),
+    row(methods.OPERATOR_GET, { ref: { kind: "Tenant", tenant: "shop", name: "bank" } }, DENIED),
+    row(methods.OPERATOR_GET, { ref: { kind: "BackendPool", tenant: "shop", name: "web" } }, /own-host/),
+    ...["Vip", "BackendPool", "Tenant", "SecurityGroup", "GlobalEndpoint"].flatMap((kind) => [
+      row(methods.OPERATOR_LIST, { kind }),
+      row(methods.OPERATOR_WATCH, { kind }),
+    ]),
+    row(methods.OPERATOR_HISTORY, {}),
+    row(methods.OPERATOR_HISTORY, { actor: OLGA, name: "secret" }),
+    row(methods.OPERATOR_CLUSTER_STATUS, {}, /own-host/),
+    row(methods.OPERATOR_EXPLAIN_FLOW, { flow: { ...flow, destination: BANK_VIP } }, DENIED),
+    row(methods.OPERATOR_EXPLAIN_FLOW, { flow: { ...flow, destination: "203.0.113.1" } }),
+    row(methods.OPERATOR_EXPLAIN_FLOW, { flow: { ...flow, destination: SHARED } }),
+    row(methods.OPERATOR_CHECK_MEMBERS, { flow: { ...flow, destination: BANK_VIP }, onlyHere: true }, DENIED),
+    row(methods.OPERATOR_CHECK_MEMBERS, { flow: { ...flow, destination: "203.0.113.1" } }, /own-host/),
+    row(methods.OPERATOR_DIP_SOCKETS, { tenant: "bank", dip: SHARED }, DENIED),
+    row(methods.OPERATOR_DIP_SOCKETS, { tenant: "shop", dip: SHARED }, /own-host/),
+    row(methods.OPERATOR_FIND_FLOWS, { dip: SHARED, vip: BANK_VIP }, /own-host/),
+    row(methods.OPERATOR_FIND_FLOWS, { dip: "10.0.0.5" }, /not known/),
+    row(methods.OPERATOR_RESET_FLOWS, { vip: BANK_VIP, onlyHere: true }, DENIED),
+    row(methods.OPERATOR_RESET_FLOWS, { tenant: "shop", dip: SHARED }, /own-host/),
+    row(methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1" }, /own-host/),
+    row(methods.SNAT_LIST, { dip: SHARED }),
+    row(methods.SNAT_LIST, { vip: BANK_VIP }),
+    row(methods.SNAT_WHO, { vip: BANK_VIP, port: 2_000 }),
+    row(methods.SNAT_USAGE, { dip: SHARED }, /own-host/),
+    row(methods.SNAT_FORECAST, { vip: BANK_VIP }, /^accepted(?!.*203)/),
+  ];
+
+  test("are all in the table", () => {
+    const open = Object.keys(RIGHTS).filter((name) => RIGHTS[name]?.rights.tenant !== undefined);
+    expect([...new Set(rows.map(([name]) => name))].sort()).toEqual(open.sort());
+  });
+
+  test.each(rows)("%s %j", async (_name, request, method, expected) => {
+    const text = await said(as(ANNA, method, request));
+    expect(text).toMatch(expected);
+    if (text.startsWith("accepted")) expect(text).not.toMatch(/bank|secret/);
+  });
+});
+
+describe("a check of an endpoint", () => {
+  test.each([
+    ["the bank's machine, whose address the shop has too", "shop", SHARED, /not an address of tenant shop/],
+    ["the same by a host name", "shop", "db.example.net", /resolves to 10.0.0.4, which is not an address of/],
+    ["the bank's internal VIP", "shop", "198.51.100.2", /^the VIP does not serve$/],
+    ["a private address outside of its spaces", "shop", "192.168.0.1", /outside the addressSpaces/],
+    ["a member of the bank, for a tenant without spaces", "guest", "10.0.0.5", /not an address of tenant guest/],
+    ["its own machine", "shop", "10.0.9.4", null],
+    ["another region within its spaces", "shop", "10.0.200.1", null],
+    ["a public address", "shop", "192.0.2.80", null],
+  ])("at %s", async (_what, tenant, address, reason) => {
+    const target = address.startsWith("db.") ? SHARED : address;
+    world.services.names.set("db.example.net", [SHARED]);
+    world.services.at.set(`${target}:80`, answering(200));
+    await apply(`tenant/${tenant}/anna`, globalEndpoint("a.example.org", { tenant, address }));
+    await world.advance(150_000);
+    const { object } = await as(OLGA, methods.OPERATOR_GET, { ref: { kind: "GlobalEndpoint", tenant, name: "mine" } });
+    expect(object?.status?.endpoints?.[0]?.reason).toMatch(reason ?? /^$/);
+    expect(world.services.opened.includes(`${target}:80`)).toBe(reason === null);
+  });
+});
+
+const internalVips = (tenant: string, count: number, first = 0): WireObject[] =>
+  Array.from({ length: count }, (_, at) =>
+    vipObject(
+      `in-${first + at}`,
+      `172.${tenant === "shop" ? 16 : 17}.0.${first + at + 1}`,
+      { scope: "internal" },
+      tenant,
+    ),
+  );
+
+describe("shared limits", () => {
+  const many = <Item>(count: number, make: (at: number) => Item): Item[] =>
+    Array.from({ length: count }, (_, at) => make(at));
+  const checking = (at: number): WireObject => ({
+    metadata: { name: `checks-${at}`, tenant: "shop" },
+    globalEndpoint: {
+      dnsName: `n${at}.example.org`,
+      checks: many(4, (port) => ({ protocol: "tcp", port: port + 1 })),
+      endpoints: many(16, (n) => ({ name: `e${n}`, address: `192.0.2.${n + 1}` })),
+    },
+  });
+  const forwarding = (at: number): WireObject =>
+    vipObject(
+      `nat-${at}`,
+      `203.0.114.${at + 1}`,
+      { inboundNat: [{ name: "ssh", protocol: "tcp", ports: "1-1000", pool: "web", backendPort: 22 }] },
+      "shop",
+    );
+
+  test.each([
+    ["internal VIPs", internalVips("shop", 64)],
+    ["checks of endpoints", many(32, checking)],
+    ["rules", many(33, forwarding)],
+  ])("%s: a tenant takes at most half, and an operator of the site more", async (noun, objects) => {
+    const check = (path: string, some: WireObject[]) =>
+      said(as(path, methods.OPERATOR_APPLY, { objects: some, dryRun: true }));
+    expect(await check(ANNA, objects)).toContain(`${noun}, and its share`);
+    expect(await check(ANNA, objects.slice(1))).toMatch(/^accepted/);
+    expect(await check(OLGA, objects)).toMatch(/^accepted/);
+  });
+
+  test("requests at the same moment count together, and the next tenant finds room", async () => {
+    const requests = many(4, (at) => ({ origin: origin(), objects: internalVips("shop", 30, at * 30) }));
+    const answers = await world.run(
+      Promise.all(requests.map((request) => said(start(ANNA, methods.OPERATOR_APPLY, request)))),
+    );
+    expect(answers.filter((answer) => answer.startsWith("accepted"))).toHaveLength(2);
+    await apply("tenant/bank/bob", ...internalVips("bank", 30));
+  });
+
+  test("a tenant beyond its share still changes what it has, and a higher weight raises the share", async () => {
+    await apply(OLGA, ...internalVips("shop", 100));
+    await apply(ANNA, vipObject("in-0", "172.16.0.1", { scope: "internal", hairpin: "drop" }, "shop"));
+    await expect(apply(ANNA, ...internalVips("shop", 1, 100))).rejects.toThrow("its share");
+    await apply(OLGA, { metadata: { name: "shop" }, tenant: { weight: 9 } });
+    await apply(ANNA, ...internalVips("shop", 1, 100));
+  });
+});
+
+describe("docs/messages.md", () => {
+  const messages: Readonly<Record<string, readonly WireObject[]>> = {
+    "objects[0] spec.dnsName: login.bank.west.example is not a name of tenant shop; use one below shop.west.example": [
+      globalEndpoint("login.bank.west.example"),
+    ],
+    "objects[63] spec: tenant shop would have 64 internal VIPs, and its share of the site is 63; remove some, or ask an operator of the site":
+      internalVips("shop", 64),
+  };
+  provokeAll("Refused for a tenant", messages, async (objects) => [await said(apply(ANNA, ...objects))]);
+});
