@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 /** Entry point of `ananta`, with the real files, network and terminal. */
-import { mkdir, readFile, readdir, rename, rm, rmdir, stat, writeFile } from "node:fs/promises";
+import { createReadStream } from "node:fs";
+import { mkdir, readdir, rename, rm, rmdir, stat, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { decodeFileText } from "../core/file-text.js";
 import { createNodeEnv } from "../runtime/node/env.js";
@@ -17,13 +18,16 @@ const EXIT_INTERRUPTED = 130;
 /** Time in ms for a command to end by itself after Ctrl-C, and to remove unfinished files. Then the process exits. */
 const INTERRUPT_GRACE_MS = 200;
 
+/** Maximum length of a file. A site with all the objects that it may have takes less. */
+const FILE_MEGABYTES_MAX = 32;
+
 const files: Files = {
-  read: (path) => (path === "-" ? readStdin() : readFile(path).then(decodeFileText)),
+  read: (path) => readText(path === "-" ? process.stdin : createReadStream(path)),
   manifestsIn: async (path) => {
     const found = await stat(path).catch(() => null);
     if (found?.isDirectory() !== true) return null;
     // Hidden files are locks and backups of editors, so they are skipped.
-    const names = (await readdir(path)).filter((name) => /^[^.].*\.(ya?ml|json)$/.test(name)).sort();
+    const names = (await readdir(path)).filter((name) => /^[^.].*\.(ya?ml|jsonl?)$/.test(name)).sort();
     return names.map((name) => join(path, name));
   },
   write: async (path, text) => {
@@ -49,9 +53,14 @@ const files: Files = {
   },
 };
 
-async function readStdin(): Promise<string> {
+async function readText(input: AsyncIterable<Buffer>): Promise<string> {
   const chunks: Buffer[] = [];
-  for await (const chunk of process.stdin) chunks.push(chunk as Buffer);
+  let bytes = 0;
+  for await (const chunk of input) {
+    bytes += chunk.length;
+    if (bytes > FILE_MEGABYTES_MAX * 1e6) throw new Error(`longer than ${FILE_MEGABYTES_MAX} MB; divide it`);
+    chunks.push(chunk);
+  }
   return decodeFileText(Buffer.concat(chunks));
 }
 

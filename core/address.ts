@@ -26,7 +26,7 @@ export function formatIpv4(address: Ipv4): IpAddress {
   return `${address >>> 24}.${(address >>> 16) & 255}.${(address >>> 8) & 255}.${address & 255}` as IpAddress;
 }
 
-/** Returns eight 16-bit groups, or null when `text` is not an IPv6 address. */
+/** Returns eight 16-bit groups, or null when `text` is not an IPv6 address or an IPv4-mapped one. */
 export function parseIpv6(text: string): readonly number[] | null {
   const halves = text.split("::");
   if (halves.length > 2) return null;
@@ -42,12 +42,19 @@ export function parseIpv6(text: string): readonly number[] | null {
   const head = groups(halves[0] ?? "");
   const tail = halves.length === 2 ? groups(halves[1] ?? "") : [];
   if (head === null || tail === null) return null;
-  if (halves.length === 1) return head.length === 8 ? head : null;
   const zeros = 8 - head.length - tail.length;
-  if (zeros < 1) return null;
+  if (halves.length === 1 ? zeros !== 0 : zeros < 1) return null;
   const all = [...head, ...new Array<number>(zeros).fill(0), ...tail];
   const mapped = all.slice(0, 5).every((group) => group === 0) && all[5] === 0xffff;
   return mapped ? null : all;
+}
+
+/** The IPv4 address in an IPv4-mapped one such as "::ffff:192.0.2.1" (RFC 4291 §2.5.5.2); null for any other text. */
+export function mappedIpv4(text: string): IpAddress | null {
+  const [, dotted, high = "", low = ""] =
+    /^(?:[0:]*:)ffff:(?:([0-9.]+)|([0-9a-f]{1,4}):([0-9a-f]{1,4}))$/i.exec(text) ?? [];
+  const address = dotted === undefined ? parseInt(high, 16) * 0x1_0000 + parseInt(low, 16) : parseIpv4(dotted);
+  return address === null || Number.isNaN(address) || parseIpv6(text) !== null ? null : formatIpv4(address as Ipv4);
 }
 
 /**

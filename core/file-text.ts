@@ -8,7 +8,11 @@ export function decodeFileText(bytes: Uint8Array): string {
 }
 
 /** Replaces the line ends CR LF and CR by LF, so that line numbers are right. */
-export const unifyLineEnds = (text: string): string => text.replace(/\r\n?/g, "\n");
+export function unifyLineEnds(text: string): string {
+  // In parts, because a replacement keeps some 50 bytes for each match until it ends.
+  const parts = text.includes("\r") ? (text.match(/[^]{1,65536}(?:(?<=\r)\n)?/g) ?? []) : [text];
+  return parts.map((part) => part.split(/\r\n?/).join("\n")).join("");
+}
 
 /**
  * True for text that was decoded with the wrong encoding: correct text has neither zero bytes nor replacement

@@ -2,11 +2,12 @@
  * Settings of a process: flag > environment (ANANTA_*) > file (`--config FILE`, JSON) > default. One schema validates
  * every value. An unknown key is an error that suggests the nearest known one. All problems are reported together.
  */
-import { readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { isIP } from "node:net";
 import { z } from "zod";
 import { AnantaError } from "../core/errors.js";
 import { decodeFileText } from "../core/file-text.js";
+import { scanJson } from "../core/json-text.js";
 import { nearest } from "../core/nearest.js";
 import { parseHostPort } from "./node/address.js";
 
@@ -51,7 +52,8 @@ export function readSettings<Schema extends z.ZodObject>(
     values[key] = value;
     origin.set(key, from);
   };
-  if (file !== undefined) for (const [key, value] of Object.entries(readJson(file))) put(key, value, file);
+  const read = file === undefined ? null : readFile(file);
+  for (const [key, value] of Object.entries(read?.values ?? {})) put(key, value, file ?? "");
   for (const key of Object.keys(schema.shape)) {
     const name = environmentName(key);
     const text = env[name];
@@ -62,16 +64,17 @@ export function readSettings<Schema extends z.ZodObject>(
   const checked = schema.strict().safeParse(values);
   if (checked.success) return checked.data as z.infer<Schema>;
   const known = Object.keys(schema.shape);
+  const originOf = (path: readonly PropertyKey[]): string => {
+    const from = origin.get(String(path[0])) ?? "missing";
+    return read !== null && from === file ? `${file}:${read.lineOf(path)}` : from;
+  };
   const problems = checked.error.issues.flatMap((issue) => {
-    if (issue.code === "unrecognized_keys") {
-      const at = issue.path.length === 0 ? "" : `${issue.path.join(".")}.`;
-      return issue.keys.map(
-        (key) =>
-          `${at}${key}: unknown setting${at === "" ? hint(key, known) : ""} (${origin.get(key) ?? file ?? "settings"})`,
-      );
-    }
-    const key = String(issue.path[0] ?? "");
-    return [`${issue.path.join(".")}: ${issue.message} (${origin.get(key) ?? "missing"})`];
+    const { path } = issue;
+    if (issue.code !== "unrecognized_keys") return [`${path.join(".")}: ${issue.message} (${originOf(path)})`];
+    return issue.keys.map((key) => {
+      const advice = path.length === 0 ? hint(key, known) : "";
+      return `${[...path, key].join(".")}: unknown setting${advice} (${originOf([...path, key])})`;
+    });
   });
   throw new AnantaError("INVALID_ARGUMENT", problems.join("\n"));
 }
@@ -110,9 +113,19 @@ function fromText(text: string, schema: z.core.$ZodType | undefined): unknown {
   return issues.some(({ code, path }) => code === "invalid_type" && path.length === 0) ? text : parsed;
 }
 
-function readJson(file: string): Record<string, unknown> {
+interface SettingsFile {
+  readonly values: Readonly<Record<string, unknown>>;
+  /** Line of a setting, or of the nearest one around it that is written. */
+  readonly lineOf: (path: readonly PropertyKey[]) => number;
+}
+
+/** Maximum length of a settings file, far more than that of a host with all its machines. */
+const FILE_MEGABYTES_MAX = 4;
+
+function readFile(file: string): SettingsFile {
   let text: string;
   try {
+    if (statSync(file).size > FILE_MEGABYTES_MAX * 1e6) throw new Error(`it is longer than ${FILE_MEGABYTES_MAX} MB`);
     text = decodeFileText(readFileSync(file));
   } catch (caught) {
     throw new AnantaError(
@@ -120,16 +133,22 @@ function readJson(file: string): Record<string, unknown> {
       `cannot read the settings file ${file}: ${caught instanceof Error ? caught.message : String(caught)}`,
     );
   }
-  try {
-    const value: unknown = JSON.parse(text);
-    if (typeof value === "object" && value !== null && !Array.isArray(value)) return value as Record<string, unknown>;
-  } catch (caught) {
-    throw new AnantaError(
-      "INVALID_ARGUMENT",
-      `${file} is not JSON: ${caught instanceof Error ? caught.message : String(caught)}`,
-    );
-  }
-  throw new AnantaError("INVALID_ARGUMENT", `${file} holds no JSON object`);
+  const lineAt = (offset: number): number => text.slice(0, offset).split("\n").length;
+  const notJson = (offset: number, mistake: string): AnantaError =>
+    new AnantaError("INVALID_ARGUMENT", `${file}:${lineAt(offset)}: this is not JSON: ${mistake}`);
+  const offsets = new Map<string, number>();
+  const scan = scanJson(text, 0, (path, offset) => offsets.set(path.join("."), offset));
+  if ("mistake" in scan) throw notJson(scan.offset, scan.mistake);
+  const more = text.slice(scan.end).search(/[^ \t\n]/);
+  if (more >= 0) throw notJson(scan.end + more, "there is text after the end of the settings");
+  const values: unknown = JSON.parse(text);
+  if (typeof values !== "object" || values === null || Array.isArray(values))
+    throw new AnantaError("INVALID_ARGUMENT", `${file} holds no JSON object`);
+  const lineOf = (path: readonly PropertyKey[]): number => {
+    const offset = offsets.get(path.join("."));
+    return offset === undefined && path.length > 0 ? lineOf(path.slice(0, -1)) : lineAt(offset ?? 0);
+  };
+  return { values: values as SettingsFile["values"], lineOf };
 }
 
 function hint(key: string, known: readonly string[]): string {

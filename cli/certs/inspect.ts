@@ -10,8 +10,10 @@ import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } 
 import { failed, readIfPresent } from "./files.js";
 
 const DAY_MS = 86_400_000;
-/** Time in days before the end of a certificate from which it is reported, if it is in its last `WARNING_PART`. */
+/** Time in days before the end of a certificate from which it is reported. */
 const EXPIRES_SOON_DAYS = 30;
+/** Lifetime in days up to which a program renews a certificate. It is reported only in its last `WARNING_PART`. */
+const SHORT_LIVED_DAYS = 7;
 
 export interface CertificateFacts {
   readonly path: string;
@@ -84,7 +86,8 @@ function facts(path: string, certificate: X509Certificate, around: Surroundings)
   const identity = parseIdentity(uri);
   const endMs = Date.parse(certificate.validTo);
   const daysLeft = Math.floor((endMs - around.nowMs) / DAY_MS);
-  const isLate = endMs - around.nowMs < (endMs - Date.parse(certificate.validFrom)) * WARNING_PART;
+  const lifetimeMs = endMs - Date.parse(certificate.validFrom);
+  const isLate = lifetimeMs > SHORT_LIVED_DAYS * DAY_MS || endMs - around.nowMs < lifetimeMs * WARNING_PART;
   const problem = problemOf(certificate, identity, around);
   return {
     path,

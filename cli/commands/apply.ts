@@ -1,7 +1,9 @@
-/** `ananta apply -f FILE`: applies all objects of all files, or none. */
+/** `ananta apply -f FILE`: applies all objects of all files, or none; with --in-steps, as many as it can. */
 import { Command } from "commander";
+import { AnantaError } from "../../core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
 import { wireApplyObject } from "../../manager/api/objects/wire.js";
+import type { ObjectRef } from "../../manager/state/objects.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import {
@@ -12,13 +14,14 @@ import {
   printWarnings,
   waitInForce,
 } from "../objects/changing.js";
+import { stepsOf } from "../objects/apply-steps.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
 import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
 
 interface ApplyOptions {
   readonly filename: readonly string[];
   readonly dryRun?: boolean;
+  readonly inSteps?: boolean;
   readonly wait: boolean;
   readonly tenant?: string;
 }
@@ -28,6 +31,7 @@ export function applyCommand(context: Context): Command {
     .description("create or change objects from YAML or JSON files, all or none")
     .requiredOption("-f, --filename <file>", 'file or folder, "-" for standard input; may be repeated', collect, [])
     .option("--dry-run", "check everything, change nothing")
+    .option("--in-steps", "apply a large set in several requests; a refused one leaves the earlier ones in force")
     .option("--no-wait", "do not wait until every live MUX uses the change")
     .option("-t, --tenant <tenant>", "tenant of objects that name none")
     .action(context.action((_options: unknown, command: Command) => apply(context, command), { isChange: true }));
@@ -36,27 +40,46 @@ export function applyCommand(context: Context): Command {
 async function apply(context: Context, command: Command) {
   const options = command.opts<ApplyOptions>();
   const client = context.client(command);
-  const startMs = client.clock.nowMs();
+  let startMs = client.clock.nowMs();
   const files = await readCheckedFiles(context, options, "nothing was applied");
   await checkFeatureLevel(context, command, files);
-  const { objects } = files;
-  const request = {
-    objects: objects.map((object): ApiObject => wireApplyObject(object)),
-    dryRun: options.dryRun === true,
-    featureLevel: FEATURE_LEVEL_MAX,
-  };
-  const { response } = await client.change(operator.apply, request).catch((caught: unknown) => files.refuse(caught));
-  printWarnings(context, response.warnings);
-
-  if (options.dryRun === true) {
-    for (const { ref } of objects) context.print(`${shortName(ref)} would be accepted (dry run)\n`);
-    return EXIT.ok;
+  const dryRun = options.dryRun === true;
+  const steps = options.inSteps === true ? stepsOf(files.objects) : [[...files.objects.keys()]];
+  const awaited: ObjectRef[] = [];
+  let index = 0;
+  for (const [done, indexes] of steps.entries()) {
+    const objects = indexes.flatMap((at) => files.objects[at] ?? []);
+    const request = { objects: objects.map(wireApplyObject), dryRun, featureLevel: FEATURE_LEVEL_MAX };
+    if (steps.length > 1) {
+      startMs = client.clock.nowMs();
+      context.notify(`step ${done + 1} of ${steps.length}: ${objects.length} objects`);
+    }
+    const { response } = await client.change(operator.apply, request).catch((caught: unknown) => {
+      if (options.inSteps !== true) return files.refuse(withAdvice(caught));
+      const outcome = `${done} of ${steps.length} steps were applied; the same command applies the rest`;
+      return files.refuse(caught, { indexes, outcome });
+    });
+    printWarnings(context, response.warnings);
+    if (dryRun) {
+      for (const { ref } of objects) context.print(`${shortName(ref)} would be accepted (dry run)\n`);
+      if (steps.length > 1) context.notify("later steps need the first one, so only their text was checked");
+      return EXIT.ok;
+    }
+    const changed = printOutcomes(context, response.outcomes);
+    if (!response.inForce) awaited.push(...changed);
+    index = response.index;
   }
-  const changed = printOutcomes(context, response.outcomes);
-  if (!options.wait || response.inForce || changed.length === 0) return EXIT.ok;
-  const left = await waitInForce(client, changed, {
+  if (!options.wait || awaited.length === 0) return EXIT.ok;
+  const left = await waitInForce(client, awaited, {
     untilMs: startMs + client.timeoutMs,
     waiting: (count) => context.progress.show(`waiting for the MUXes to use ${count} objects`),
   });
-  return reportNotInForce(context, left, response.index, client.timeoutMs);
+  return reportNotInForce(context, left, index, client.timeoutMs);
+}
+
+/** Names the option that helps with a request that is too long. */
+function withAdvice(caught: unknown): AnantaError {
+  const error = AnantaError.from(caught);
+  if (error.facts["byteCount"] === undefined) return error;
+  return new AnantaError(error.code, `${error.message} (--in-steps divides the objects)`, error.facts);
 }

@@ -19,18 +19,19 @@ import {
   type ProblemLine,
   type Source,
 } from "./manifests.js";
+import { OBJECTS_MAX } from "./apply-steps.js";
 import { type ServerProblem, serverProblems } from "./server-problems.js";
 
-/** Maximum number of objects in one Apply request (operator.proto). */
-const OBJECTS_MAX = 1_000;
+/** Maximum number of objects that are applied in steps: more than a site holds. */
+const IN_STEPS_MAX = 150_000;
 
 export interface CheckedFiles {
   readonly objects: readonly ApplyObject[];
   /**
    * Reports the problems that the server found, with their place in the file, and ends the run. Throws other errors
-   * again.
+   * again. `sent`: the indexes of the objects in the request, and what became of the files, if it had only some.
    */
-  refuse(caught: unknown): never;
+  refuse(caught: unknown, sent?: { readonly indexes: readonly number[]; readonly outcome: string }): never;
 }
 
 /**
@@ -39,30 +40,36 @@ export interface CheckedFiles {
  */
 export async function readCheckedFiles(
   context: Context,
-  options: { readonly filename: readonly string[]; readonly tenant?: string },
+  options: { readonly filename: readonly string[]; readonly tenant?: string; readonly inSteps?: boolean },
   outcome: string,
 ): Promise<CheckedFiles> {
   if (options.filename.length === 0) throw new UsageError("-f FILE is missing");
-  const manifests = await readManifests(options.filename, context.shell.files);
+  const objectsMax = options.inSteps === true ? IN_STEPS_MAX : OBJECTS_MAX;
+  const manifests = await readManifests(options.filename, context.shell.files, objectsMax);
+  if (manifests.objects.length > IN_STEPS_MAX)
+    throw new UsageError(`more than ${IN_STEPS_MAX} objects, which no site holds`);
+  if (manifests.objects.length > objectsMax)
+    throw new UsageError(
+      `more than ${OBJECTS_MAX} objects for one request; ananta apply --in-steps takes them in several`,
+    );
   const { objects, problems } = checkManifests(manifests.objects, options.tenant ?? null);
-  const end = (lines: readonly ProblemLine[]): never => {
+  const end = (lines: readonly ProblemLine[], result = outcome): never => {
     for (const line of lines) context.notify(line);
     const where = countProblems(lines, options.filename, manifests.fileCount);
-    context.notify(`${context.paintError("error:")} ${where}; ${outcome}`);
+    context.notify(`${context.paintError("error:")} ${where}; ${result}`);
     throw new ReportedError(EXIT.refused);
   };
   const found = [...manifests.problems, ...problems];
   if (found.length > 0) end(found);
   if (objects.length === 0) throw new UsageError(`no objects in ${options.filename.map(fileText).join(", ")}`);
-  if (objects.length > OBJECTS_MAX)
-    throw new UsageError(`${objects.length} objects; one apply takes at most ${OBJECTS_MAX}`);
   const sources = objects.map(({ source }) => source);
   return {
     objects: objects.map(({ object }) => object),
-    refuse(caught) {
+    refuse(caught, sent) {
       const error = AnantaError.from(caught);
-      const lines = linesOf(error, sources);
-      if (lines.length > 0) end(lines);
+      const lines = linesOf(error, sent?.indexes.flatMap((at) => sources[at] ?? []) ?? sources);
+      if (lines.length > 0) end(lines, sent?.outcome);
+      if (sent !== undefined) context.notify(sent.outcome);
       throw error;
     },
   };

@@ -1,19 +1,4 @@
-/**
- * Reads manifests: YAML or JSON files with any number of documents. It converts a path in a document back to the line
- * and column in the file.
- */
-import {
-  LineCounter,
-  isAlias,
-  isCollection,
-  isMap,
-  isScalar,
-  isSeq,
-  parseAllDocuments,
-  type Document,
-  type Node,
-  type Pair,
-} from "yaml";
+/** Reads manifests: files with any number of objects, each with its place for messages. */
 import {
   formatProblem,
   parsePath,
@@ -22,11 +7,15 @@ import {
   type Problem,
 } from "../../manager/api/objects/schema-messages.js";
 import { API_VERSION, DEFAULT_TENANT, validateDocument } from "../../manager/api/objects/schema.js";
-import { isMisread, unifyLineEnds } from "../../core/file-text.js";
 import type { ApplyObject } from "../../manager/state/commands/commands.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { Files } from "../terminal/shell.js";
-import { syntaxProblem, unknownReference } from "./yaml-problems.js";
+import { type ReadDocument, VALUES_MAX, readDocuments } from "./documents.js";
+
+/** Maximum number of problems. The search for more ends then. */
+const PROBLEMS_MAX = 1_000;
+/** Maximum number of values in one object, ten times as many as the largest VIP has. */
+const OBJECT_VALUES_MAX = 200_000;
 
 /** Origin of a document, with positions inside it. */
 export interface Source {
@@ -57,7 +46,7 @@ export const formatPosition = ({ file, line, column }: Position): string => `${f
 export function problemLine(source: Source, problem: Problem): ProblemLine {
   const written = source.written(problem.path);
   const message = problem.message.replace(/write "[^"]*" in quotes$/, (advice) =>
-    written === null ? advice : `write "${written}" in quotes`,
+    written === null || !/^[0-9a-z][\w.-]*$/i.test(written) ? advice : `write "${written}" in quotes`,
   );
   const position = formatPosition(source.position(problem.path, problem.isName === true));
   return `${position}: ${formatProblem({ ...problem, message })}`;
@@ -70,8 +59,9 @@ export interface Manifests {
   readonly fileCount: number;
 }
 
-/** Reads `-f` arguments: files, folders, "-" for standard input. */
-export async function readManifests(paths: readonly string[], files: Files): Promise<Manifests> {
+/** Reads `-f` arguments: files, folders, "-" for standard input. Reading ends soon after `objectsMax` is exceeded. */
+export async function readManifests(paths: readonly string[], files: Files, objectsMax = Infinity): Promise<Manifests> {
+  const budget = { values: VALUES_MAX };
   const objects: ManifestObject[] = [];
   const problems: ProblemLine[] = [];
   let fileCount = 0;
@@ -84,9 +74,10 @@ export async function readManifests(paths: readonly string[], files: Files): Pro
     const inFolder = path === "-" ? null : await files.manifestsIn(path).catch(unreadable(path));
     if (inFolder?.length === 0) throw new UsageError(`${path}: no .yaml, .yml or .json files in this folder`);
     for (const file of inFolder ?? [path]) {
+      if (objects.length > objectsMax) break;
       const text = await files.read(file).catch(unreadable(file));
       fileCount++;
-      parseManifest(fileText(file), text, objects, problems);
+      parseManifest(fileText(file), text, objects, problems, { objectsMax, budget });
     }
   }
   return { objects, problems, fileCount };
@@ -100,69 +91,53 @@ export function readFailure(caught: unknown): string {
   return caught instanceof Error ? caught.message : String(caught);
 }
 
+interface ParseOptions {
+  readonly objectsMax?: number;
+  /** Values that may still be read, with those of other files. */
+  readonly budget?: { values: number };
+  /** False if a list is a value like any other, and not several objects. */
+  readonly hasLists?: boolean;
+}
+
 /** Parses one file and appends its objects and problems. */
-export function parseManifest(file: string, written: string, objects: ManifestObject[], problems: ProblemLine[]): void {
-  if (isMisread(written)) {
-    problems.push(`${file}:1:1: not text in UTF-8 or UTF-16; save the file with the encoding UTF-8`);
-    return;
-  }
-  const text = unifyLineEnds(written);
-  const lineCounter = new LineCounter();
-  const at = (offset: number): Position => {
-    const { line, col } = lineCounter.linePos(offset);
-    return { file, line: Math.max(1, line), column: Math.max(1, col) };
-  };
-  const documents = parseAllDocuments(text, { lineCounter, prettyErrors: false });
-  if ("empty" in documents) return;
-  const copied = documents.some(({ errors }) => errors.length > 0) ? copiedPart(text) : null;
-  if (copied !== null) {
-    problems.push(`${formatPosition(at(copied.offset))}: ${copied.cause}`);
-    return;
-  }
-  for (const document of documents) {
-    // Errors after the first one of a document are mostly its consequences.
-    const [first] = document.errors;
-    for (const error of document.errors) {
-      if (error !== first && error.code !== "DUPLICATE_KEY") continue;
-      const { offset, message } = syntaxProblem(error, document, text, isJson(file, text));
-      problems.push(`${formatPosition(at(offset))}: ${message}`);
-    }
-    if (document.errors.length > 0 || document.contents === null) continue;
-    let value: unknown;
-    try {
-      value = document.toJS({ maxAliasCount: 100 });
-    } catch (caught) {
-      const reference = unknownReference(document);
-      const message = caught instanceof Error ? caught.message : String(caught);
-      problems.push(
-        reference === null
-          ? `${formatPosition(at(document.range[0]))}: ${message}`
-          : `${formatPosition(at(reference))}: "*" begins a reference in YAML; put the value in quotes`,
-      );
+export function parseManifest(
+  file: string,
+  written: string,
+  objects: ManifestObject[],
+  problems: ProblemLine[],
+  { objectsMax = Infinity, budget = { values: VALUES_MAX }, hasLists = true }: ParseOptions = {},
+): void {
+  for (const read of readDocuments(written, { isJson: /\.jsonl?$/.test(file), splitsArrays: hasLists, budget })) {
+    if (objects.length > objectsMax || problems.length >= PROBLEMS_MAX) return;
+    if ("message" in read) {
+      problems.push(`${formatPosition({ file, ...read })}: ${read.message}`);
       continue;
     }
-    if (value === null) continue; // the document has only comments
-    const source = (prefix: readonly PathKey[]): Source => ({
-      position: (path, isName) => at(offsetOf(document, [...prefix, ...parsePath(path)], isName === true)),
-      written: (path) => {
-        const node: unknown = document.getIn([...prefix, ...parsePath(path)], true);
-        return isScalar(node) ? (node.source ?? null) : null;
-      },
-    });
-    if (!isList(value)) {
-      objects.push({ value, source: source([]) });
-      continue;
+    const { value } = read;
+    const add = (item: unknown, prefix: readonly PathKey[]): void => {
+      const source = sourceOf(file, read, prefix);
+      if (sizeOf(item) <= OBJECT_VALUES_MAX) objects.push({ value: item, source });
+      else problems.push(`${formatPosition(source.position(""))}: more than ${OBJECT_VALUES_MAX} values in one object`);
+    };
+    if (hasLists && Array.isArray(value)) value.forEach((item, at) => add(item, [at]));
+    else if (!hasLists || !isList(value)) add(value, []);
+    else if (Array.isArray(value["items"])) value["items"].forEach((item, at) => add(item, ["items", at]));
+    else {
+      const problem = { path: "items", message: `${show(value["items"])} is not a list of objects` };
+      problems.push(problemLine(sourceOf(file, read, []), problem));
     }
-    if (Array.isArray(value["items"]))
-      value["items"].forEach((item: unknown, position) =>
-        objects.push({ value: item, source: source(["items", position]) }),
-      );
-    else
-      problems.push(
-        problemLine(source([]), { path: "items", message: `${show(value["items"])} is not a list of objects` }),
-      );
   }
 }
+
+const sourceOf = (file: string, document: ReadDocument, prefix: readonly PathKey[]): Source => ({
+  position: (path, isName) => ({ file, ...document.place([...prefix, ...parsePath(path)], isName === true) }),
+  written: (path) => document.written([...prefix, ...parsePath(path)]),
+});
+
+const sizeOf = (value: unknown): number =>
+  typeof value === "object" && value !== null
+    ? Object.values(value).reduce((sum: number, part) => sum + sizeOf(part), 1)
+    : 1;
 
 function isList(value: unknown): value is Record<string, unknown> {
   return (
@@ -175,66 +150,21 @@ function isList(value: unknown): value is Record<string, unknown> {
   );
 }
 
-/**
- * Finds characters that come along when text is copied from a web page or a chat; null: none. YAML's own messages
- * would name another place.
- */
-function copiedPart(text: string): { readonly offset: number; readonly cause: string } | null {
-  const fence = /^[ \t]*```/m.exec(text);
-  if (fence !== null) return { offset: fence.index, cause: "``` is not YAML; remove the lines with it" };
-  const space = /^[^#\n]*?[:-]\u00a0/m.exec(text);
-  if (space === null) return null;
-  return { offset: space.index + space[0].length - 1, cause: "a no-break space; type a normal one instead" };
-}
-
-/** JSON is parsed as YAML, but messages about a JSON file should say JSON. */
-const isJson = (file: string, text: string): boolean => file.endsWith(".json") || /^\s*[{[]/.test(text);
-
-/**
- * Follows `keys` as far as nodes exist. Where a key is missing, it returns the position of the mapping that lacks it.
- */
-function offsetOf(document: Document.Parsed, keys: readonly PathKey[], wantsName: boolean): number {
-  let node: Node | null = document.contents;
-  let offset = startOf(node) ?? document.range[0];
-  for (const [depth, key] of keys.entries()) {
-    if (isAlias(node)) node = node.resolve(document) ?? null;
-    if (isMap(node)) {
-      const pair: Pair | undefined = node.items.find(
-        (item) => (isScalar(item.key) ? String(item.key.value) : String(item.key)) === String(key),
-      );
-      if (pair === undefined) return offset;
-      const value = pair.value as Node | null;
-      const nameAt = startOf(pair.key as Node | null) ?? offset;
-      // For a mapping or list below its key, point to the key.
-      const isBlock = isCollection(value) && value.flow !== true;
-      offset = isBlock || (wantsName && depth === keys.length - 1) ? nameAt : (startOf(value) ?? nameAt);
-      node = value;
-    } else if (isSeq(node)) {
-      const item: unknown = node.items[Number(key)];
-      if (item === undefined) return offset;
-      node = item as Node;
-      offset = startOf(node) ?? offset;
-    } else return offset;
-  }
-  return offset;
-}
-
-const startOf = (node: Node | null | undefined): number | null => node?.range?.[0] ?? null;
-
 export interface CheckedManifests {
   readonly objects: readonly { readonly object: ApplyObject; readonly source: Source }[];
   readonly problems: readonly ProblemLine[];
 }
 
-/** Validates all documents without a server. Returns all problems in the order of the files. */
+/** Validates all documents without a server. Returns the problems in the order of the files. */
 export function checkManifests(objects: readonly ManifestObject[], tenant: string | null): CheckedManifests {
   const checked: { readonly object: ApplyObject; readonly source: Source }[] = [];
   const problems: ProblemLine[] = [];
   const seen = new Map<string, Source>();
   for (const { value, source } of objects) {
+    if (problems.length >= PROBLEMS_MAX) break;
     const result = validateDocument(inTenant(value, tenant));
     if ("problems" in result) {
-      problems.push(...result.problems.map((problem) => problemLine(source, problem)));
+      problems.push(...result.problems.slice(0, PROBLEMS_MAX).map((problem) => problemLine(source, problem)));
       continue;
     }
     const { ref } = result.ok;

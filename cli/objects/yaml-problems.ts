@@ -35,8 +35,6 @@ function yamlMessage({ code, message, pos }: YAMLError, text: string): string {
       ? `this ${unclosed} stands too far left; indent it more than the field that it ends`
       : `a ${unclosed} is missing before this line`;
   switch (code) {
-    case "DUPLICATE_KEY":
-      return "this field is written twice in one mapping; keep one";
     case "TAB_AS_INDENT":
       return "a tab at the start of a line; YAML is indented with spaces";
     case "BAD_INDENT":
@@ -69,15 +67,14 @@ function openQuote(document: Document, end: number): number | null {
   return start;
 }
 
-/** Offset of the first reference ("*name") to an anchor that does not exist; null: there is none. */
-export function unknownReference(document: Document): number | null {
-  let first: number | null = null;
-  visit(document, {
-    Alias: (_, node) => {
-      if (node.resolve(document) !== undefined) return undefined;
-      first = node.range?.[0] ?? null;
-      return visit.BREAK;
-    },
-  });
-  return first;
+/**
+ * Finds characters that come along when text is copied from a web page or a chat; null: none. YAML's own messages
+ * would name another place.
+ */
+export function copiedPart(text: string): SyntaxProblem | null {
+  const fence = /^[ \t]*```/m.exec(text);
+  if (fence !== null) return { offset: fence.index, message: "``` is not YAML; remove the lines with it" };
+  const space = /^[^#\n]*?[:-]\u00a0/m.exec(text);
+  if (space === null) return null;
+  return { offset: space.index + space[0].length - 1, message: "a no-break space; type a normal one instead" };
 }

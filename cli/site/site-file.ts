@@ -14,7 +14,7 @@ export type ReadSite = { readonly site: Site } | { readonly problems: readonly P
 export function readSite(file: string, text: string): ReadSite {
   const documents: ManifestObject[] = [];
   const problems: ProblemLine[] = [];
-  parseManifest(file, text, documents, problems);
+  parseManifest(file, text, documents, problems, { hasLists: false });
   if (problems.length > 0) return { problems };
   const [document, second] = documents;
   if (document === undefined) return { problems: [`${file}:1:1: empty; write clusterId and servers`] };

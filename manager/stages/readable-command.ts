@@ -34,5 +34,5 @@ export const COMMAND_BYTES_MAX = PAYLOAD_BYTES_MAX - 1_024;
 function tooLarge(bytes: number): AnantaError {
   const megabytes = (bytes / 1e6).toFixed(1);
   const message = `one request stores at most 2 MB, and this one has ${megabytes} MB; make several requests`;
-  return new AnantaError("INVALID_ARGUMENT", message);
+  return new AnantaError("INVALID_ARGUMENT", message, { byteCount: bytes });
 }

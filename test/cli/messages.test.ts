@@ -37,7 +37,10 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
     ["delete"],
   "empty: no .yaml, .yml or .json files in this folder": ["apply -f empty", { files }],
   "no objects in none.yaml": ["apply -f none.yaml", { files }],
-  "1001 objects; one apply takes at most 1000": ["apply -f many.yaml", { files: { "many.yaml": many } }],
+  "more than 1000 objects for one request; ananta apply --in-steps takes them in several": [
+    "apply -f many.yaml",
+    { files: { "many.yaml": many } },
+  ],
   'metadata.tenant: "default" is not the tenant given with --tenant, "bank"': [
     "apply -f own.yaml --tenant bank",
     { files: { "own.yaml": named().replace("name: web", "name: web, tenant: default") } },

@@ -111,6 +111,22 @@ describe("settings", () => {
     expect(lines.some((line) => line.startsWith("capacity.ranges: "))).toBe(true);
   });
 
+  it.each([
+    ['{\n"name": "a",\n}', ":2: this is not JSON: a comma after the last item; remove it"],
+    ['{\n"name": "a"\n"insecure": true}', ":3: this is not JSON: a comma or } is missing"],
+    ['{\n\n// the MUX\n"name": "a"}', ":3: this is not JSON: JSON has no comments; remove it"],
+    ['{\r\n"name": "C:\\data"}', ":2: this is not JSON: this text has no closing quote, or a backslash"],
+    ["{\nname: 'a'}", ":2: this is not JSON: a name in double quotes is missing"],
+    ['{"name": "a"}\n}', ":2: this is not JSON: there is text after the end"],
+    ['{"name": "a",\n"capacity": {\n"ranges": 1,\n"rules": "many"}}', "mux.json:4)"],
+    ['{"name": "a",\n"capacity": {\n"ranges": 1}}', "mux.json:2)"],
+    ['{"name": "a",\n\n"nme": 1}', "did you mean name? ("],
+  ])("name the line of the mistake in %j", async (text, expected) => {
+    const said = refusal(["--config", await file(text)]);
+    expect(said).toContain(expected);
+    expect(said).toMatch(/mux\.json:[2-4]/);
+  });
+
   it("are read from a file with a byte order mark", async () => {
     const argv = ["--config", await file('\ufeff{"name": "mux-7"}\r\n')];
     expect(readSettings(schema, { argv, env: {} }).name).toBe("mux-7");

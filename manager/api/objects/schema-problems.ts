@@ -59,10 +59,19 @@ function placeOf(value: unknown, keys: readonly PropertyKey[]): readonly number[
       current = Array.isArray(current) ? current[key] : undefined;
       return key;
     }
-    const position = isMapping(current) ? Object.keys(current).indexOf(String(key)) : -1;
+    const position = isMapping(current) ? positionsIn(current).get(String(key)) : undefined;
     current = isMapping(current) ? current[String(key)] : undefined;
-    return position < 0 ? Number.MAX_SAFE_INTEGER : position;
+    return position ?? Number.MAX_SAFE_INTEGER;
   });
+}
+
+/** Kept for each mapping, because one with very many keys has a problem for each. */
+const knownPositions = new WeakMap<object, ReadonlyMap<string, number>>();
+
+function positionsIn(mapping: object): ReadonlyMap<string, number> {
+  const positions = knownPositions.get(mapping) ?? new Map(Object.keys(mapping).map((key, at) => [key, at]));
+  knownPositions.set(mapping, positions);
+  return positions;
 }
 
 function comparePlaces(a: readonly number[], b: readonly number[]): number {

@@ -3,7 +3,14 @@
  * right.
  */
 import { z } from "zod";
-import { formatIpv6, parseIpv4, parseIpv6, unusableAddress } from "../../../core/address.js";
+import {
+  formatIpv6,
+  mappedIpv4,
+  parseIpAddress,
+  parseIpv4,
+  parseIpv6,
+  unusableAddress,
+} from "../../../core/address.js";
 import { formatPrefix, parsePrefix } from "../../../core/prefix.js";
 import { nearest } from "../../../core/nearest.js";
 import { parsePorts } from "../../state/snat/port-text.js";
@@ -56,11 +63,11 @@ export function ipAddress(example: string) {
   const right = `write it as in ${example} or 2001:db8::10`;
   const say: Say = (input) => {
     if (typeof input === "string") {
-      const why = unusableAddress(input);
+      const mapped = mappedIpv4(input);
+      const why = unusableAddress(mapped ?? input);
       if (why !== null) return `${input} is ${why}; use a unicast address, as in ${example}`;
-      const groups = input.includes(":") ? parseIpv6(input) : null;
-      if (groups !== null && formatIpv6(groups) !== input)
-        return `${show(input)} is not in canonical form; write ${formatIpv6(groups)}`;
+      const canonical = mapped ?? parseIpAddress(input) ?? input;
+      if (canonical !== input) return `${show(input)} is not in canonical form; write ${canonical}`;
     }
     return `${show(input)} is not an IP address; ${right}`;
   };
@@ -126,7 +133,7 @@ const LABEL_KEY = /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z
 const LABEL_VALUE = /^([A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?)?$/;
 
 const labelText = error((input) => {
-  if (typeof input === "number" || typeof input === "boolean")
+  if ((typeof input === "number" || typeof input === "boolean") && LABEL_VALUE.test(String(input)))
     return `${String(input)} is a ${typeof input}, and labels are text; write "${String(input)}" in quotes`;
   return `${show(input)} is not a label value; use at most 63 of A-Z, a-z, 0-9, "-", "_", "."`;
 }, 'write "" for an empty label');

@@ -47,7 +47,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
   const contextOptions: SecureContextOptions = {
     cert: texts.certificate,
     key: texts.key,
-    ca: authorities.map((authority) => asTrustAnchor(authority, authorities)),
+    ca: authorities.map((authority) => asTrustAnchor(authority, authorities)).join(""),
     minVersion: "TLSv1.3",
     ecdhCurve: CURVES,
     ciphers: CIPHERS,
