@@ -21,7 +21,7 @@ it("an agent reports at once when it cannot forward and when it can again, and n
   const { clock } = virtualTime();
   const manager = new PortReports(clock);
   const agent = new AgentReports(
-    { clock, certificateExpiresAtMs: () => 0 },
+    { clock, certificateExpiresAtMs: () => 0, certificateLifetimeMs: () => 0 },
     { portsInUse: () => [], withoutPorts: () => [], otherRegionBytes: () => [] },
   );
   const heard: string[] = [];
