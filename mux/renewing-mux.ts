@@ -18,9 +18,11 @@ import type { Mux, MuxStatus, ReplaceableMux } from "./mux.js";
 
 /** Delay in ms between a change of the network and the look at it. It joins the steps of one change. */
 const SETTLE_MS = 100;
+/** Time in ms for which a change waits for an IPv6 address that is gone. Both addresses usually change together. */
+const PAIR_MS = 600;
 
 export interface Renewal {
-  readonly create: (config: MuxConfig) => ReplaceableMux;
+  readonly first: ReplaceableMux;
   /** Returns the configuration that a start would get now. Throws an `AnantaError` if it would be refused. */
   readonly resolve: () => MuxConfig;
   readonly network: Pick<HostNetwork, "view" | "watch">;
@@ -28,17 +30,19 @@ export interface Renewal {
 
 export class RenewingMux implements Mux {
   readonly #env: Pick<Env, "clock" | "log">;
-  readonly #renewal: Renewal;
+  readonly #renewal: Omit<Renewal, "first">;
   #config: MuxConfig;
   #mux: ReplaceableMux;
   #timer: Timer | null = null;
+  /** Time in ms until which a configuration without IPv6 waits; null: none does. */
+  #pairUntilMs: number | null = null;
   #unwatch: (() => void) | null = null;
 
-  constructor(env: Pick<Env, "clock" | "log">, config: MuxConfig, renewal: Renewal) {
+  constructor(env: Pick<Env, "clock" | "log">, config: MuxConfig, { first, ...renewal }: Renewal) {
     this.#env = env;
     this.#renewal = renewal;
     this.#config = config;
-    this.#mux = renewal.create(config);
+    this.#mux = first;
   }
 
   get dataplane(): MuxDataplane {
@@ -71,12 +75,23 @@ export class RenewingMux implements Mux {
   /** A successor that cannot be created or started ends the process. */
   #look(): void {
     const config = hasSuccessor(this.#config, this.#renewal.network.view) ? this.#resolve() : null;
-    if (config === null || isDeepStrictEqual(identityOf(config), identityOf(this.#config))) return;
+    if (config === null || isDeepStrictEqual(identityOf(config), identityOf(this.#config))) {
+      this.#pairUntilMs = null;
+      return;
+    }
+    const nowMs = this.#env.clock.nowMs();
+    this.#pairUntilMs ??= nowMs + PAIR_MS;
+    const losesIpv6 = config.addressIpv6 === null && this.#config.addressIpv6 !== null;
+    if (losesIpv6 && nowMs < this.#pairUntilMs) {
+      this.#lookSoon();
+      return;
+    }
+    this.#pairUntilMs = null;
     this.#env.log.warn("the server's addresses or router have changed; the MUX begins again", {
       from: identityOf(this.#config).join(" "),
       to: identityOf(config).join(" "),
     });
-    const successor = this.#renewal.create(config);
+    const successor = this.#mux.successor(config);
     this.#mux.abandon();
     this.#config = config;
     this.#mux = successor;

@@ -54,6 +54,12 @@ export const SHARED_LAYOUT = {
   failed: 48,
 } as const;
 
+/** Offset of `changes` in the struct `shared`, and of `epoch` in the struct `dip`. */
+const CHANGES_AT = 28;
+const DIP_EPOCH_AT = 16;
+/** Distance between the epochs of a predecessor and its successor. The former never counts that far in between. */
+const EPOCH_STEP = 2 ** 24;
+
 const FLOWS_MAX = 1_048_576;
 const FLOWS_MIN = 16_384;
 /** Memory in bytes for one known flow, both families together. The kernel allocates the whole table at once. */
@@ -76,6 +82,11 @@ export interface MuxProgramOptions {
   readonly memberCount: number;
   /** Maximum number of known flows per address family. Default: depends on the server's memory. */
   readonly flows?: number;
+  /**
+   * The programs of an earlier MUX of this process, with the same sizes. Their tables of known flows are used again,
+   * because creating them takes most of the time of a start. The flows in them are invalid.
+   */
+  readonly predecessor?: MuxProgram | undefined;
   /** For measurements, see `measure.h`. */
   readonly isMeasured?: boolean;
 }
@@ -124,6 +135,8 @@ export class MuxProgram {
     const word = (at: number): number => ownIpv6.getUint32(at * 4, true);
     const [vipBuckets, ruleBuckets] = [bucketsFor(vipCount), bucketsFor(ruleCount)];
     const young = Math.min(flows, YOUNG_FLOWS);
+    const { predecessor } = options;
+    const inherited = predecessor === undefined ? [] : ["flows4", "flows6"];
     this.object = new BpfObject(
       PROGRAM,
       Uint32Array.of(
@@ -131,15 +144,14 @@ export class MuxProgram {
         ...[vipCount, dipCount, entryCount - 1, vipBuckets - 1, ruleBuckets - 1, queueCount - 1],
         process.arch === "x64" ? 0 : 1,
       ),
-      new Map(),
+      new Map(inherited.map((name) => [name, predecessor!.object.map(name).fd])),
       {
         vips: vipCount * queueCount,
         dips: dipCount,
         routes: ROUTES,
         dip_traffic: dipCount * queueCount,
         entries: entryCount,
-        flows4: flows,
-        flows6: flows,
+        ...(predecessor === undefined ? { flows4: flows, flows6: flows } : {}),
         young4: young,
         young6: young,
         new_flows: queueCount * NEW_FLOWS,
@@ -168,6 +180,16 @@ export class MuxProgram {
     this.#flows = this.object.map("flows4");
     this.#flowsIpv6 = this.object.map("flows6");
     this.#listed = this.object.map("listed");
+    if (predecessor !== undefined) this.#outdate(predecessor);
+  }
+
+  /** Begins with epochs that no flow of the predecessor has. */
+  #outdate(predecessor: MuxProgram): void {
+    const advance = (to: DataView, from: DataView, at: number): void =>
+      to.setInt32(at, from.getInt32(at, true) + EPOCH_STEP, true);
+    advance(this.#shared, predecessor.#shared, CHANGES_AT);
+    const [dips, before] = [new DataView(this.dips), new DataView(predecessor.dips)];
+    for (let dip = 0; dip < this.dipCount; dip++) advance(dips, before, dip * BYTES.dip + DIP_EPOCH_AT);
   }
 
   /** Passes all packets to this VIP to the process. */

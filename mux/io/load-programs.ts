@@ -14,17 +14,20 @@ export interface LoadOptions {
   readonly layout: Pick<MuxLayout, "vips" | "dips" | "rules" | "pools" | "members" | "trustedFlows" | "untrustedFlows">;
   /** True if the kernel forwards known flows. */
   readonly fast: boolean;
+  /** See `MuxProgramOptions`. */
+  readonly predecessor?: MuxProgram | undefined;
 }
 
 /** Touches no interface. Throws FAILED_PRECONDITION if the kernel refuses a map or a program. */
 export function loadPrograms(
-  { address, addressIpv6, layout, fast }: LoadOptions,
+  { address, addressIpv6, layout, fast, predecessor }: LoadOptions,
   plan: IoPlan,
   hooks: HookKind,
 ): MuxProgram {
   const program = new MuxProgram({
     address,
     addressIpv6,
+    predecessor,
     queueCount: processorCount(),
     vipCount: layout.vips,
     dipCount: layout.dips,

@@ -95,8 +95,9 @@ class KernelBench extends MuxBench {
   readonly program: MuxProgram;
   readonly items: readonly MuxItem[];
 
-  constructor(locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`) {
+  constructor(locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`, predecessor?: MuxProgram) {
     const program = new MuxProgram({
+      predecessor,
       address: MUX_ADDRESS as IpAddress,
       addressIpv6: MUX_IPV6,
       queueCount: 1,
@@ -173,6 +174,17 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     const other = Uint8Array.of(6, 5, 4, 3, 2, 1);
     const { packet } = runXdp(bench.program.object.program("take"), frame(SEGMENT, MUX_MAC, other));
     expect(packet.subarray(0, 12)).toEqual(Uint8Array.of(...ROUTER_MAC, ...MUX_MAC));
+  });
+
+  it("takes over the table of a predecessor, but none of its flows", () => {
+    const first = new KernelBench();
+    first.learn(SEGMENT);
+    expect(first.run(SEGMENT).verdict).toBe(XDP.tx);
+    bench = new KernelBench(ipv6Locator, first.program);
+    first.program.object.close();
+    expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
+    const expected = bench.learn(SEGMENT);
+    expect(bench.run(SEGMENT).packet).toEqual(frame(expected, ROUTER_MAC, MUX_MAC));
   });
 
   it("divides connections among next hops by their weights", () => {

@@ -35,7 +35,10 @@ function viewOf({ addresses, routers }: Server): NetworkView {
 }
 
 /** Starts a MUX on the first server, and returns what happens to it and its successors during the changes. */
-async function story(changes: readonly Partial<Server>[], routes: object = BGP): Promise<readonly string[]> {
+async function story(
+  changes: readonly (Partial<Server> & { readonly forMs?: number })[],
+  routes: object = BGP,
+): Promise<readonly string[]> {
   const { time, clock } = virtualTime();
   const events: string[] = [];
   const io = { kind: "xdp", interface: "eth0" };
@@ -54,18 +57,28 @@ async function story(changes: readonly Partial<Server>[], routes: object = BGP):
       .filter(Boolean)
       .join(" ");
     const start = (): Promise<void> => Promise.resolve(void events.push(`start ${name}`));
-    return { start, abandon: () => void events.push("end") } as ReplaceableMux;
+    return { start, successor: create, abandon: () => void events.push("end") } as ReplaceableMux;
   };
-  await new RenewingMux({ clock, log: silentLog }, resolve(), { create, resolve, network }).start();
+  await new RenewingMux({ clock, log: silentLog }, resolve(), { first: create(resolve()), resolve, network }).start();
   for (const change of changes) {
     network.view = viewOf({ ...FIRST, ...change });
     changed();
-    await time.advance(1_000);
+    await time.advance(change.forMs ?? 1_000);
   }
   return events.slice(1);
 }
 
 describe("a MUX", () => {
+  it("waits a moment for the IPv6 address that belongs to a new IPv4 address, and then goes on without", async () => {
+    const events = await story([
+      { addresses: ["10.0.0.11", "fd00::11"] },
+      { addresses: ["10.0.0.21"], forMs: 300 },
+      { addresses: ["10.0.0.21", "fd00::21"] },
+      { addresses: ["10.0.0.31"] },
+    ]);
+    expect(events.slice(2)).toEqual(["end", "start 10.0.0.21 fd00::21 10.0.0.1", "end", "start 10.0.0.31 10.0.0.1"]);
+  });
+
   it.each([
     ["an IPv6 address comes late", [{ addresses: ["10.0.0.11", "fd00::11"] }], "10.0.0.11 fd00::11 10.0.0.1"],
     ["its address is replaced", [{ addresses: [], routers: [] }, { addresses: ["10.0.0.21"] }], "10.0.0.21 10.0.0.1"],
