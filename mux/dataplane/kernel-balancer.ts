@@ -37,6 +37,7 @@ interface PlacedPool {
 }
 
 export class KernelBalancer {
+  readonly #ordered: KernelMemory["ordered"];
   readonly #shared: Int32Array;
   readonly #vips: Int32Array;
   readonly #rules: Int32Array;
@@ -53,7 +54,8 @@ export class KernelBalancer {
   #hasKey = false;
   #isPaused = false;
 
-  constructor({ shared, vipBuckets, ruleBuckets, pools, maglev }: KernelMemory) {
+  constructor({ shared, vipBuckets, ruleBuckets, pools, maglev, ordered }: KernelMemory) {
+    this.#ordered = ordered;
     this.#shared = new Int32Array(shared);
     this.#vips = new Int32Array(vipBuckets);
     this.#rules = new Int32Array(ruleBuckets);
@@ -86,7 +88,7 @@ export class KernelBalancer {
     words[at + VIP.id] = 0;
     words.set(address, at + VIP.address);
     words[at + VIP.vip] = slot;
-    Atomics.store(words, at + VIP.id, vipId);
+    this.#ordered.store(words, at + VIP.id, vipId);
   }
 
   removeVip(address: AddressWords): void {
@@ -111,7 +113,7 @@ export class KernelBalancer {
     words[at + RULE.vip_id] = item.vipId;
     words[at + RULE.pool] = pool.index;
     words[at + RULE.distribution] = item.distribution ?? 0;
-    Atomics.store(words, at + RULE.service, serviceOf(item));
+    this.#ordered.store(words, at + RULE.service, serviceOf(item));
   }
 
   removeRule(item: Pick<MuxRuleItem, "vipId" | "protocol" | "port">): void {
@@ -147,7 +149,7 @@ export class KernelBalancer {
     const maglev = this.#maglev;
     for (let slot = 0; slot < placed.size; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
     this.#pools[at + POOL.first] = placed.first;
-    Atomics.store(this.#pools, at + POOL.slots, placed.size);
+    this.#ordered.store(this.#pools, at + POOL.slots, placed.size);
   }
 
   removePool(poolId: number): void {
@@ -198,7 +200,7 @@ export class KernelBalancer {
   }
 
   #update(): void {
-    Atomics.store(this.#shared, SHARED.balances, this.#hasKey && !this.#isPaused ? 1 : 0);
+    this.#ordered.store(this.#shared, SHARED.balances, this.#hasKey && !this.#isPaused ? 1 : 0);
   }
 }
 

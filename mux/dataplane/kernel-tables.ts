@@ -185,7 +185,8 @@ export class KernelTables {
   /** Makes the program compare the epochs of each flow with its next packet. */
   #changed(): void {
     const next = (this.#shared[SHARED.changes]! + 1) | 0;
-    this.memory.ordered.store(this.#shared, SHARED.changes, next === 0 ? 1 : next); // after the change itself, on every processor
+    // The program must see this after the change itself, on every processor.
+    this.memory.ordered.store(this.#shared, SHARED.changes, next === 0 ? 1 : next);
   }
 
   /** Applies path MTUs to what the kernel forwards to a DIP. */
