@@ -42,7 +42,7 @@ export function vipHealth(vip: VipObject, state: Facts): VipHealth {
   const { tenant } = vip.ref;
   const names = [...new Set((vip.active ?? vip.spec).rules.map(({ pool }) => pool))].sort();
   const pools = names.map((name): PoolHealth => {
-    const items = state.muxItemsOf({ kind: "BackendPool", tenant, name });
+    const items = state.muxItemsOf({ kind: "BackendPool", tenant, name }, "health");
     const pool = items.find((item): item is MuxPoolItem => item.kind === "pool");
     const members = pool?.members ?? [];
     const lastChanges = members

@@ -153,10 +153,10 @@ export function createStateMachine(): InspectableStateMachine {
     tenantsAt: (address) =>
       state.dips.withAddress(address).flatMap((dip) => (dip.hostId !== null || dip.pools.size > 0 ? [dip.tenant] : [])),
     dipAtLocator: (locator) => state.dips.atLocator(locator),
-    muxItemsOf: (ref) => {
+    muxItemsOf: (ref, view) => {
       const object = state.objects.get(ref);
       if (object === null) return [];
-      return isVip(object) ? vipItems(state, object) : isPool(object) ? poolItems(state, object) : [];
+      return isVip(object) ? vipItems(state, object) : isPool(object) ? poolItems(state, object, view) : [];
     },
     objectsOfMuxKeys: (keys) => objectsOfMuxKeys(state, keys),
     memberHealth: (pool, dip) => state.health.get(pool, dip),

@@ -19,6 +19,7 @@ import type { Fence } from "./state.js";
 import type { ViewCapture } from "./views/view-capture.js";
 import type { EndpointHealth } from "./regions/endpoint-health.js";
 import type { GlobalEndpointObject, VipObject } from "./vip-map.js";
+import type { PoolView } from "./views/item-sources.js";
 import type { OverloadBackoff } from "./overload-backoff.js";
 import type { Withdrawal } from "./withdrawals.js";
 
@@ -114,7 +115,7 @@ export interface StateMachine {
   tenantsAt(address: IpAddress): readonly string[];
   dipAtLocator(locator: IpAddress): PlacedDip | null;
   /** Rows of a Vip or BackendPool in the MUX view, without port ranges. Empty before its first activation. */
-  muxItemsOf(ref: ObjectRef): readonly MuxItem[];
+  muxItemsOf(ref: ObjectRef, view?: PoolView): readonly MuxItem[];
   /**
    * Vips and BackendPools that the given rows of the MUX view belong to, and MirrorSessions of their DIPs. Each occurs
    * once; removed objects are left out.

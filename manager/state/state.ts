@@ -112,7 +112,12 @@ export function createState(): State {
     sessions: new Sessions(images),
     ...parts,
     outbound,
-    projection: new Projection({ ...parts, featureLevel: () => state.featureLevel }),
+    projection: new Projection({
+      ...parts,
+      get featureLevel() {
+        return state.featureLevel;
+      },
+    }),
   };
   return state;
 }

@@ -213,7 +213,7 @@ function vipService(vip: VipObject, state: StateMachine): readonly Condition[] {
   if (rules.length === 0) return [];
   const takesFlows = (name: string): boolean =>
     state
-      .muxItemsOf({ kind: "BackendPool", tenant, name })
+      .muxItemsOf({ kind: "BackendPool", tenant, name }, "health")
       .some((item) => item.kind === "pool" && servingMembers(item).length > 0);
   const idle = [...new Set(rules.map(({ pool }) => pool))].filter((name) => !takesFlows(name));
   if (idle.length === 0) return [holds("Serving")];

@@ -9,6 +9,7 @@ import type { CommandResult } from "../commands/results.js";
 import { forgetFencedHosts, forgetFormerMuxes } from "./forget.js";
 import { ANY_SHARE_LEVEL, putHost } from "./health.js";
 import { orphanAll } from "./orphans.js";
+import { LAST_RESORT_LEVEL } from "../views/item-sources.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /** Sets the identity of the site. Only the first command counts, because a second leader may have proposed it too. */
@@ -34,6 +35,8 @@ export function raiseLevel(context: ApplyContext, { level }: RaiseLevelCommand):
     for (const host of state.hosts.all())
       if (host.isExpired && host.silentSinceMs === undefined)
         putHost(state, { ...host, silentSinceMs: context.wallMs });
+  if (before < LAST_RESORT_LEVEL && state.featureLevel >= LAST_RESORT_LEVEL)
+    for (const host of state.hosts.all()) if (host.isExpired) putHost(state, host); // derives its pools again
   if (before < FORGETTING_LEVEL && state.featureLevel >= FORGETTING_LEVEL) {
     for (const dip of state.dips.all()) if (dip.hostId === null) orphanAll(context, dip);
     forgetFencedHosts(state);

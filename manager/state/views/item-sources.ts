@@ -18,6 +18,7 @@ import {
   type MuxPoolItem,
   type MuxPoolMember,
 } from "../../../dataplane/mux-items.js";
+import { servingMembers } from "../../../dataplane/serving-members.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
@@ -34,6 +35,7 @@ import type { Withdrawals } from "../withdrawals.js";
 
 /** Parts of the state from which items are derived. */
 export interface ItemSources {
+  readonly featureLevel: number;
   readonly objects: VipMap;
   readonly dips: DipTable;
   readonly hosts: HostTable;
@@ -113,19 +115,35 @@ export const DISTRIBUTIONS = {
   clientIp: DISTRIBUTION_CLIENT,
 } as const;
 
-/** Row of a pool as MUXes use it. */
-export function poolItems(sources: ItemSources, pool: PoolObject): readonly MuxItem[] {
-  return pool.active === null ? [] : [poolItem(sources, pool, pool.active)];
+/** First feature level at which silent hosts cannot empty a pool. */
+export const LAST_RESORT_LEVEL = 6;
+
+/** "in-force": as MUXes use it. "health": members of silent hosts are out, even if they are the last resort. */
+export type PoolView = "in-force" | "health";
+
+/** Row of a pool. */
+export function poolItems(sources: ItemSources, pool: PoolObject, view: PoolView = "in-force"): readonly MuxItem[] {
+  if (pool.active === null) return [];
+  return [view === "health" ? buildPoolItem(sources, pool, pool.active, true) : poolItem(sources, pool, pool.active)];
 }
 
 /**
  * Row for one version of the pool. Members without a host are left out, because no packet could reach them. Former
  * members that drain are included without weight, as backups, so that they do not count as primaries.
+ * If silence alone would leave no member for new flows, it is ignored: the hosts may be merely busy.
  */
-export function poolItem(
+export function poolItem(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec): MuxPoolItem {
+  const item = buildPoolItem(sources, pool, spec, true);
+  if (sources.featureLevel < LAST_RESORT_LEVEL || servingMembers(item).length > 0) return item;
+  const lastResort = buildPoolItem(sources, pool, spec, false);
+  return servingMembers(lastResort).length > 0 ? lastResort : item;
+}
+
+function buildPoolItem(
   { dips, hosts, health, drains }: ItemSources,
   { poolId, ref }: PoolObject,
   spec: BackendPoolSpec,
+  heedsSilence: boolean,
 ): MuxPoolItem {
   const members: MuxPoolMember[] = [];
   const records = dips.mustAll(ref.tenant, spec.members);
@@ -136,11 +154,11 @@ export function poolItem(
     const isDown =
       // With `failOpen`, members that are down get flows when none is up. A silent host must not, so there it counts as
       // draining.
-      (silentSinceMs !== undefined && spec.allDown !== "failOpen") ||
+      (heedsSilence && silentSinceMs !== undefined && spec.allDown !== "failOpen") ||
       member.adminState === "down" ||
       (member.adminState === "none" && spec.probe !== null && health.isDown(poolId, dipId));
     const drain = member.weight === 0 ? drains.get(poolId, dipId) : null;
-    const mayEnd = isExpired || hostDrain !== undefined || drain !== null;
+    const mayEnd = (heedsSilence && isExpired) || hostDrain !== undefined || drain !== null;
     const state = drain?.isOver === true ? MEMBER_ENDED : isDown ? MEMBER_DOWN : mayEnd ? MEMBER_DRAINING : MEMBER_UP;
     const plain = { dipId, weight: member.weight };
     if (state === MEMBER_UP && member.role !== "backup") members.push(plain);

@@ -53,7 +53,6 @@ const DIPS_PER_STEP = 16;
 
 export interface ProjectionSources extends ItemSources {
   readonly muxes: MuxPool;
-  readonly featureLevel: () => number;
   readonly tables: TableReadings;
 }
 
@@ -338,7 +337,7 @@ export class Projection {
     this.muxesAreDirty = false;
     const { muxes, dips, featureLevel } = this.sources;
     this.mux.replaceGroup("mux", muxItems(muxes.all()));
-    this.common.replaceGroup("mux", hostMuxItems(muxes, dips, featureLevel()));
+    this.common.replaceGroup("mux", hostMuxItems(muxes, dips, featureLevel));
   }
 
   private flushVip(id: VipId): void {

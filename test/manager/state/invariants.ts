@@ -352,8 +352,8 @@ export function assertSessions({ sessions, time }: State): void {
  * Checks the sets of a pool: the serving ones come first, each occurs once, and their number is limited (T1, T2). Also
  * checks the index of slot owners.
  */
-export function assertTables({ objects, dips, hosts, health, withdrawals, drains, snat, tables }: State): void {
-  const sources = { objects, dips, hosts, health, withdrawals, drains, snat };
+export function assertTables(state: State): void {
+  const { objects, dips, tables } = state;
   const poolsByDip = new Map<DipId, Set<PoolId>>();
   for (const { poolId, nextRevision, tables: noted } of tables.all()) {
     const pool = objects.poolById(poolId);
@@ -377,7 +377,7 @@ export function assertTables({ objects, dips, hosts, health, withdrawals, drains
     holds(new Set(texts).size === texts.length, () => `pool ${poolId} lists a set once`);
   }
   for (const pool of objects.allPools()) {
-    const serving = servingSets(sources, pool).filter((set) => set.length > 0);
+    const serving = servingSets(state, pool).filter((set) => set.length > 0);
     const front = [...new Set(serving.map((set) => JSON.stringify(set)))];
     const noted = tables.tablesOf(pool.poolId).map(({ members }) => JSON.stringify(members));
     holds(
@@ -415,7 +415,7 @@ const sorted = <Id extends number>(ids: Iterable<Id>): readonly Id[] => [...ids]
 
 /** Checks that the incrementally updated views equal views computed from scratch. */
 export function assertProjection(state: State): void {
-  const fresh = new Projection({ ...state, featureLevel: () => state.featureLevel });
+  const fresh = new Projection({ ...state });
   const steps = fresh.rebuild(state.site);
   while (steps.next().done !== true) continue;
   const mux = new Map([...fresh.muxItems()].map((item) => [muxItemKey(item), item]));

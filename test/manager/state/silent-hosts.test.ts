@@ -69,6 +69,24 @@ describe("a silent host", () => {
     expect(states(site)).toEqual([MEMBER_DRAINING, MEMBER_DRAINING]);
   });
 
+  test("keeps the flows of a pool that has no other member, from feature level 6 on", () => {
+    const site = smallSite();
+    raise(site);
+    site.ok("none", expire(site, "host-1"));
+    site.ok("none", { kind: "raise-level", level: 6 });
+    expect(states(site)).toEqual([undefined, undefined]);
+    const [forDns] = site.machine.muxItemsOf({ kind: "BackendPool", tenant: "default", name: "web" }, "health");
+    expect(forDns).toMatchObject({ members: [{ state: MEMBER_DOWN }, { state: MEMBER_DOWN }] });
+    expect([...copyOf(site).muxItems()]).toContainEqual(poolItem(site));
+    site.register("host-2", ["10.0.1.2"]);
+    site.configure(pool("web", ["10.0.0.1", "10.0.0.2", "10.0.1.2"]));
+    expect(states(site)).toEqual([MEMBER_DOWN, MEMBER_DOWN, undefined]);
+    site.ok("none", expire(site, "host-2"));
+    expect(states(site)).toEqual([undefined, undefined, undefined]);
+    site.ok("none", renew(site, "host-1"));
+    expect(states(site)).toEqual([undefined, undefined, MEMBER_DOWN]);
+  });
+
   test("has equal records after the level is raised, whether the state came from a snapshot or from the log", () => {
     const site = smallSite();
     site.ok("none", expire(site, "host-1"));
