@@ -21,8 +21,8 @@ export class HostTunnel {
   #working = 0;
   /** By format: number of answers in the other format to twins, since the last answer in this one. */
   readonly #missed = { [IP_IN_IP]: 0, [GRE_IN_UDP]: 0 };
-  /** One bit for each of the newest probes, bit 0 for the last one; 1: it had a twin. */
-  #twins = 0;
+  /** One bit for each of the newest probes, bit 0 for the last one; 1: it had a twin, and neither has been answered. */
+  #openTwins = 0;
 
   /** Null: the host has never answered. */
   get formats(): TunnelFormats | null {
@@ -44,7 +44,7 @@ export class HostTunnel {
   }
 
   probed(hasTwin: boolean): void {
-    this.#twins = (this.#twins << 1) | (hasTwin ? 1 : 0);
+    this.#openTwins = (this.#openTwins << 1) | (hasTwin ? 1 : 0);
   }
 
   /** `age`: number of probes that were sent after the answered one. */
@@ -52,7 +52,9 @@ export class HostTunnel {
     const other = otherFormat(format);
     this.#working |= format;
     this.#missed[format] = 0;
-    if (age < REMEMBERED && ((this.#twins >>> age) & 1) === 1 && !this.lacks(other)) this.#missed[other]++;
+    const bit = age < REMEMBERED ? 1 << age : 0;
+    if ((this.#openTwins & bit) !== 0 && !this.lacks(other)) this.#missed[other]++; // until its own answer comes
+    this.#openTwins &= ~bit;
     if (this.lacks(other)) this.#working = format;
   }
 }
