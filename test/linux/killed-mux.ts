@@ -2,6 +2,6 @@
 import { spawn } from "node:child_process";
 import { MuxOnCable } from "./mux-on-cable.js";
 
-new MuxOnCable([], {}, process.argv[2] === "classic" ? "classic" : undefined);
+new MuxOnCable([], {}, process.env["HOOKS"] === "classic" ? "classic" : undefined);
 const heir = spawn("sleep", ["600"], { detached: true, stdio: "ignore" });
 process.stdout.write(`${heir.pid}\n`);

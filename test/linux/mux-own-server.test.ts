@@ -154,7 +154,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
 
   it("leaves classic filters without effect when it is killed, which --remove takes away", async () => {
     makeCable();
-    const child = spawn("node", ["--import", RUN_TS, KILLED_MUX, "classic"]);
+    const child = spawn("node", ["--import", RUN_TS, KILLED_MUX], { env: { ...process.env, HOOKS: "classic" } });
     const heir = await new Promise<string>((resolve) => child.stdout.once("data", (text) => resolve(String(text))));
     undo.push(() => process.kill(Number(heir)));
     const wire = closing(new Wire());
