@@ -60,7 +60,7 @@ static __noinline enum route_of_frame classify(struct __sk_buff *skb, const stru
 static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, const struct bridge *bridge) {
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
-  if (has_flag(&packet.source, MACHINE) && owner_of(skb, &packet) == OF_VIP) return UP_FROM_MACHINE;
+  if (has_flag(&packet.source, MACHINE) && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
   if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
   return BRIDGED;
 }

@@ -139,13 +139,13 @@ static __always_inline void note_delivered(const struct packet *packet) {
   else if (packet->protocol == IPPROTO_UDP && ways->way == DIRECT) ways->way = BY_VIP; // (W2)
 }
 
-// Ends the known flow of a connection. Its next packet to the VIP then goes to the agent, and is recorded.
-static __always_inline void forget(const struct connection *connection, __u32 interface) {
+// Returns the record of a connection's known flow; 0: it has none. `interface`: index in the keys of such flows.
+static __always_inline struct record *known(const struct connection *connection, __u32 interface) {
   struct flow_key key = { connection->dip, connection->remote, { { 0, 0, 0, interface } },
                           connection->dip_port, connection->remote_port, connection->protocol };
   struct flow *flow = bpf_map_lookup_elem(&flows, &key);
   struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
-  if (record && record->version == flow->version) record->version++;
+  return record && record->version == flow->version ? record : 0;
 }
 
 // True for packets that may begin a connection.
@@ -161,7 +161,8 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     if (ways) ways->asked = DIRECT; // (W1)
   } else if (ways) {
     if (!has_vip(ways)) return;
-    forget(&connection, interface);
+    struct record *record = known(&connection, interface);
+    if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
     ways->way = DIRECT; // (W2)
   } else if (bpf_map_lookup_elem(&outbound, &packet->destination) && !bpf_map_lookup_elem(&callers, &connection))
     note(&callers, &connection, DIRECT, 0);
@@ -181,7 +182,7 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct pac
   if (!parse(skb, error->transport + 8, &quoted)) return false;
   struct connection connection = received(&quoted);
   struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
-  return ways && has_vip(ways);
+  return ways && (has_vip(ways) || ways->asked == BY_VIP); // a firewall may reject the SYN
 }
 
 // True for datagrams of a MUX that shares the machine's address.
@@ -203,11 +204,15 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
 }
 
 // Decides about a packet that is no later fragment.
-static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet) {
+static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_MACHINE;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
   struct ways *ways = has_ports(packet) && !packet->is_syn ? bpf_map_lookup_elem(&connections, &connection) : 0;
+  if (!ways && has_ports(packet) && !packet->is_syn && known(&connection, interface)) {
+    note(&connections, &connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
+    return OF_VIP;
+  }
   if (!ways) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;
   if (packet->answers_syn && ways->asked) { // (W1)
     ways->way = ways->asked;
@@ -219,9 +224,9 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
 }
 
 // Decides about a packet of a machine. Later fragments follow their first one.
-static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct packet *packet) {
+static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_reserved(&packet->destination)) return OF_VIP;
-  enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet);
+  enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet, interface);
   if (!packet->is_fragment) return owner;
   struct fragment fragment = { packet->destination, packet->fragment_id };
   if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;

@@ -28,7 +28,7 @@ static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
 static __noinline enum owner classify(struct __sk_buff *skb) {
   struct packet packet;
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
-  return has_flag(&packet.source, SERVER) ? owner_of(skb, &packet) : OF_MACHINE;
+  return has_flag(&packet.source, SERVER) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
 }
 
 // Translates a packet of a known flow, and returns its action. `otherwise`: action for all other packets.

@@ -242,6 +242,16 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     expect(sends(error(datagram))).toBe("agent");
   });
 
+  it("go to the agent as a firewall's rejection of a SYN through a VIP", () => {
+    rules(false);
+    const { server, client } = FAMILIES[1]!;
+    const syn = tcp(client, port, server, 81, "SYN");
+    byVip(syn);
+    const ends = { source: addressWords(server)!, destination: addressWords(client)! };
+    const body = Uint8Array.of(1, 1, 0, 0, 0, 0, 0, 0, ...syn); // unreachable: administratively prohibited
+    expect(sends(buildIpv6Packet({ ...ends, protocol: PROTOCOL_ICMPV6, body }))).toBe("agent");
+  });
+
   it("go to the network as neighbour discovery, and as later fragments where the first one went", () => {
     rules(true);
     const [source, destination] = [addressWords("fd00:9::2")!, addressWords("2001:db8::9")!];
