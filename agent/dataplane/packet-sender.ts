@@ -28,6 +28,7 @@ import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
+import { raisedTtl } from "./shared-address.js";
 import { DONE, type Verdict } from "./verdict.js";
 
 export class PacketSender {
@@ -118,6 +119,7 @@ export class PacketSender {
       tos,
       mixWords(nat.dipPort(entry), nat.remotePort(entry), 0, 0),
     );
+    if (tables.isMux(locator)) tunnel.ttl = raisedTtl(tunnel.ttl);
     if (isIpv6Number(locator))
       tunnel.writeIpv6(view, at, addresses.words, addresses.wordsAt(locator), peers, peerAt, innerBytes);
     else tunnel.writeIpv4(view, at, locator, peers[peerAt + 3]!, innerBytes); // four words per entry

@@ -1,11 +1,12 @@
 // Second chance in situations with many packets (the packet fixtures test single ones): a restart, a flood, and the
 // counters.
 import { describe, expect, it } from "vitest";
-import type { DipId, IpAddress, LogIndex, PoolId, VipId } from "../../../core/brands.js";
+import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../../core/brands.js";
 import { createRandom } from "../../../core/random.js";
 import type { HostItem } from "../../../dataplane/host-items.js";
 import { PacketBatch } from "../../../dataplane/packet-batch.js";
 import { createAgentDataplane } from "../../../agent/dataplane/agent-dataplane.js";
+import { IPV4_TTL, writeIpv4Checksum } from "../../../packet/ipv4.js";
 import { batchOf, encapsulate, packetsOf, read, SEED, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, endpointItem, HOST, MUX, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 
@@ -25,6 +26,31 @@ const RULE: readonly HostItem[] = [
 /** DIP 1 now has the slots that DIP 9 had. */
 const ITEMS: readonly HostItem[] = [...HOST, ...RULE, ...owned(1, 9, FORMER), ...owned(2, 1, DIP)];
 const segment = (port: number): Uint8Array => tcp(`198.51.100.7:${port}`, `${VIP}:80`, "A");
+
+describe("servers that are MUX and DIP with one address", () => {
+  const alsoMux = (address: string): HostItem => ({ kind: "mux", muxId: 9 as MuxId, address: address as IpAddress });
+  /** Returns destination and TTL of what a host sends for a segment without a flow. */
+  const arrive = (shared: string, source: string, ttl: number): readonly (string | number)[] => {
+    const agent = createAgentDataplane({ random: createRandom(SEED), layout: SMALL_LAYOUT });
+    agent.tables.apply({ kind: "snapshot", items: [...ITEMS, alsoMux(shared)] }, 1 as LogIndex);
+    const batch = batchOf(encapsulate(segment(1_001), source, DIP));
+    batch.view.setUint8(IPV4_TTL, ttl);
+    writeIpv4Checksum(batch.view, 0, 20);
+    const out = new PacketBatch();
+    agent.processFromWire(batch, 0, out);
+    return packetsOf(out).flatMap((packet) => [read(packet).destination, packet[IPV4_TTL]!]);
+  };
+
+  it("mark the segments that they pass on", () => {
+    expect(arrive(DIP, MUX, 60)).toEqual([FORMER, 59 + 128]);
+  });
+
+  it("do not get back what their agent has passed on, unlike what their MUX has sent", () => {
+    expect(arrive(FORMER, FORMER, 60)).toEqual([FORMER, 59]);
+    expect(arrive(FORMER, FORMER, 60 + 128)[0]).toBe(DIP);
+    expect(arrive(FORMER, FORMER, 127), "its TTL is over").not.toContain(FORMER);
+  });
+});
 
 describe("a restarted host", () => {
   it("keeps its machine's flows, which it does not know, and passes packets on again when MUXes have dropped idle ones", () => {
