@@ -8,6 +8,7 @@ import {
   libraryFinding,
   mtuFinding,
   offloadFinding,
+  reversePathFinding,
   tunFinding,
   xdpProgramFinding,
 } from "../linux/check/checks.js";
@@ -33,7 +34,9 @@ export function serverUse(config: MuxConfig): ServerUse | null {
     judge: (server) => [
       ...checkServer(io, server),
       // The routes of VIPs lead to a tun device.
-      ...(routes.kind === "kernel" ? [tunFinding(server.facts), ipFinding(server.facts)] : []),
+      ...(routes.kind === "kernel"
+        ? [tunFinding(server.facts), ipFinding(server.facts), reversePathFinding(server.facts, io.interface)]
+        : []),
     ],
     async loadPrograms({ link, driver, facts }) {
       const { loadPrograms } = await import("./io/load-programs.js");

@@ -133,6 +133,22 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
   return ok("offloads", "no large receive offload");
 }
 
+/**
+ * For a MUX whose VIPs are routes of its own kernel. A strict reverse-path filter drops answers from a VIP that arrive at
+ * the interface, because the route to the VIP leads elsewhere.
+ */
+export function reversePathFinding({ sysctl }: ServerFacts, name: string): Finding {
+  const mode = Math.max(
+    ...["all", name].map((scope) => Number(sysctl(`net/ipv4/conf/${scope}/rp_filter`) ?? "0")), // the higher value applies
+  );
+  if (mode !== 1) return ok("rp_filter", "not strict");
+  return warning(
+    "rp_filter",
+    `strict on ${name}: programs on this server cannot call VIPs`,
+    `sysctl -w net.ipv4.conf.${name.replaceAll(".", "/")}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
+  );
+}
+
 export function forwardingFinding({ sysctl }: ServerFacts): Finding {
   return sysctl("net/ipv4/ip_forward") === "1"
     ? warning(

@@ -137,7 +137,6 @@ describe.runIf(isRoot)("--check and a start (needs root)", () => {
        ip link set ${UPLINK} ${mode} obj ${programFile("minimal.bpf.o")} sec xdp'`;
 
   it.each<Situation & { readonly what: string }>([
-    { what: "a strict rp_filter", role: "agent", script: "sysctl -w net.ipv4.conf.all.rp_filter=1" },
     { what: "another program in generic XDP", role: "mux", hook: "xdp", script: foreignXdp("xdpgeneric") },
     { what: "another program in native XDP", role: "mux", hook: "xdp", script: foreignXdp("xdpdrv") },
   ])("both refuse $what, and accept the server after the advice", async (situation) => {
@@ -147,6 +146,19 @@ describe.runIf(isRoot)("--check and a start (needs root)", () => {
     sh(obstacle?.mend ?? "false");
     expect(obstacles(await check(situation))).toEqual([]);
     await start(situation);
+  });
+
+  it("the advice of each warning ends that warning", async () => {
+    sh(`sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0/7.rp_filter=0 net.ipv4.ip_forward=1
+        ip link set ${UPLINK} mtu 1400`);
+    const warnings = async (): Promise<readonly Finding[]> =>
+      (await check({ role: "mux", settings: { routes: { kind: "kernel" } } })).filter(
+        ({ level }) => level === "warning",
+      );
+    const before = await warnings();
+    expect(before.map(({ name }) => name)).toEqual(["mtu", "forwarding", "rp_filter"]);
+    for (const { mend } of before) sh(mend ?? "false");
+    expect(await warnings()).toEqual([]);
   });
 
   it.each([
