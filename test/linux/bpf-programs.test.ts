@@ -32,16 +32,18 @@ it.each(programNames())("the programs of %s.bpf.o leave spare stack on the oldes
 
 // A constant removes code before the kernel verifies the rest, so that one value may pass and another fail.
 const isRoot = process.getuid?.() === 0;
-describe.skipIf(!isRoot)("the kernel accepts every program (needs root)", () => {
-  it.each(programNames())("%s, with each constant set alone, and left out alone", (name) => {
-    const { constants } = readBpfObject(objectOf(name));
-    const all = 2 ** constants.length - 1;
-    const alone = constants.map((_, index) => 1 << index);
-    for (const set of new Set([0, all, ...alone, ...alone.map((bit) => all ^ bit)])) {
+describe.skipIf(!isRoot).each(programNames())("the kernel accepts every program of %s (needs root)", (name) => {
+  const { constants } = readBpfObject(objectOf(name));
+  const all = 2 ** constants.length - 1;
+  const alone = constants.map((_, index) => 1 << index);
+  // Each constant is set alone, and left out alone.
+  it.each([...new Set([0, all, ...alone, ...alone.map((bit) => all ^ bit)])])(
+    "with the constants of mask %i",
+    (set) => {
       const values = constants.flatMap(({ words }, index) => Array<number>(words).fill((set >>> index) & 1));
       const object = new BpfObject(objectOf(name), values.length === 0 ? undefined : Uint32Array.from(values));
       for (const program of object.programNames) expect(object.program(program)).toBeGreaterThan(0);
       object.close();
-    }
-  });
+    },
+  );
 });
