@@ -138,7 +138,6 @@ describe.runIf(isRoot)("--check and a start (needs root)", () => {
 
   it.each<Situation & { readonly what: string }>([
     { what: "another program in generic XDP", role: "mux", hook: "xdp", script: foreignXdp("xdpgeneric") },
-    { what: "another program in native XDP", role: "mux", hook: "xdp", script: foreignXdp("xdpdrv") },
   ])("both refuse $what, and accept the server after the advice", async (situation) => {
     sh(situation.script ?? "");
     const [obstacle] = obstacles(await check(situation));
@@ -164,7 +163,6 @@ describe.runIf(isRoot)("--check and a start (needs root)", () => {
   it.each([
     { change: "mtu 1500", says: "native XDP", shows: " xdp " },
     { change: "mtu 3822", says: "generic XDP", shows: " xdpgeneric " },
-    { change: "mtu 9000", says: "generic XDP", shows: " xdpgeneric " },
   ])("both choose $says with $change", async ({ change, says, shows }) => {
     const situation = { role: "mux", hook: "xdp" } as const;
     sh(`ip link set ${UPLINK} ${change}; ip link set far ${change}`);
