@@ -56,6 +56,16 @@ describe("a MUX that cannot join after a reboot", () => {
     site.remove(flows);
   });
 
+  it("keeps its copy when it is stopped before it has used it", async () => {
+    await start("stopped early", 1);
+    killManagers(1, 2, 3);
+    site.killMux(1);
+    await site.restartMux(1);
+    await site.stopMux(1);
+    await reboot();
+    expect(announced()).toEqual([VIP]);
+  });
+
   it("leaves the VIPs to a peer that the Managers reach, until that one dies", async () => {
     await start("only this MUX is cut off", 2);
     for (const id of [1, 2, 3]) site.world.cut("mux-1", `manager-${id}`);

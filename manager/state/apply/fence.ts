@@ -35,7 +35,6 @@ export function fenceHost(context: ApplyContext, { name, reason }: FenceHostComm
   state.fences.set(hostId, { index, reason });
   state.epoch.settle(hostId);
   state.projection.hostChanged(hostId);
-  if (host.dips.length > 0) state.projection.locatorsChanged();
   forgetFencedHosts(state);
   return succeed(context, { kind: "host-fenced", hostId, ranges });
 }

@@ -74,7 +74,6 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
     registeredIndex: sameProcess ? before.registeredIndex : index,
   });
   state.fences.delete(hostId);
-  if (isMoved) state.projection.locatorsChanged();
   if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
   state.epoch.settle(hostId);
   // A repeated hello on a new stream does not change the host's view.

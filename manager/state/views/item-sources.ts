@@ -211,11 +211,10 @@ const LOST_MUXES_MAX = 16;
 
 /**
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
- * that still runs, so from feature level 6 on it counts until it is drained or removed, or its address is another's.
+ * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
  */
-export function hostMuxItems(muxes: MuxPool, dips: DipTable, featureLevel: number): readonly HostItem[] {
-  const isFree = (address?: IpAddress): boolean =>
-    address === undefined || (dips.atLocator(address) ?? muxes.liveAt(address)) === null;
+export function hostMuxItems(muxes: MuxPool, featureLevel: number): readonly HostItem[] {
+  const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
   const lost = (featureLevel < FORGETTING_LEVEL ? [] : muxes.former()).filter(
     (mux) => mux.state === "lost" && mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6),
   );

@@ -105,11 +105,6 @@ export class Projection {
     this.muxesAreDirty = true;
   }
 
-  /** Hosts accept no packets of a lost MUX whose address has become a locator. */
-  locatorsChanged(): void {
-    if (this.sources.muxes.all().some(({ state }) => state === "lost")) this.muxesChanged();
-  }
-
   vipChanged(id: VipId): void {
     this.dirtyVips.add(id);
   }
@@ -335,9 +330,9 @@ export class Projection {
 
   private flushMuxes(): void {
     this.muxesAreDirty = false;
-    const { muxes, dips, featureLevel } = this.sources;
+    const { muxes, featureLevel } = this.sources;
     this.mux.replaceGroup("mux", muxItems(muxes.all()));
-    this.common.replaceGroup("mux", hostMuxItems(muxes, dips, featureLevel));
+    this.common.replaceGroup("mux", hostMuxItems(muxes, featureLevel));
   }
 
   private flushVip(id: VipId): void {

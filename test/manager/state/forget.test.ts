@@ -89,10 +89,15 @@ describe("a lost MUX", () => {
     expect(site.hostKeys("host-1", "mux")).toHaveLength(2);
   });
 
+  it("may send when its server is a host, too", () => {
+    const site = lost(raised());
+    site.register("node", ["192.0.2.2"]);
+    expect(site.hostKeys("node", "mux")).toHaveLength(2);
+  });
+
   it.each<[string, Command]>([
     ["is removed", { kind: "remove-mux", name: "mux-2" }],
     ["is drained", { kind: "drain-mux", name: "mux-2", reason: "retired", force: false }],
-    ["has lost its address to a machine", registerHost("node", ["192.0.2.2"])],
   ])("may not when it %s", (_what, command) => {
     const site = lost(raised());
     expect(site.apply(command).ok).toBe(true);
