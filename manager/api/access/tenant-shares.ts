@@ -1,5 +1,5 @@
 /**
- * [pure] Shares of the site's limits. The operator of a tenant may add to the tenant only as long as it then holds no
+ * Shares of the site's limits. The operator of a tenant may add to the tenant only as long as it then holds no
  * more than remains free, times its weight (dynamic thresholds, Choudhury and Hahne 1998). One tenant alone gets half,
  * two get a third each, and something always remains for the next. Operators of the site are bound only by the limits.
  *
