@@ -3,16 +3,21 @@
  * packets. The routing table cannot say that: it sends a container's locator to the container, past the agent.
  *
  * The agent listens on an abstract Unix socket, and sends a line of JSON to each new client and after each change.
+ * Anybody can listen on such a socket, so the MUX believes only its own user and root.
  */
 import { connect, createServer, type Socket } from "node:net";
-import { createInterface } from "node:readline";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
 import { ipAddress } from "../runtime/setting-parts.js";
+import { getsockopt } from "./system.js";
 
 const SOCKET = "\0ananta-locators";
 /** Delay in ms between attempts to connect or to listen. */
 const RETRY_MS = 250;
+/** Maximum length of a line. 1,024 IPv6 locators need a sixth of it. */
+const LINE_CHARACTERS_MAX = 1 << 18;
+const SOL_SOCKET = 1;
+const SO_PEERCRED = 17;
 
 export interface LocalLocators {
   readonly interface: string;
@@ -70,10 +75,15 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
   function open(): void {
     socket = connect(SOCKET).unref().on("close", reconnect);
     socket.on("error", () => undefined); // no agent runs here; "close" follows
-    const lines = createInterface({ input: socket }).on("error", () => undefined);
-    lines.on("line", (line) => {
-      const locators = parse(line);
-      if (locators !== null) changed(locators);
+    socket.once("connect", () => {
+      if (!isTrusted(socket)) socket.destroy();
+    });
+    let rest = "";
+    socket.setEncoding("utf8").on("data", (text: string) => {
+      const lines = (rest + text).split("\n");
+      rest = lines.pop() ?? "";
+      if (rest.length > LINE_CHARACTERS_MAX) socket.destroy();
+      for (const locators of lines.map(parse)) if (locators !== null) changed(locators);
     });
   }
   open();
@@ -83,10 +93,18 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
   };
 }
 
+/** True if the listener belongs to this process's user or to root. Node has no public way to the descriptor. */
+function isTrusted(socket: Socket): boolean {
+  const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;
+  const peer = new Uint32Array(3); // struct ucred: process, user, group
+  if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, peer, Uint32Array.of(peer.byteLength)) !== 0) return false;
+  return peer[1] === 0 || peer[1] === process.geteuid?.();
+}
+
 function parse(line: string): LocalLocators | null {
   try {
     return message.parse(JSON.parse(line));
   } catch {
-    return null; // the agent has ended within the line
+    return null; // the line is not from an agent of a known build
   }
 }

@@ -236,7 +236,9 @@ export class Routes implements KernelRoutes {
     const route = record + FIRST_DESTINATION;
     const { address, followed } = destination;
     const leavesHere = followed.current.hops.some(({ link }) => link.index === this.#link?.index);
-    if (this.#agent?.locators.has(address) === true && !leavesHere) {
+    // A machine on the interface's own link, such as a bridge, would get the packet past the agent.
+    const comesBack = leavesHere && followed.current.kind === "routed";
+    if (this.#agent?.locators.has(address) === true && !comesBack) {
       table.set(route, [hopToItself(network.view.linkNamed(this.#agent.interface), WAY.agent)]); // (R2)
       destination.hops = [];
       destination.problem = null;
