@@ -47,6 +47,8 @@ export interface RouteInput {
   /** Locators of the machines that only the agent reaches. */
   readonly locators: readonly IpAddress[];
   readonly muxes: readonly IpAddress[];
+  /** True if the host has IPv6 DIPs, so that a silent IPv6 router is a problem. */
+  readonly needsIpv6: boolean;
   /** Cards that have the programs for this server itself; none: it is no DIP. */
   readonly serverCards: readonly Link[];
 }
@@ -132,7 +134,7 @@ export class HostRoutes {
     const entryCards = isStrict ? reversePaths(uplink, cards, table, view) : new Map<string, number>();
     this.#hadDefault ||= ipv4.ways.length > 0;
     const problem = this.#hadDefault && ipv4.ways.length === 0 ? "the default route is gone" : ipv4.problem;
-    return { routes, intoServer, entryCards, otherWires, problem };
+    return { routes, intoServer, entryCards, otherWires, problem: problem ?? (input.needsIpv6 ? ipv6.problem : null) };
   }
 
   stop(): void {

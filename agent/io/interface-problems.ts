@@ -1,4 +1,6 @@
 /** What can be wrong with the interfaces of a host, in words for operators. */
+import type { DipId } from "../../core/brands.js";
+import type { HostItem } from "../../dataplane/host-items.js";
 import type { Link } from "../../linux/network/netlink-messages.js";
 import type { NetworkView } from "../../linux/network/network-view.js";
 import type { Log } from "../../runtime/env.js";
@@ -32,6 +34,13 @@ export function machineProblem(name: string, link: Link | null, mtuBytes: number
     `${name} takes packets of ${link.mtuBytes} bytes, the uplink only ${mtuBytes}: its machines must ` +
     `learn that for each destination; ip link set ${name} mtu ${mtuBytes}`
   );
+}
+
+/** Returns the DIPs that a VIP leads to and that have no health probe. */
+export function unprobedMembers(items: readonly HostItem[]): ReadonlySet<DipId> {
+  const dipIds = new Set(items.flatMap((item) => (item.kind === "endpoint" && !item.ended ? [item.dipId] : [])));
+  for (const item of items) if (item.kind === "probe") dipIds.delete(item.dipId);
+  return dipIds;
 }
 
 /** Logs each problem once when it begins, and once when it ends. */

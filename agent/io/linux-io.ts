@@ -34,7 +34,7 @@ import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
 import { addressFlags } from "./address-flags.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 import { HostRoutes, type RoutePlan } from "./host-routes.js";
-import { InterfaceProblems, machineProblem, uplinkProblem } from "./interface-problems.js";
+import { InterfaceProblems, machineProblem, unprobedMembers, uplinkProblem } from "./interface-problems.js";
 import { LoggedPackets } from "./logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
@@ -107,6 +107,7 @@ export class LinuxIo implements PacketIo {
   };
   #dips: readonly DipConfig[];
   #muxes: readonly IpAddress[] = [];
+  #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
   /** Addresses in the programs' map, as text. */
@@ -216,6 +217,7 @@ export class LinuxIo implements PacketIo {
   tablesChanged(changed: Iterable<HostItem>): void {
     const items = [...changed];
     this.#sideWays.setItems(items);
+    this.#unprobed = unprobedMembers(items);
     const muxes = items.flatMap((item) => (item.kind === "mux" ? [item.address, item.addressIpv6 ?? []].flat() : []));
     if (muxes.join() !== this.#muxes.join()) this.#checkSoon();
     this.#muxes = muxes;
@@ -314,6 +316,7 @@ export class LinuxIo implements PacketIo {
     const startMs = clock.nowMs();
     this.#network.refresh();
     this.#checkAfter(CHECK_MS, false);
+    if (!this.#restoreTaps()) return;
     const refusals = new Map<string, string>();
     const attempt = <Result>(name: string, what: string, step: () => Result): Result | undefined => {
       try {
@@ -336,6 +339,16 @@ export class LinuxIo implements PacketIo {
     if (uplink !== null) this.#followUplink(uplink);
     this.#report(uplink, plan?.problem ?? null, refusals);
     this.#checkTookMs = clock.nowMs() - startMs;
+  }
+
+  /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */
+  #restoreTaps(): boolean {
+    const { view } = this.#network;
+    const gone = this.#wire.restoreTap(view) ?? this.#sideWays.server?.port.restoreTap(view) ?? null;
+    if (gone === null) return true;
+    this.problem = `the agent's device ${gone} was deleted`;
+    this.#options.failed?.(new AnantaError("FAILED_PRECONDITION", this.problem));
+    return false;
   }
 
   #otherWires(): readonly Pick<Link, "name">[] {
@@ -365,6 +378,7 @@ export class LinuxIo implements PacketIo {
       machineInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
       locators: behind.map(({ locator }) => locator),
       muxes: this.#muxes,
+      needsIpv6: this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
       serverCards: this.#dips.some(({ nic }) => nic === null) ? serverCards(this.#network.view) : [],
     });
     this.#routeMaps.replace(plan);
@@ -398,10 +412,21 @@ export class LinuxIo implements PacketIo {
     if (ofUplink !== null) problems.set(config.interface, ofUplink);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
-    this.problem = refusal ?? ofUplink ?? [...refusals.values()][0] ?? null;
+    this.problem = refusal ?? ofUplink ?? [...refusals.values()][0] ?? this.#unprobedProblem();
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)
       failed?.(new AnantaError("FAILED_PRECONDITION", refusal));
+  }
+
+  /** Returns why a machine without a probe gets no packets. Nothing else would tell the Managers. */
+  #unprobedProblem(): string | null {
+    for (const [{ nic, address }, dipId] of this.#dipIds) {
+      if (nic === null || !this.#unprobed.has(dipId)) continue;
+      const link = this.#interfaces.linkOf(nic);
+      if (link?.isUp !== true || !link.hasCarrier)
+        return `${nic}, the interface of ${address}, is ${link ? "down" : "missing"}`;
+    }
+    return null;
   }
 
   #opened({ wire, machines, dips }: ServedInterface): void {

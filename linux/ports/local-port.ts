@@ -13,6 +13,7 @@ import { ipv6Flag } from "../bpf/host-programs.js";
 import { type LocalRules, WayPrograms } from "../bpf/host-ways.js";
 import { type HookKind, hookKind, TcHook } from "../bpf/tc-hook.js";
 import type { HostNetwork } from "../network/host-network.js";
+import type { NetworkView } from "../network/network-view.js";
 import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
 import { onReadable } from "../system.js";
 import { LocalTap } from "./local-tap.js";
@@ -83,6 +84,11 @@ export class LocalPort implements Port {
 
   /** Does nothing, because each packet is sent by its own system call. */
   flush(): void {}
+
+  /** See `LocalTap.restore`. */
+  restoreTap(view: NetworkView): string | null {
+    return this.#tap.restore(view);
+  }
 
   takeLost(losses: PortLosses): void {
     losses.not_sent += this.#tap.takeUnsent();

@@ -7,6 +7,7 @@ import { execFileSync } from "node:child_process";
 import { constants, openSync } from "node:fs";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { unsentPacketsOf } from "../network/interfaces.js";
+import type { NetworkView } from "../network/network-view.js";
 import { ipBatch } from "../network/own-addresses.js";
 import type { Segmentation } from "./port.js";
 import { checked, close, ifNameToIndex, ioctl, read, write } from "../system.js";
@@ -120,6 +121,13 @@ export class LocalTap {
     const before = this.#dropped;
     this.#dropped = Math.max(before, unsentPacketsOf(this.#name));
     return this.#dropped - before;
+  }
+
+  /** Takes the device up again if somebody took it down. Returns its name if it is gone for good, else null. */
+  restore(view: Pick<NetworkView, "linkAt">): string | null {
+    const link = view.linkAt(this.index);
+    if (link?.isUp === false) ipBatch([`link set ${link.name} up`]);
+    return link === null ? this.#name : null;
   }
 
   close(): void {

@@ -9,6 +9,7 @@
  */
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import { TokenBucket } from "../../dataplane/token-bucket.js";
+import type { NetworkView } from "../network/network-view.js";
 import { onReadable } from "../system.js";
 import { LocalTap } from "./local-tap.js";
 import { NOT_CUT } from "./packet-socket.js";
@@ -55,6 +56,11 @@ export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
 
   /** Does nothing, because each packet is sent by its own system call. */
   flush(): void {}
+
+  /** See `LocalTap.restore`. */
+  restoreTap(view: NetworkView): string | null {
+    return this.#tap.restore(view);
+  }
 
   takeLost(losses: PortLosses): void {
     losses.not_sent += this.#tap.takeUnsent();

@@ -181,6 +181,16 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     await expectService();
   });
 
+  it("names a silent IPv6 router, and the missing link of a member without a probe", async () => {
+    ip("route", "replace", "default", "via", "fd00:9::77");
+    await vi.waitFor(() => expect(agent.io.problem).toBe("router fd00:9::77 does not answer on eth0"), PATIENCE);
+    site.raise("eth0");
+    ip("link", "set", "con0", "down");
+    await vi.waitFor(() => expect(agent.io.problem).toBe("con0, the interface of 10.1.1.1, is down"), PATIENCE);
+    site.raise("con0");
+    await vi.waitFor(() => expect(agent.io.problem).toBeNull(), PATIENCE);
+  });
+
   it("follows new hardware addresses of the uplink, the router, and both ends of a cable", async () => {
     const change = (where: Network, name: string, last: number): void =>
       where.run(() => {

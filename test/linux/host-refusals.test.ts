@@ -5,6 +5,7 @@ import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { AnantaError } from "../../core/errors.js";
 import { HostPrograms } from "../../linux/bpf/host-programs.js";
 import { TcHook } from "../../linux/bpf/tc-hook.js";
+import { HostNetwork } from "../../linux/network/host-network.js";
 import { ifNameToIndex } from "../../linux/system.js";
 import { silentLog } from "../kit/silent-log.js";
 import { virtualTime } from "../kit/virtual-time.js";
@@ -59,6 +60,17 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
     await time.advance(1_000);
     expect(io.problem ?? "").not.toContain("con0");
     expect(failures).toEqual([]);
+  });
+
+  it("takes its own device up again, and ends if that is deleted", async () => {
+    await start();
+    ip("link", "set", "ananta-wire", "down");
+    await time.advance(2_000);
+    expect(HostNetwork.shared.view.linkNamed("ananta-wire")?.isUp ?? false).toBe(true);
+    expect(failures).toEqual([]);
+    ip("link", "del", "ananta-wire");
+    await time.advance(1_000);
+    expect(failures[0]?.message).toBe("the agent's device ananta-wire was deleted");
   });
 
   it("ends when its uplink has refused the program for ten seconds", async () => {
