@@ -50,7 +50,7 @@ async function apply(context: Context, command: Command) {
   for (const [done, indexes] of steps.entries()) {
     const objects = indexes.flatMap((at) => files.objects[at] ?? []);
     const request = { objects: objects.map(wireApplyObject), dryRun, featureLevel: FEATURE_LEVEL_MAX };
-    if (steps.length > 1) {
+    if (options.inSteps === true) {
       startMs = client.clock.nowMs();
       context.notify(`step ${done + 1} of ${steps.length}: ${objects.length} objects`);
     }

@@ -1,4 +1,5 @@
 /** Packets of a machine and their copies, on a real interface of a network namespace. */
+import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { PacketBatch } from "../../dataplane/packet-batch.js";
 import { FrameBatch, FrameMemory } from "../../linux/ports/frame-memory.js";
@@ -67,10 +68,10 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
 
   it("send packets that found no room at the network card, although no others follow", async () => {
     const packets = [1, 2].map((fill) => udp("10.1.1.1:5000", "192.0.2.99:443", new Uint8Array(100).fill(fill)));
-    ip("link set con0 down"); // without its other end, the interface takes no packets
+    execFileSync("tc", "qdisc add dev far0 root pfifo limit 0".split(" ")); // a queue that is always full
     packets.forEach((packet) => machine.send(batchOf(packet), 0, HEADER, NOT_CUT));
     machine.flush();
-    ip("link set con0 up");
+    execFileSync("tc", "qdisc del dev far0 root".split(" "));
     expect([await nextCopies(), await nextCopies()].flat()).toEqual(packets);
   });
 
