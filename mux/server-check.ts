@@ -13,7 +13,7 @@ import {
   xdpProgramFinding,
 } from "../linux/check/checks.js";
 import { type Finding, ok, warning } from "../linux/check/finding.js";
-import type { Server } from "../linux/check/server.js";
+import type { Server } from "../linux/check/server-facts.js";
 import type { ServerUse } from "../linux/server-process.js";
 import { layoutOf, type MuxConfig, type XdpIoConfig } from "./config.js";
 import { type IoPlan, planIo } from "./io/io-plan.js";

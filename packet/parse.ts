@@ -15,7 +15,7 @@ import {
   PROTOCOL_UDP,
 } from "./ipv4.js";
 import { parseIpv6Header } from "./ipv6.js";
-import { parseTcp, TCP_ACK, TCP_SYN } from "./tcp.js";
+import { parseTcp, TCP_ACK, TCP_FIN, TCP_SYN } from "./tcp.js";
 import { parseUdp, parseUdpPorts } from "./udp.js";
 
 const FRAGMENT_HEADER_BYTES = 8;
@@ -82,3 +82,7 @@ export function parseIpPacket(view: DataView, offset: number, length: number, he
   const fault = parseIpHeader(view, offset, length, header);
   return fault === NO_FAULT ? parseUpperLayer(view, header) : fault;
 }
+
+/** True for a TCP segment that its receiver acknowledges: it has data, or a FIN. */
+export const hasTcpData = ({ protocol, tcpFlags, payloadOffset, offset, totalBytes }: PacketHeader): boolean =>
+  protocol === PROTOCOL_TCP && (payloadOffset < offset + totalBytes || (tcpFlags & TCP_FIN) !== 0);

@@ -2,7 +2,7 @@
  * With a strict `rp_filter` the kernel takes an IPv4 packet only from an interface by which it would answer. A server
  * that is a DIP must then get a client's packet at that card, wherever its tunnel has ended.
  */
-import { readFileSync } from "node:fs";
+import { reversePathMode } from "../../linux/network/interfaces.js";
 import type { TableRoute } from "../../linux/network/main-table.js";
 import type { Link } from "../../linux/network/netlink-messages.js";
 import type { Route } from "../../linux/network/netlink-routes.js";
@@ -11,15 +11,8 @@ import { ELSEWHERE, type NetworkView } from "../../linux/network/network-view.js
 const STRICT = 1;
 
 /** True if the interface has a strict filter. The higher of its own and the general setting applies. */
-export const hasStrictFilter = ({ name }: Link): boolean => Math.max(modeOf("all"), modeOf(name)) === STRICT;
-
-function modeOf(scope: string): number {
-  try {
-    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${scope}/rp_filter`, "latin1"));
-  } catch {
-    return 0; // the interface has disappeared
-  }
-}
+export const hasStrictFilter = ({ name }: Link): boolean =>
+  Math.max(reversePathMode("all"), reversePathMode(name)) === STRICT;
 
 /**
  * Returns the index of the card at which packets must arrive, by the prefix of their source. `cards`: those that have

@@ -4,8 +4,7 @@ import { NO_LIBBPF } from "../bpf/load-refusal.js";
 import type { DriverFacts } from "../network/interface-driver.js";
 import type { Link } from "../network/netlink-messages.js";
 import { type Finding, obstacle, ok, problem, warning } from "./finding.js";
-import type { Server } from "./server.js";
-import type { ServerFacts } from "./server-facts.js";
+import type { ServerFacts, Server } from "./server-facts.js";
 
 /**
  * `usesSockets` is true if the process receives packets by AF_XDP. The version does not count, because distributions

@@ -5,6 +5,19 @@ import { release } from "node:os";
 import { libbpfFile } from "../bpf/libbpf.js";
 import { type HookKind, hookKind } from "../bpf/tc-hook.js";
 import { close, socket, SystemError } from "../system.js";
+import type { DriverFacts } from "../network/interface-driver.js";
+import type { Link } from "../network/netlink-messages.js";
+
+export interface Server {
+  readonly facts: ServerFacts;
+  /** The interface towards the router. */
+  readonly link: Link;
+  readonly driver: DriverFacts;
+  /** True if another process of this role runs here, as may be during `--check`. */
+  readonly isRunning: boolean;
+  /** Name of the XDP program on `link`. Null: there is none, or this process may not ask for its name. */
+  readonly xdpProgram: string | null;
+}
 
 export interface ServerFacts {
   /** Release of the kernel, "6.1.0-18-amd64". */

@@ -2,24 +2,12 @@
 import type { IpAddress } from "../../core/brands.js";
 import { remoteWallMs } from "../../runtime/node/remote-clock.js";
 import { HostNetwork } from "../network/host-network.js";
-import { type DriverFacts, driverFacts } from "../network/interface-driver.js";
-import type { Link } from "../network/netlink-messages.js";
+import { driverFacts } from "../network/interface-driver.js";
 import { programName } from "../bpf/tc-hook.js";
 import type { Uplink } from "../network/uplink.js";
 import { clockFinding, routerFinding } from "./checks.js";
 import type { Finding } from "./finding.js";
-import { serverFacts, type ServerFacts } from "./server-facts.js";
-
-export interface Server {
-  readonly facts: ServerFacts;
-  /** The interface towards the router. */
-  readonly link: Link;
-  readonly driver: DriverFacts;
-  /** True if another process of this role runs here, as may be during `--check`. */
-  readonly isRunning: boolean;
-  /** Name of the XDP program on `link`. Null: there is none, or this process may not ask for its name. */
-  readonly xdpProgram: string | null;
-}
+import { serverFacts, type Server } from "./server-facts.js";
 
 /** `uplink` must belong to an existing interface. */
 export function thisServer(uplink: Uplink, isRunning: boolean): Server {

@@ -22,3 +22,12 @@ export function unsentPacketsOf(name: string): number {
     return 0;
   }
 }
+
+/** Returns `rp_filter` of an interface, or of "all"; 0 if the interface has disappeared. */
+export function reversePathMode(name: string): number {
+  try {
+    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "latin1"));
+  } catch {
+    return 0;
+  }
+}

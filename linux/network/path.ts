@@ -53,7 +53,7 @@ export function candidatesOf(query: PathQuery, view: NetworkView): Candidates {
   const none = (problem: string): Candidates => ({ kind: "none", hops: [], problem });
   const { destination, interface: name } = query;
   const only = name === undefined ? undefined : view.linkNamed(name);
-  if (only === null) return none(`there is no interface ${name}`);
+  if (only === null) return none(`there is no interface ${name ?? ""}`);
   const route = routeOf(query, only, view);
   if (route?.isLocal === true) return { kind: "local", hops: [], problem: null };
   const hops = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): Candidate[] => {

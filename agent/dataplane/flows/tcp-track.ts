@@ -29,9 +29,9 @@ import {
   TCP_SYN,
   TCP_WINDOW,
 } from "../../../packet/tcp.js";
+import { hasTcpData } from "../../../packet/parse.js";
 import { REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
-import { hasTcpData } from "../host-parts.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE, type NatState } from "./nat-state.js";
 
 // Bits of NatState.tcpFlags.
