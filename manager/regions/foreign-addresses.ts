@@ -33,6 +33,8 @@ export function foreignAddress(address: IpAddress, tenant: string, state: Addres
   if (!isInPrefixes(address, PRIVATE)) return null;
   const object = state.object({ kind: "Tenant", tenant, name: tenant });
   const spaces = object !== null && isTenant(object) ? object.spec.addressSpaces : [];
-  if (spaces.length > 0) return isInPrefixes(address, spaces) ? null : `outside the addressSpaces of tenant ${tenant}`;
+  if (isInPrefixes(address, spaces)) return null;
+  // The default tenant is that of the site's own operators, whose other regions have private addresses, too.
+  if (spaces.length > 0 && tenant !== "default") return `outside the addressSpaces of tenant ${tenant}`;
   return state.tenantsAt(address).some((other) => other !== tenant) ? foreign : null;
 }
