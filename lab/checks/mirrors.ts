@@ -81,7 +81,8 @@ const copies: Check = {
   async run() {
     const name = "watch-dns";
     await mirror({ name, dip: CONTAINER.ipv4 });
-    const isDns = "(udp[50:2] = 5353 or udp[52:2] = 5353)"; // ports behind the headers of VXLAN, Ethernet and IP
+    // Protocol and ports behind the headers of VXLAN and Ethernet. A former pool may still probe this port by TCP.
+    const isDns = "udp[39] = 17 and (udp[50:2] = 5353 or udp[52:2] = 5353)";
     const seen = await written("/dev/null", `${VXLAN} and ${isDns}`, () =>
       on("client", `for i in $(seq ${QUESTIONS}); do dig @${vipOf(CONTAINER).ipv4} +short who.test; done`),
     );
