@@ -5,8 +5,8 @@ const DAY_MS = 86_400_000;
 /** Time in days before the end of a certificate from which on `ananta status` warns. */
 const WARNING_DAYS = 14;
 /**
- * Part of its lifetime that a certificate must have left at most, too. Authorities of short-lived certificates renew them
- * earlier: SPIRE with half left, cert-manager with a third.
+ * Part of its lifetime that a certificate must have left at most, too. Authorities of short-lived certificates renew
+ * them earlier: SPIRE with half left, cert-manager with a third.
  */
 export const WARNING_PART = 1 / 4;
 /** Maximum number of certificates that are named. */

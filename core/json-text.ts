@@ -1,6 +1,6 @@
 /**
- * Finds places in JSON text (RFC 8259), which `JSON.parse` does not tell: where a value ends, where its parts begin, and
- * where the first mistake is. It builds no values.
+ * Finds places in JSON text (RFC 8259), which `JSON.parse` does not tell: where a value ends, where its parts begin,
+ * and where the first mistake is. It builds no values.
  */
 
 export type JsonScan =

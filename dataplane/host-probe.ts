@@ -1,6 +1,7 @@
 /**
  * Host probes, by which MUXes find out whether a host receives and sends packets. A probe takes the path of a client's
- * packet: the tunnel from the MUX to a locator of the host. The Host Agent answers through the tunnel, in the same format.
+ * packet: the tunnel from the MUX to a locator of the host. The Host Agent answers through the tunnel, in the same
+ * format.
  *
  *     MUX --probe--> host --answer--> MUX
  *                    host --farewell--> MUX       its agent ends in order and will soon be back

@@ -25,14 +25,14 @@ export interface ServerUse {
   readonly loadPrograms: (server: Server) => Promise<void>;
 }
 
-/** What a start would use. */
+/** The parts of a server that a start would use. */
 export interface PreparedStart extends Listener {
   readonly use: ServerUse;
 }
 
 /**
- * Rehearses a start and returns all findings, for `--check`. It runs every step that leaves the interfaces and a running
- * process of this `role` alone. A FAILED_PRECONDITION that `prepare` throws becomes a finding too.
+ * Rehearses a start and returns all findings, for `--check`. It runs every step that leaves the interfaces and a
+ * running process of this `role` alone. A FAILED_PRECONDITION that `prepare` throws becomes a finding too.
  */
 export async function inspectServer(role: string, prepare: () => PreparedStart): Promise<readonly Finding[]> {
   try {

@@ -1,6 +1,7 @@
 /**
  * One server as MUX and as DIP needs a feature level at which both may have its address. Below it one of the two
- * processes could never start, so the replica that gets such a request raises the level first, if all builds support it.
+ * processes could never start, so the replica that gets such a request raises the level first, if all builds support
+ * it.
  */
 import type { ReplicaView } from "./replica-view.js";
 import { withoutLevel } from "./stages/feature-level-check.js";

@@ -5,8 +5,8 @@
  *     GRE-in-UDP    [ IP | UDP | GRE | inner packet ]      RFC 8086
  *
  * The UDP source port comes from the flow's hash, so that routers and network cards spread the flows between two
- * servers over their links and queues. The UDP checksum is 0, also in IPv6 (RFC 8086 §6.2): the inner packet has its own
- * checksums, and receivers check both outer addresses. The GRE header has no optional field.
+ * servers over their links and queues. The UDP checksum is 0, also in IPv6 (RFC 8086 §6.2): the inner packet has its
+ * own checksums, and receivers check both outer addresses. The GRE header has no optional field.
  *
  * `ip-in-ip.ts` has the rules of the outer IP header, which hold for both formats. `linux/bpf/tunnel.h` is the same for
  * the programs in the kernel.

@@ -62,8 +62,8 @@ export function fail(error: unknown): never {
 }
 
 /**
- * `process.exit` waits for file operations in progress: with a disk that does not answer or a log that nobody reads, the
- * process would stay and keep its ports. A shell therefore kills it after `EXIT_MAX_SECONDS`.
+ * `process.exit` waits for file operations in progress: with a disk that does not answer or a log that nobody reads,
+ * the process would stay and keep its ports. A shell therefore kills it after `EXIT_MAX_SECONDS`.
  */
 function limitExit(): void {
   try {

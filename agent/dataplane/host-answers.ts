@@ -23,14 +23,19 @@ import { formatOf, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
 import { FROM_MUX, type HostPacket } from "./host-packet.js";
 import { DONE, type Verdict } from "./verdict.js";
 
-/** Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, every second or more often. */
+/**
+ * Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, every second or more
+ * often.
+ */
 const PROBER_MS = 15_000;
 const PROBERS_MAX = 256;
 /** Time in ms for which one MUX that asks for IP-in-IP overrules the others: longer than its pauses between probes. */
 const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
-/** Minimum interval in ms at which a MUX without Managers is told the members that are down, and their maximum number. */
+/**
+ * Minimum interval in ms at which a MUX without Managers is told the members that are down, and their maximum number.
+ */
 const MEMBERS_MS = 800;
 const MEMBERS_MAX = 64;
 

@@ -1,4 +1,4 @@
-/** What can be wrong with the interfaces of a host, in words for operators. */
+/** Problems of the interfaces of a host, in words for operators. */
 import type { DipId } from "../../core/brands.js";
 import type { HostItem } from "../../dataplane/host-items.js";
 import type { Link } from "../../linux/network/netlink-messages.js";

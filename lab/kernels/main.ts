@@ -1,6 +1,6 @@
 /**
- * `npm run lab -- kernels`. Exit codes: 0 all checks passed, 1 some failed, 2 wrong arguments, 3 this machine cannot run
- * the guests.
+ * `npm run lab -- kernels`. Exit codes: 0 all checks passed, 1 some failed, 2 wrong arguments, 3 this machine cannot
+ * run the guests.
  */
 import "./own-site.js";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";

@@ -133,8 +133,8 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
 }
 
 /**
- * For a MUX whose VIPs are routes of its own kernel. A strict reverse-path filter drops answers from a VIP that arrive at
- * the interface, because the route to the VIP leads elsewhere.
+ * For a MUX whose VIPs are routes of its own kernel. A strict reverse-path filter drops answers from a VIP that arrive
+ * at the interface, because the route to the VIP leads elsewhere.
  */
 export function reversePathFinding({ sysctl }: ServerFacts, name: string): Finding {
   const mode = Math.max(

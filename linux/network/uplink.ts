@@ -11,7 +11,9 @@ export interface Uplink {
   /** Addresses of this interface. */
   readonly ownAddress: IpAddress;
   readonly ownAddressIpv6: IpAddress | null;
-  /** Routers of the settings, else of this interface's default routes at the start; null: none. `router` may be IPv6. */
+  /**
+   * Routers of the settings, else of this interface's default routes at the start; null: none. `router` may be IPv6.
+   */
   readonly router: IpAddress | null;
   readonly routerIpv6: IpAddress | null;
   /** Maximum length in bytes of an outgoing packet, with its outer header. */

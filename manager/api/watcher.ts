@@ -1,4 +1,7 @@
-/** One watch: sends the initial state and then changes, as fast as its client reads. watch.ts has the rules (W1) to (W6). */
+/**
+ * One watch: sends the initial state and then changes, as fast as its client reads. watch.ts has the rules (W1) to
+ * (W6).
+ */
 import type { LogIndex } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";

@@ -167,8 +167,8 @@ export class ZoneAnswers {
     };
     const fits = (record: NameRecord): boolean => !isAlias(record) && typeOf(record.address) === type;
     if (weights === undefined) return only(encode(isAlias(all[0]) ? all : all.filter(fits)));
-    // Resolvers keep an alias for all types (RFC 1034 §3.6.2), so it has the same chance for each. The addresses of this
-    // type divide the chance of all addresses.
+    // Resolvers keep an alias for all types (RFC 1034 §3.6.2), so it has the same chance for each. The addresses of
+    // this type divide the chance of all addresses.
     const weighted = all.map((record, at) => ({ chosen: [record], weight: weights[at] ?? 1 }));
     const those = (has: (record: NameRecord) => boolean) => weighted.filter(({ chosen }) => chosen.every(has));
     const total = (some: typeof weighted): number => some.reduce((sum, { weight }) => sum + weight, 0);

@@ -10,7 +10,7 @@ const ASK_MS = 500;
 /** Age in ms at which an answer of the host, or a report on it, is outdated. */
 const FRESH_MS = 2_000;
 
-/** What the MUXes that get no answer from a host report. */
+/** Reports of the MUXes that get no answer from a host. */
 export interface Complaint {
   readonly muxes: readonly string[];
   /** Sum of the formats of the tunnel that they have tried. */

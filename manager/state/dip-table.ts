@@ -1,6 +1,6 @@
 /**
- * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a host
- * first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
+ * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a
+ * host first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
  *
  * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it, unique in the site.
  * It is *in use* while it is hosted, a pool names it, or it owns port ranges.

@@ -23,7 +23,9 @@ export const SUSPECT_ROUND_MS = 100;
 const UNKNOWN_ROUND_MS = 1_000;
 /** The first 10 probes (H2). In their 2 s a host learns the address of a new MUX. */
 const FIRST_BITS = 0b11_1111_1111;
-/** Interval of probes in ms from a MUX that does not judge the host for the Managers, while all or none are answered. */
+/**
+ * Interval of probes in ms from a MUX that does not judge the host for the Managers, while all or none are answered.
+ */
 const SPARE_ROUND_MS = 1_000;
 /** Time in ms in which the successor of an agent that ended in order must answer. */
 export const FAREWELL_MS = 10_000;

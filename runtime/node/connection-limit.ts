@@ -1,6 +1,6 @@
 /**
- * Limit of the connections that all listeners of a process accept together, so that files remain for its log and its own
- * connections. A connection is in one of two rooms:
+ * Limit of the connections that all listeners of a process accept together, so that files remain for its log and its
+ * own connections. A connection is in one of two rooms:
  *
  *     accepted --> strangers --valid certificate, or first gRPC call in plain text--> callers
  *
@@ -141,5 +141,7 @@ function filesMax(): number {
   }
 }
 
-/** Limit of this process. Node.js raises the limit of files to the hard one at its start; it is read once after that. */
+/**
+ * Limit of this process. Node.js raises the limit of files to the hard one at its start; it is read once after that.
+ */
 export const connectionLimit = new ConnectionLimit(filesMax());

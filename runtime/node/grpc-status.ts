@@ -124,7 +124,9 @@ function encodeFacts(facts: ErrorFacts): string | null {
   return encodeFacts({ ...facts, problems: JSON.stringify(listed.slice(0, count)) });
 }
 
-/** Shortens the message, and removes half surrogate pairs, on which percent-encoding (ours and that of grpc-js) throws. */
+/**
+ * Shortens the message, and removes half surrogate pairs, on which percent-encoding (ours and that of grpc-js) throws.
+ */
 function sendable(message: string): string {
   let text = "";
   let bytes = 0;

@@ -12,8 +12,8 @@ async function start(name: string, size = 3): Promise<RaftCluster> {
 }
 
 /**
- * Replicas 1 and 2 commit a write while 3 is away. Then 1 is down, and 2 is set back. If 3 was the leader, 2 also forgets
- * the vote for its successor.
+ * Replicas 1 and 2 commit a write while 3 is away. Then 1 is down, and 2 is set back. If 3 was the leader, 2 also
+ * forgets the vote for its successor.
  */
 async function setBack(as: "copy" | "image", { trustsFolder = false, leader = 1 } = {}): Promise<RaftCluster> {
   const cluster = await start(`set back ${as} ${trustsFolder}`);

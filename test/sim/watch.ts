@@ -320,8 +320,8 @@ export class Watch implements SiteObserver, ClientJudge {
   }
 
   /**
-   * Checks that every member that announces and holds its lease knows the owner of this range, unless the VIP was deleted
-   * there.
+   * Checks that every member that announces and holds its lease knows the owner of this range, unless the VIP was
+   * deleted there.
    */
   private inForceOnMuxes(vip: string, protocol: number, range: number, why: string): void {
     const vipId = this.vipOf.get(vip);

@@ -3,8 +3,8 @@
  * more than remains free, times its weight (dynamic thresholds, Choudhury and Hahne 1998). One tenant alone gets half,
  * two get a third each, and something always remains for the next. Operators of the site are bound only by the limits.
  *
- * Each replica checks its own requests before they enter the log, so requests at several replicas at the same moment can
- * exceed a share together.
+ * Each replica checks its own requests before they enter the log, so requests at several replicas at the same moment
+ * can exceed a share together.
  */
 import { INTERNAL_VIPS_MAX, MEMBERS_MAX, POOLS_MAX, VIPS_MAX } from "../../state/apply/limits.js";
 import { CHECKS_MAX, checksOf } from "../../state/apply/regions.js";

@@ -19,7 +19,9 @@ export interface Meta {
   readonly damage: string | null;
   /** Identity of a folder that joined a running cluster; empty for a founder's. */
   readonly folder: string;
-  /** Identity of the file with term and vote when this folder was last known to be current; absent: not recorded yet. */
+  /**
+   * Identity of the file with term and vote when this folder was last known to be current; absent: not recorded yet.
+   */
   readonly place?: string;
 }
 

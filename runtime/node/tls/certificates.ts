@@ -92,7 +92,9 @@ const SIGNING_USAGES = 0x06;
 /** DER of the extension "key usage" (OID 2.5.29.15), critical or not, up to that byte. */
 const KEY_USAGE = /0603551d0f(?:0101(?:ff|00))?04..03....(..)/g;
 
-/** DER of the extension "basic constraints" (OID 2.5.29.19) with cA. Node.js shows it only together with keyCertSign. */
+/**
+ * DER of the extension "basic constraints" (OID 2.5.29.19) with cA. Node.js shows it only together with keyCertSign.
+ */
 const IS_AUTHORITY = /0603551d13(?:0101(?:ff|00))?04..30..0101ff/;
 
 /** True for a certificate that may sign others. X509-SVID §5.2 forbids it as the identity of a peer. */
@@ -128,8 +130,8 @@ export function nameOf(certificate: X509Certificate): string {
 const NAME_CHARACTERS_MAX = 64;
 
 /**
- * The common name in a subject or issuer of an X.509 certificate, or all of it in one line. For an empty name, which RFC
- * 5280 §4.1.2.6 allows, Node.js gives undefined, whatever its types say.
+ * The common name in a subject or issuer of an X.509 certificate, or all of it in one line. For an empty name, which
+ * RFC 5280 §4.1.2.6 allows, Node.js gives undefined, whatever its types say.
  */
 export function commonName(name: string | undefined): string {
   if (name === undefined || name === "") return "(no name)";

@@ -12,7 +12,7 @@ import { statusOf } from "../grpc-status.js";
 const CLOSE_AFTER_MS = 100;
 /** Time in ms after which a connection is closed, whatever its caller does. */
 const LIFETIME_MS = 10_000;
-/** What a stranger may hold: calls at a time, and megabytes of HTTP/2's own state. */
+/** Limits for a stranger: calls at a time, and megabytes of HTTP/2's own state. */
 const LIMITS = { settings: { maxConcurrentStreams: 100 }, maxSessionMemory: 1 };
 
 export class Refusals {
