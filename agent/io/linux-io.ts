@@ -197,7 +197,7 @@ export class LinuxIo implements PacketIo {
     try {
       this.#programs.routeFrom(this.#wire.index);
       this.#routeMaps.setTap(this.#wire.index);
-      this.#unwatch = this.#network.watch(() => this.#checkSoon());
+      this.#unwatch = this.#network.watch(() => this.#networkChanged());
       this.#check();
       if (this.#refusedSinceMs !== null) throw new AnantaError("FAILED_PRECONDITION", this.problem ?? "");
     } catch (caught) {
@@ -299,6 +299,17 @@ export class LinuxIo implements PacketIo {
   }
 
   // ---- the server's network ----
+
+  #networkChanged(): void {
+    const { server } = this.#sideWays;
+    const uplink = server && this.#interfaces.linkOf(this.#options.config.interface);
+    try {
+      if (uplink) server.port.guard(uplink.index);
+    } catch {
+      // The check attaches programs too, and reports why it cannot.
+    }
+    this.#checkSoon();
+  }
 
   #checkSoon(): void {
     if (this.#next?.isSoon === true) return;

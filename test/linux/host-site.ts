@@ -251,6 +251,8 @@ export class HostSite {
     // packets from one host to another leave by the interface on which they arrived
     writeFileSync("/proc/sys/net/ipv4/conf/all/send_redirects", "0");
     ip("link", "set", "out0", "name", "eth0");
+    // Neighbour solicitations need the link-local address, and calls fail if it is tentative for too long.
+    writeFileSync("/proc/sys/net/ipv6/conf/eth0/accept_dad", "0");
     for (const address of ["10.9.0.1/24", "fd00:9::1/64"]) ip("addr", "add", address, "dev", "eth0", "nodad");
     for (const address of [`${CLIENT.ipv4}/32`, `${CLIENT.ipv6}/128`])
       ip("addr", "replace", address, "dev", "lo", "nodad");
