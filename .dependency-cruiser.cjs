@@ -6,7 +6,7 @@
 //
 // test/tidy/imports.test.ts also checks the pure folders, without this tool.
 const pure =
-  "^(core|packet|dataplane|manager/raft/core|manager/state|mux/dataplane|mux/fairness|mux/hosts|mux/peers|agent/dataplane)/|^agent/health/monitor\\.ts$";
+  "^(lib/(core|packet|dataplane)|manager/raft/core|manager/state|mux/dataplane|mux/fairness|mux/hosts|mux/peers|agent/dataplane)/|^agent/health/monitor\\.ts$";
 
 module.exports = {
   forbidden: [
@@ -27,26 +27,26 @@ module.exports = {
       name: "no-undeclared-package",
       comment: "Every package that the product imports must be a dependency in package.json.",
       severity: "error",
-      from: { pathNot: "^(test|bench)/" },
+      from: { pathNot: "^test/(?!lab/)" },
       to: { dependencyTypes: ["npm-no-pkg", "npm-unknown", "npm-dev"], pathNot: "^node_modules/@types/" },
     },
     {
       name: "core-imports-nothing",
       severity: "error",
-      from: { path: "^core/" },
-      to: { pathNot: "^core/" },
+      from: { path: "^lib/core/" },
+      to: { pathNot: "^lib/core/" },
     },
     {
       name: "packet-imports-core",
       severity: "error",
-      from: { path: "^packet/" },
-      to: { pathNot: "^(core|packet)/" },
+      from: { path: "^lib/packet/" },
+      to: { pathNot: "^lib/(core|packet)/" },
     },
     {
       name: "dataplane-imports-packet",
       severity: "error",
-      from: { path: "^dataplane/" },
-      to: { pathNot: "^(core|packet|dataplane)/" },
+      from: { path: "^lib/dataplane/" },
+      to: { pathNot: "^lib/(core|packet|dataplane)/" },
     },
     {
       name: "pure-imports-pure",
@@ -58,14 +58,14 @@ module.exports = {
     {
       name: "linux-knows-no-role",
       severity: "error",
-      from: { path: "^linux/" },
-      to: { path: "^(manager|mux|agent|fabric|client|cli|bench|test|lab)/" },
+      from: { path: "^lib/linux/" },
+      to: { path: "^(manager|mux|agent|lib/client|cli|test)/" },
     },
     {
       name: "runtime-knows-no-role",
       severity: "error",
-      from: { path: "^runtime/" },
-      to: { path: "^(manager|mux|agent|fabric|client|cli|bench|test)/" },
+      from: { path: "^lib/runtime/" },
+      to: { path: "^(manager|mux|agent|lib/client|cli|test)/" },
     },
     {
       name: "roles-apart-manager",
@@ -73,39 +73,39 @@ module.exports = {
         "Manager, MUX and agent exchange messages only. Code that they share is in core, packet, dataplane, proto or runtime.",
       severity: "error",
       from: { path: "^manager/" },
-      to: { path: "^(mux|agent|fabric|client|cli|bench|test)/" },
+      to: { path: "^(mux|agent|lib/client|cli|test)/" },
     },
     {
       name: "roles-apart-mux",
       severity: "error",
       from: { path: "^mux/" },
-      to: { path: "^(manager|agent|fabric|client|cli|bench|test)/" },
+      to: { path: "^(manager|agent|lib/client|cli|test)/" },
     },
     {
       name: "roles-apart-agent",
       severity: "error",
       from: { path: "^agent/" },
-      to: { path: "^(manager|mux|fabric|client|cli|bench|test)/" },
+      to: { path: "^(manager|mux|lib/client|cli|test)/" },
     },
     {
       name: "client-knows-no-role",
       comment: "Users' programs import it, so it loads only the wire types and the runtime.",
       severity: "error",
-      from: { path: "^client/" },
-      to: { path: "^(manager|mux|agent|fabric|cli|linux|bench|test|lab)/" },
+      from: { path: "^lib/client/" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux|test)/" },
     },
     {
       name: "nothing-imports-test",
       severity: "error",
-      from: { pathNot: "^(test|bench)/" },
-      to: { path: "^(test|bench)/" },
+      from: { pathNot: "^test/" },
+      to: { path: "^test/" },
     },
     {
       name: "raft-core-alone",
       comment: "The Raft core is independent of the data that it replicates.",
       severity: "error",
       from: { path: "^manager/raft/core/" },
-      to: { pathNot: "^(core|manager/raft/core)/" },
+      to: { pathNot: "^(lib/core|manager/raft/core)/" },
     },
     {
       name: "raft-knows-no-state",
@@ -141,17 +141,17 @@ module.exports = {
       name: "wire-types-at-the-edge",
       comment: "Wire types are converted once, where messages arrive.",
       severity: "error",
-      from: { pathNot: "^(runtime|client|cli|test|bench|proto)/|/(api|control|transport|projection)/" },
+      from: { pathNot: "^(lib/runtime|lib/client|cli(?!/start)|test|proto)/|/(api|control|transport|projection)/" },
       to: { path: "^proto/gen/" },
     },
     {
       name: "sockets-and-databases-in-the-shell",
       comment:
-        "Only runtime/ and entry points open sockets, files and databases; a launcher starts processes; TLS of probes runs over two streams of bytes.",
+        "Only lib/runtime/ and entry points open sockets, files and databases; a launcher starts processes; TLS of probes runs over two streams of bytes.",
       severity: "error",
       from: {
         pathNot:
-          "^(runtime|linux|cli|bench|lab|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^fabric/launcher|^agent/health/tls-session\\.ts$",
+          "^(lib/runtime|lib/linux|cli(?!/start)|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^cli/start/launcher|^agent/health/tls-session\\.ts$",
       },
       to: {
         path: "^(node:)?(net|dgram|tls|http|https|http2|child_process|worker_threads|cluster|fs|fs/promises)$|^node_modules/(level|classic-level|memory-level|@grpc/reflection|grpc-health-check)/",

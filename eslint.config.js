@@ -6,9 +6,9 @@
 import { parser } from "typescript-eslint";
 
 const pureFolders = [
-  "core",
-  "packet",
-  "dataplane",
+  "lib/core",
+  "lib/packet",
+  "lib/dataplane",
   "manager/raft/core",
   "manager/state",
   "mux/dataplane",
@@ -21,24 +21,25 @@ const pureFolders = [
 const pure = [...pureFolders.map((folder) => `${folder}/**/*.ts`), "agent/health/monitor.ts"];
 // Files that may use real time and real randomness.
 const shell = [
-  "runtime/**",
-  "linux/**",
-  "lab/**",
-  "cli/**",
-  "bench/**",
+  "lib/runtime/**",
+  "lib/linux/**",
+  "test/lab/**",
+  "cli/*.ts",
+  "cli/!(start)/**",
+  "test/bench/**",
   "scripts/**",
   "test/e2e/**",
   "test/linux/**",
   "test/chaos/**",
   "**/main.ts",
-  "client/index.ts",
-  "fabric/launcher*",
-  "fabric/launcher*/**",
+  "lib/client/index.ts",
+  "cli/start/launcher*",
+  "cli/start/launcher*/**",
   "vitest.config.ts",
   "*.js",
 ];
 
-const timeAndChance = "Ask `env` (runtime/env) for time, timers and randomness: the simulator replaces them.";
+const timeAndChance = "Ask `env` (lib/runtime/env) for time, timers and randomness: the simulator replaces them.";
 const forbiddenGlobals = [
   "setTimeout",
   "setInterval",
@@ -103,7 +104,7 @@ const puritySyntax = [
 ];
 
 export default [
-  { ignores: ["node_modules/", "dist/", "coverage/", ".ananta/", "proto/gen/", "console/", "**/*.cjs"] },
+  { ignores: ["node_modules/", "dist/", "coverage/", ".ananta/", "proto/gen/", "cli/console/page/", "**/*.cjs"] },
   { linterOptions: { reportUnusedDisableDirectives: "error" } },
   { files: ["**/*.ts"], languageOptions: { parser } },
   {

@@ -35,9 +35,7 @@ export default defineConfig({
     server: { deps: { external: [/\/proto\/gen\//] } }, // transforming megabytes of generated code takes seconds
     coverage: {
       provider: "v8",
-      include: ["core", "packet", "dataplane", "runtime", "manager", "agent", "mux", "fabric", "client", "cli"].map(
-        (f) => `${f}/**/*.ts`,
-      ),
+      include: ["agent", "cli", "lib", "manager", "mux"].map((f) => `${f}/**/*.ts`),
     },
     projects: [
       {

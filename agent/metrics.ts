@@ -1,6 +1,6 @@
 /** All metrics of a Host Agent. */
-import type { Metric } from "../runtime/metrics.js";
-import { oncePerTurn } from "../runtime/once-per-turn.js";
+import type { Metric } from "../lib/runtime/metrics.js";
+import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
 import type { Agent, AgentStatus } from "./agent.js";
 
 export function agentMetrics(agent: Agent): readonly Metric[] {

@@ -8,9 +8,9 @@ import {
   mtuFinding,
   offloadFinding,
   tunFinding,
-} from "../linux/check/checks.js";
-import { dataFolderFinding } from "../linux/check/rehearsal.js";
-import type { ServerUse } from "../linux/server-process.js";
+} from "../lib/linux/check/checks.js";
+import { dataFolderFinding } from "../lib/linux/check/rehearsal.js";
+import type { ServerUse } from "../lib/linux/server-process.js";
 import type { AgentConfig } from "./config.js";
 
 export const AGENT_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_SYS_ADMIN"];

@@ -1,8 +1,8 @@
 /** Settings of a Host Agent as operators write them in file, environment and flags (docs/settings.md). */
 import { z } from "zod";
-import { AnantaError } from "../core/errors.js";
-import { given } from "../core/present.js";
-import type { Uplink } from "../linux/network/uplink.js";
+import { AnantaError } from "../lib/core/errors.js";
+import { given } from "../lib/core/present.js";
+import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
   captureMegabytes,
   clusterId,
@@ -12,8 +12,8 @@ import {
   processName,
   timingSettings,
   uplinkFields,
-} from "../runtime/setting-parts.js";
-import { ipPort } from "../runtime/settings.js";
+} from "../lib/runtime/setting-parts.js";
+import { ipPort } from "../lib/runtime/settings.js";
 import { AGENT_TIMINGS, FLOW_RECORDS, agentConfig, type AgentConfig, type AgentOptions } from "./config.js";
 
 /** Maximum number of DIPs in one hello. */

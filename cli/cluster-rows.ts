@@ -1,5 +1,5 @@
 /** Replicas, MUXes and hosts as the tables of the command line show them. */
-import type { ReplicaStatus } from "../client/client.js";
+import type { ReplicaStatus } from "../lib/client/client.js";
 import type { ananta } from "../proto/gen/wire.js";
 
 export interface ReplicaRow {

@@ -3,9 +3,9 @@
  * answer counts for facts that only it knows (leases, progress of the others), and the newest state for everything
  * else.
  */
-import { FEATURE_LEVEL_FIRST } from "../core/feature-level.js";
+import { FEATURE_LEVEL_FIRST } from "../lib/core/feature-level.js";
 import type { ananta } from "../proto/gen/wire.js";
-import type { ReplicaStatus, Survey } from "../client/client.js";
+import type { ReplicaStatus, Survey } from "../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
 import { hostProblems } from "./host-problems.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";

@@ -1,15 +1,15 @@
 /** Options that say how to reach the Managers: flag, else environment, else default. */
 import type { Command } from "commander";
 import { Option } from "commander";
-import { isEndpoint } from "../client/endpoints.js";
+import { isEndpoint } from "../lib/client/endpoints.js";
 import {
   clientTls,
   type ClientTlsSettings,
   TLS_MODES,
   type TlsMode,
   type TlsSettings,
-} from "../runtime/node/tls/settings.js";
-import { environmentName } from "../runtime/settings.js";
+} from "../lib/runtime/node/tls/settings.js";
+import { environmentName } from "../lib/runtime/settings.js";
 import { UsageError } from "./terminal/exit-codes.js";
 
 /** Addresses of an embedded cluster of five replicas. */

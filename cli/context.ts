@@ -1,9 +1,9 @@
 /** Context of one run of the program: what all commands share, and how the run ends. */
 import type { Command } from "commander";
-import { AnantaError } from "../core/errors.js";
-import { Client } from "../client/client.js";
+import { AnantaError } from "../lib/core/errors.js";
+import { Client } from "../lib/client/client.js";
 import { type ConnectionOptions, DEFAULT_TIMEOUT, parseEndpoints, tlsSettingsOf } from "./connection.js";
-import type { Network } from "../runtime/env.js";
+import type { Network } from "../lib/runtime/env.js";
 import { EXIT, type ExitCode, ReportedError, UsageError, exitCodeOf } from "./terminal/exit-codes.js";
 import { parseDuration } from "./terminal/durations.js";
 import { createProgress, type Progress } from "./terminal/progress.js";

@@ -3,9 +3,9 @@
 import { createReadStream } from "node:fs";
 import { mkdir, readdir, rename, rm, rmdir, stat, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { decodeFileText } from "../core/file-text.js";
-import { createNodeEnv } from "../runtime/node/env.js";
-import { nodeServiceClient } from "../runtime/node/service-client.js";
+import { decodeFileText } from "../lib/core/file-text.js";
+import { createNodeEnv } from "../lib/runtime/node/env.js";
+import { nodeServiceClient } from "../lib/runtime/node/service-client.js";
 import { loadCommands } from "./load-commands.js";
 import { ownPackage } from "./package-folder.js";
 import { runCli } from "./program.js";
@@ -109,7 +109,7 @@ const shell: Shell = {
   },
   services: nodeServiceClient,
   joinNetwork: async (portBase) => {
-    const { joinNetwork } = await import("../fabric/visitor.js");
+    const { joinNetwork } = await import("./start/visitor.js");
     return joinNetwork(env, portBase);
   },
   variables: process.env,
@@ -123,7 +123,7 @@ const shell: Shell = {
     process.removeAllListeners("SIGINT");
     // For the Managers: file operations and DNS share libuv's default of 4 threads.
     process.env["UV_THREADPOOL_SIZE"] ??= "8";
-    await import("../fabric/main.js");
+    await import("./start/main.js");
     throw new Error("the site ends the process itself");
   },
 };

@@ -1,9 +1,9 @@
 /** Finds the service that a user names: a VIP by name or address, or a GlobalEndpoint by name or DNS name. */
-import { operator } from "../client/methods.js";
-import type { Client } from "../client/client.js";
-import type { ApiObject } from "../client/object-client.js";
-import { parseIpAddress } from "../core/address.js";
-import { AnantaError } from "../core/errors.js";
+import { operator } from "../lib/client/methods.js";
+import type { Client } from "../lib/client/client.js";
+import type { ApiObject } from "../lib/client/object-client.js";
+import { parseIpAddress } from "../lib/core/address.js";
+import { AnantaError } from "../lib/core/errors.js";
 
 export async function listObjects(client: Client, kind: "Vip" | "GlobalEndpoint"): Promise<readonly ApiObject[]> {
   const { pages } = await client.readPages(operator.list, { kind, tenant: "", stale: false });

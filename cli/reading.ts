@@ -1,6 +1,6 @@
 /** Functions shared by the commands that only read. */
 import type { Command } from "commander";
-import { noAnswer } from "../client/client.js";
+import { noAnswer } from "../lib/client/client.js";
 import { clusterView, type ClusterView } from "./cluster-view.js";
 import type { Context } from "./context.js";
 import { formatDuration } from "./terminal/durations.js";

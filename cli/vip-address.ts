@@ -1,10 +1,10 @@
 /** Finds VIPs that are given on the command line by address or by name. */
-import { parseIpAddress } from "../core/address.js";
-import { AnantaError } from "../core/errors.js";
+import { parseIpAddress } from "../lib/core/address.js";
+import { AnantaError } from "../lib/core/errors.js";
 import { DEFAULT_TENANT } from "../manager/api/objects/schema.js";
 import type { ObjectKind } from "../manager/state/objects.js";
-import type { Client } from "../client/client.js";
-import { operator } from "../client/methods.js";
+import type { Client } from "../lib/client/client.js";
+import { operator } from "../lib/client/methods.js";
 
 interface NamedVip {
   /** Address or name. */

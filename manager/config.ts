@@ -1,6 +1,6 @@
 /** All settings of a Manager replica, with unit and default. */
-import type { NodeId } from "../core/brands.js";
-import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
+import type { NodeId } from "../lib/core/brands.js";
+import { FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import type { DnsConfig } from "./dns/zone.js";
 import { AUDIT_SETTINGS, type AuditSettings } from "./history/change-history.js";
 import { HISTORY_SETTINGS, type HistorySettings } from "./history/ownership-history.js";

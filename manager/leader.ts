@@ -2,7 +2,7 @@
  * The leader of the Managers, as seen by the other parts of a replica: this replica itself (`LocalLeader`) or another
  * one (`RemoteLeader`).
  */
-import type { HostId, LogIndex } from "../core/brands.js";
+import type { HostId, LogIndex } from "../lib/core/brands.js";
 import type { HostsReport } from "./stages/host-watch.js";
 import type { OverloadReport } from "./stages/isolation.js";
 import type { MuxReport } from "./stages/mux-pool-management.js";

@@ -1,5 +1,5 @@
 /** All metrics of a Manager replica. */
-import type { Metric, Sample } from "../runtime/metrics.js";
+import type { Metric, Sample } from "../lib/runtime/metrics.js";
 import { OUTCOMES } from "./dns/dns-server.js";
 import type { Manager } from "./manager.js";
 import type { EventCounters } from "./seda/stage.js";

@@ -1,6 +1,6 @@
 /** Interface to a replica for its parts that serve others (streams, API). `manager.ts` creates the only instance. */
-import type { LogIndex, NodeId, Term } from "../core/brands.js";
-import type { Env } from "../runtime/env.js";
+import type { LogIndex, NodeId, Term } from "../lib/core/brands.js";
+import type { Env } from "../lib/runtime/env.js";
 import type { ManagerConfig, ReplicaAddresses } from "./config.js";
 import type { ChangeHistory } from "./history/change-history.js";
 import type { OwnershipHistory } from "./history/ownership-history.js";

@@ -1,13 +1,13 @@
 /** Process of one Manager replica: settings, signals, metrics over HTTP. */
-import "../runtime/node/compile-early.js";
+import "../lib/runtime/node/compile-early.js";
 import { readFileSync } from "node:fs";
-import { HealthServer } from "../runtime/health-http.js";
-import { fail, runProcess, startWithOperations } from "../runtime/lifecycle.js";
-import { createNodeEnv } from "../runtime/node/env.js";
-import { serverTlsMetrics } from "../runtime/node/tls/metrics.js";
-import { mayListenBeyondLoopback } from "../runtime/node/tls/settings.js";
-import { readSettings } from "../runtime/settings.js";
-import { settingsHelp } from "../runtime/settings-help.js";
+import { HealthServer } from "../lib/runtime/health-http.js";
+import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
+import { createNodeEnv } from "../lib/runtime/node/env.js";
+import { serverTlsMetrics } from "../lib/runtime/node/tls/metrics.js";
+import { mayListenBeyondLoopback } from "../lib/runtime/node/tls/settings.js";
+import { readSettings } from "../lib/runtime/settings.js";
+import { settingsHelp } from "../lib/runtime/settings-help.js";
 import { DnsListeners } from "./dns/listeners.js";
 import { createManager } from "./manager.js";
 import { managerMetrics } from "./metrics.js";

@@ -1,10 +1,10 @@
 /** Settings of a Manager as operators write them in file, environment and flags (docs/settings.md). */
 import { z } from "zod";
-import { nodeId } from "../core/brands.js";
-import { CLUSTER_EPOCH_MAX } from "../core/cluster-epoch.js";
-import { tlsSettings } from "../runtime/node/tls/settings.js";
-import { clusterId, logLevel } from "../runtime/setting-parts.js";
-import { hostPort } from "../runtime/settings.js";
+import { nodeId } from "../lib/core/brands.js";
+import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
+import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
+import { clusterId, logLevel } from "../lib/runtime/setting-parts.js";
+import { hostPort } from "../lib/runtime/settings.js";
 import { isPrefix } from "./api/objects/schema-values.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
 import { dnsConfigOf, dnsSettings } from "./dns/settings.js";

@@ -2,7 +2,7 @@
  * Runs long work in slices, so that it never delays heartbeats, acknowledgements or requests. Between two slices the
  * event loop handles other work. The work is an iterator of short steps.
  */
-import type { Clock } from "../runtime/env.js";
+import type { Clock } from "../lib/runtime/env.js";
 
 /** Duration of a slice in ms: a tenth of the interval between heartbeats. */
 const SLICE_MS = 3;

@@ -3,9 +3,9 @@
  * replica computes the digest of its state at the same log indexes, and compares it with the others' a minute later. If
  * a majority has the same other digest, this replica must end; after its restart it loads its state from disk.
  */
-import type { LogIndex } from "../core/brands.js";
-import { AnantaError } from "../core/errors.js";
-import type { Clock, Log, Timer } from "../runtime/env.js";
+import type { LogIndex } from "../lib/core/brands.js";
+import { AnantaError } from "../lib/core/errors.js";
+import type { Clock, Log, Timer } from "../lib/runtime/env.js";
 
 /** Log entries between two checkpoints. A digest of a large site's state takes some seconds. */
 export const CHECKPOINT_ENTRIES = 16_384;

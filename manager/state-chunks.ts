@@ -2,7 +2,7 @@
  * Passes a captured state to the consensus module in chunks, written in slices while entries are applied. If the reader
  * stops early (`return`, which `break` in a `for await` calls) or never starts, the capture is released.
  */
-import type { Clock } from "../runtime/env.js";
+import type { Clock } from "../lib/runtime/env.js";
 import { nextTurn, runSlice } from "./slices.js";
 import type { StateCapture } from "./state/snapshot/snapshot-writer.js";
 

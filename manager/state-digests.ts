@@ -3,8 +3,8 @@
  * request during it shares the result if the state is still the same, and otherwise gets none, so that frequent
  * requests do not slow the replica down.
  */
-import type { LogIndex } from "../core/brands.js";
-import type { Clock } from "../runtime/env.js";
+import type { LogIndex } from "../lib/core/brands.js";
+import type { Clock } from "../lib/runtime/env.js";
 import { inSlices } from "./slices.js";
 import type { StateCapture } from "./state/snapshot/snapshot-writer.js";
 import { ByteDigest } from "./state/snapshot/state-digest.js";

@@ -3,9 +3,9 @@
  * includes the whole log: the replica may not have learned that its last entries were committed, and no client was told
  * that they failed.
  */
-import type { LogIndex } from "../core/brands.js";
-import { AnantaError } from "../core/errors.js";
-import type { Env, Log } from "../runtime/env.js";
+import type { LogIndex } from "../lib/core/brands.js";
+import { AnantaError } from "../lib/core/errors.js";
+import type { Env, Log } from "../lib/runtime/env.js";
 import type { ManagerConfig } from "./config.js";
 import { HISTORY_STORES, historyFolder, historyFrames } from "./history/history-backup.js";
 import { readRecords } from "./history/records.js";

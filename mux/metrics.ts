@@ -1,7 +1,7 @@
 /** Metrics of a MUX. */
-import { GRE_IN_UDP } from "../packet/tunnel.js";
-import type { Metric } from "../runtime/metrics.js";
-import { oncePerTurn } from "../runtime/once-per-turn.js";
+import { GRE_IN_UDP } from "../lib/packet/tunnel.js";
+import type { Metric } from "../lib/runtime/metrics.js";
+import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
 import type { Mux, MuxStatus } from "./mux.js";
 import { readinessOf } from "./readiness.js";
 import type { RouterSessionStatus } from "./routing/route-announcer.js";

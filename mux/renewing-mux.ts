@@ -7,11 +7,11 @@
  * again usually gets back what it had.
  */
 import { isDeepStrictEqual } from "node:util";
-import type { IpAddress } from "../core/brands.js";
-import { AnantaError } from "../core/errors.js";
-import type { HostNetwork } from "../linux/network/host-network.js";
-import { ELSEWHERE, type NetworkView } from "../linux/network/network-view.js";
-import type { Env, Timer } from "../runtime/env.js";
+import type { IpAddress } from "../lib/core/brands.js";
+import { AnantaError } from "../lib/core/errors.js";
+import type { HostNetwork } from "../lib/linux/network/host-network.js";
+import { ELSEWHERE, type NetworkView } from "../lib/linux/network/network-view.js";
+import type { Env, Timer } from "../lib/runtime/env.js";
 import type { MuxConfig } from "./config.js";
 import type { MuxDataplane } from "./dataplane/mux-dataplane.js";
 import type { Mux, MuxStatus, ReplaceableMux } from "./mux.js";

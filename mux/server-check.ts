@@ -11,17 +11,17 @@ import {
   reversePathFinding,
   tunFinding,
   xdpProgramFinding,
-} from "../linux/check/checks.js";
-import { type Finding, ok, warning } from "../linux/check/finding.js";
-import type { Server } from "../linux/check/server-facts.js";
-import type { ServerUse } from "../linux/server-process.js";
+} from "../lib/linux/check/checks.js";
+import { type Finding, ok, warning } from "../lib/linux/check/finding.js";
+import type { Server } from "../lib/linux/check/server-facts.js";
+import type { ServerUse } from "../lib/linux/server-process.js";
 import { layoutOf, type MuxConfig, type XdpIoConfig } from "./config.js";
 import { type IoPlan, planIo } from "./io/io-plan.js";
 
 /** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
 export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON", "CAP_IPC_LOCK"];
 
-/** Name of the program in `linux/bpf/mux.bpf.c`. */
+/** Name of the program in `lib/linux/bpf/mux.bpf.c`. */
 const XDP_PROGRAM = "take";
 
 /** Returns what a MUX with this configuration uses of its server; null: it uses the built-in fabric. */

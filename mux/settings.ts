@@ -1,10 +1,10 @@
 /** Settings of a MUX as operators write them in file, environment and flags (docs/settings.md). */
 import { z } from "zod";
-import type { IpAddress } from "../core/brands.js";
-import { AnantaError } from "../core/errors.js";
-import { given } from "../core/present.js";
-import { MUX_HOOKS } from "../linux/bpf/mux-hook.js";
-import type { Uplink } from "../linux/network/uplink.js";
+import type { IpAddress } from "../lib/core/brands.js";
+import { AnantaError } from "../lib/core/errors.js";
+import { given } from "../lib/core/present.js";
+import { MUX_HOOKS } from "../lib/linux/bpf/mux-hook.js";
+import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
   captureMegabytes,
   clusterId,
@@ -16,8 +16,8 @@ import {
   processName,
   timingSettings,
   uplinkFields,
-} from "../runtime/setting-parts.js";
-import { ipPort } from "../runtime/settings.js";
+} from "../lib/runtime/setting-parts.js";
+import { ipPort } from "../lib/runtime/settings.js";
 import { MUX_TIMINGS, muxConfig, type MuxConfig, type RoutesConfig } from "./config.js";
 import { TUNNEL_SETTINGS } from "./hosts/tunnel-plan.js";
 

@@ -1,4 +1,4 @@
-// `npm run build:bpf [-- NAME...]` compiles the BPF programs in linux/bpf/. It needs clang, llvm and libbpf-dev. Objects
+// `npm run build:bpf [-- NAME...]` compiles the BPF programs in lib/linux/bpf/. It needs clang, llvm and libbpf-dev. Objects
 // are committed, so users need no compiler. Each object contains a digest of its sources, which a test checks.
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -6,7 +6,7 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-const folder = join(dirname(fileURLToPath(import.meta.url)), "..", "linux", "bpf");
+const folder = join(dirname(fileURLToPath(import.meta.url)), "..", "lib", "linux", "bpf");
 // libbpf ignores sections of this name.
 export const DIGEST_SECTION = ".debug_sources";
 
@@ -42,7 +42,7 @@ function build(name) {
     "-target",
     "bpf",
     "-mcpu=v3",
-    `-ffile-prefix-map=${folder}=linux/bpf`, // objects name their sources: the same from every folder
+    `-ffile-prefix-map=${folder}=lib/linux/bpf`, // objects name their sources: the same from every folder
     headers,
     "-c",
     `${name}.bpf.c`,

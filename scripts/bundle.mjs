@@ -1,7 +1,7 @@
 // Last step of the build: joins the modules of each program into few files. Node needs 1 to 2 ms for each module that
 // it loads, and a Manager has 500. `dist/manager/main.js` and the others then only load `dist/bundle/`. All modules stay
 // in dist/, too, for programs that import them, and for worker threads.
-import { existsSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import { rolldown } from "rolldown";
@@ -9,7 +9,8 @@ import { rolldown } from "rolldown";
 const root = resolve(dirname(fileURLToPath(import.meta.url)), "..");
 const dist = join(root, "dist");
 const bundle = join(dist, "bundle");
-const PROGRAMS = ["cli", "manager", "mux", "agent", "fabric"];
+/** Folder of the sources of each program. `dist/NAME/main.js` starts it. */
+const PROGRAMS = { cli: "cli", manager: "manager", mux: "mux", agent: "agent", fabric: "cli/start" };
 /** Programs that set V8's options, which must happen before other code is loaded. */
 const SERVERS = ["manager", "mux", "agent"];
 /** Packages that are native or read files beside their modules. */
@@ -23,7 +24,7 @@ const modules = {
   load(id) {
     const path = relative(dist, id);
     if (path.startsWith("..") || !path.endsWith(".js")) return null;
-    const isEntry = PROGRAMS.some((name) => path === join(name, "main.js"));
+    const isEntry = Object.values(PROGRAMS).some((folder) => path === join(folder, "main.js"));
     // This script replaces the compiled entry, so its source is read.
     const code = readFileSync(isEntry ? join(root, path.replace(/js$/, "ts")) : id, "utf8");
     const map = isEntry || !existsSync(`${id}.map`) ? undefined : readFileSync(`${id}.map`, "utf8");
@@ -44,7 +45,7 @@ function licences(folders) {
 }
 
 const build = await rolldown({
-  input: Object.fromEntries(PROGRAMS.map((name) => [name, join(dist, name, "main.js")])),
+  input: Object.fromEntries(Object.entries(PROGRAMS).map(([name, folder]) => [name, join(dist, folder, "main.js")])),
   platform: "node",
   external: LEFT_OUT,
   plugins: [modules],
@@ -56,7 +57,7 @@ const { output } = await build.write({
   sourcemapExcludeSources: true,
   keepNames: true,
   // Entries were read from their sources.
-  sourcemapPathTransform: (path) => path.replace(/^\.\.\/(\w+\/main)\.js$/, "../../$1.ts"),
+  sourcemapPathTransform: (path) => path.replace(/^\.\.\/([\w/]+\/main)\.js$/, "../../$1.ts"),
 });
 await build.close();
 // Old files stay until now, so that programs can start during a build.
@@ -64,7 +65,8 @@ const current = new Set(["LICENSES.md", ...output.map(({ fileName }) => fileName
 for (const name of readdirSync(bundle)) if (!current.has(name)) rmSync(join(bundle, name));
 const packages = new Set(output.flatMap(({ moduleIds = [] }) => moduleIds.map(packageOf)).filter(Boolean));
 writeFileSync(join(bundle, "LICENSES.md"), licences([...packages]).join("\n"));
-for (const name of PROGRAMS) {
-  const first = SERVERS.includes(name) ? 'import "../runtime/node/compile-early.js";\n' : "";
+for (const name of Object.keys(PROGRAMS)) {
+  mkdirSync(join(dist, name), { recursive: true });
+  const first = SERVERS.includes(name) ? 'import "../lib/runtime/node/compile-early.js";\n' : "";
   writeFileSync(join(dist, name, "main.js"), `#!/usr/bin/env node\n${first}import "../bundle/${name}.js";\n`);
 }

@@ -1,15 +1,12 @@
 // `npm run check`: runs every check that must pass before a commit.
 //   --no-tests    only the static ones
-import { existsSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 
 const tool = (...path) => join(root, "node_modules", ...path);
-const ruledFolders = "core packet dataplane runtime linux manager agent mux fabric client cli bench lab test".split(
-  " ",
-);
+const ruledFolders = ["agent", "cli", "lib", "manager", "mux", "test"];
 
 const steps = [
   ["types", tool("typescript-native", "bin", "tsc"), ["-p", "tsconfig.json"]],
@@ -19,13 +16,7 @@ const steps = [
   [
     "import rules",
     tool("dependency-cruiser", "bin", "dependency-cruise.mjs"),
-    [
-      "--config",
-      ".dependency-cruiser.cjs",
-      "--output-type",
-      "err",
-      ...ruledFolders.filter((folder) => existsSync(join(root, folder))),
-    ],
+    ["--config", ".dependency-cruiser.cjs", "--output-type", "err", ...ruledFolders],
   ],
   ["alert rules", join(root, "scripts", "alert-rules.mjs"), []],
   ["coverage of the consensus core", join(root, "scripts", "raft-coverage.mjs"), []],

@@ -7,7 +7,7 @@ import { pathToFileURL } from "node:url";
 import ts from "typescript";
 
 /** Folders whose modules can be loaded without side effects. */
-const FOLDERS = ["packet", "dataplane", "mux/dataplane", "mux/fairness", "agent/dataplane"];
+const FOLDERS = ["lib/packet", "lib/dataplane", "mux/dataplane", "mux/fairness", "agent/dataplane"];
 const NAME = /^[A-Z][A-Z0-9_]*$/;
 const INLINED = /\(-\d+ \/\* ([A-Z][A-Z0-9_]*) \*\/\)|\b\d+ \/\* ([A-Z][A-Z0-9_]*) \*\//g;
 

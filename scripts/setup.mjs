@@ -27,12 +27,9 @@ const dist = join(root, "dist");
 const nodeModules = join(root, "node_modules");
 const lockDir = join(root, ".ananta", "setup.lock");
 const sourceFolders = [
-  ..."core packet dataplane runtime linux manager agent mux fabric client cli proto bench lab".split(" "),
-  "test/linearizability",
-  "test/chaos",
-  "test/upgrade",
+  ..."agent cli lib manager mux proto".split(" "),
+  ..."bench chaos lab linearizability upgrade".split(" ").map((name) => join("test", name)),
 ];
-const staticFolders = ["console"];
 const startedAt = performance.now();
 
 export class SetupError extends Error {
@@ -244,7 +241,6 @@ function* filesUnder(dir) {
 // Files that tsc does not write but a running process reads.
 function isStatic(path) {
   const name = relative(root, path);
-  if (staticFolders.some((folder) => name.startsWith(folder))) return true;
   return (
     /\.(proto|js|d\.ts|json|html|css|svg|txt)$/.test(name) && sourceFolders.some((folder) => name.startsWith(folder))
   );
@@ -262,7 +258,7 @@ function sourceState() {
     "scripts/inline-constants.mjs",
     "scripts/setup.mjs",
   ].map((name) => join(root, name));
-  for (const folder of [...sourceFolders, ...staticFolders]) {
+  for (const folder of sourceFolders) {
     for (const path of filesUnder(join(root, folder))) {
       if (isStatic(path)) statics.push(path);
       if (isStatic(path) || path.endsWith(".ts")) tracked.push(path);

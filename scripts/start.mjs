@@ -5,7 +5,7 @@ import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 import { printUsage, wantsHelp } from "./usage.mjs";
 
-if (wantsHelp(process.argv.slice(2))) printUsage("fabric");
+if (wantsHelp(process.argv.slice(2))) printUsage("cli", "start");
 else if (await setupOrReport()) {
   const target = join(root, "dist", "fabric", "main.js");
   if (existsSync(target)) {

@@ -17,18 +17,20 @@ export function printUsage(...path) {
  * is possible.
  */
 export async function printBenchmarkUsage(name) {
-  const source = join(root, "bench", `${name}.ts`);
+  const source = join(root, "test", "bench", `${name}.ts`);
   if (existsSync(source) && existsSync(join(root, "node_modules", "typescript-native", "package.json"))) {
     const loader = new URL("./run-ts.mjs", import.meta.url).href;
     const { code } = await runNode(source, ["--help"], { nodeArgs: ["--import", loader] });
     process.exitCode = code;
     return;
   }
-  const names = readdirSync(join(root, "bench")).flatMap((file) => (file.endsWith(".ts") ? [file.slice(0, -3)] : []));
+  const names = readdirSync(join(root, "test", "bench")).flatMap((file) =>
+    /^[a-z]+\.ts$/.test(file) ? [file.slice(0, -3)] : [],
+  );
   const known = names.includes(name);
   const text = `Usage: npm run bench:${known ? name : "NAME"} -- [options]
 
-Without options it measures what its goals are about. bench/README.md says what each benchmark asks; each tells its options
+Without options it measures what its goals are about. test/bench/README.md says what each benchmark asks; each tells its options
 itself with --help, once a first run, or npm run build, has installed the packages.
 
 Benchmarks: ${names.sort().join(", ")}

@@ -1,6 +1,6 @@
 /** Answers questions of the Managers about flows (`proto/ananta/v1/flows.proto`). */
 import { ananta } from "../../proto/gen/wire.js";
-import type { FiveTuple } from "../../packet/five-tuple.js";
+import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
 

@@ -1,6 +1,6 @@
 /** [pure] Port ranges as the agent stores and declares them: by address, because the next process may see other ids. */
-import type { IpAddress } from "../../core/brands.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
 
 export interface HeldRange {
   readonly vip: IpAddress;

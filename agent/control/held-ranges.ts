@@ -13,10 +13,10 @@
  */
 import { crc32 } from "node:zlib";
 import type { AbstractBatchOptions } from "abstract-level";
-import { parseIpAddress } from "../../core/address.js";
-import { AnantaError } from "../../core/errors.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
-import type { Disk, Log, Store } from "../../runtime/env.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
+import type { Disk, Log, Store } from "../../lib/runtime/env.js";
 import { heldBlocks, rangeName, type HeldBlock, type HeldRange } from "./held-range.js";
 
 const PREFIX = "range/";

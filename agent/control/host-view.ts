@@ -9,17 +9,17 @@
  *      not show it, the range is no longer ours, and the same update removes it from the tables. After a restore the
  *      log index may be lower, but the cluster epoch is higher.
  */
-import type { DipId, IpAddress, VipId } from "../../core/brands.js";
-import type { TableDelta } from "../../dataplane/contract.js";
-import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests, type Digest } from "../../dataplane/digest.js";
+import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
+import type { TableDelta } from "../../lib/dataplane/contract.js";
+import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests, type Digest } from "../../lib/dataplane/digest.js";
 import {
   hostItemKey,
   type HostChange,
   type HostDipItem,
   type HostItem,
   type HostRangeItem,
-} from "../../dataplane/host-items.js";
-import { comparePositions, type Position, type ReceivedDelta } from "../../dataplane/projection-receiver.js";
+} from "../../lib/dataplane/host-items.js";
+import { comparePositions, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
 import { rangeName, type HeldRange } from "./held-range.js";
 
 type RangeName = Pick<HeldRange, "vip" | "protocol" | "range">;

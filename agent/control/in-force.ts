@@ -13,13 +13,13 @@
  *      view when the VIP is created again. Declaring too many ranges is harmless, because the welcome refuses those of
  *      others.
  */
-import type { DipId, IpAddress, LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Tables } from "../../dataplane/contract.js";
-import type { HostChange, HostItem, HostRangeItem } from "../../dataplane/host-items.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
-import { tableIndexOf, type Position, type ReceivedDelta } from "../../dataplane/projection-receiver.js";
-import type { Log } from "../../runtime/env.js";
+import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Tables } from "../../lib/dataplane/contract.js";
+import type { HostChange, HostItem, HostRangeItem } from "../../lib/dataplane/host-items.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
+import { tableIndexOf, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
+import type { Log } from "../../lib/runtime/env.js";
 import { isHeldFor, rangeName, type HeldRange } from "./held-range.js";
 import type { HeldRanges } from "./held-ranges.js";
 import { HostView } from "./host-view.js";

@@ -8,8 +8,8 @@
  * of its machines, too.
  */
 import { crc32 } from "node:zlib";
-import { AnantaError } from "../../core/errors.js";
-import type { Disk, DiskFile, Log } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Disk, DiskFile, Log } from "../../lib/runtime/env.js";
 import type { ChangedPart } from "../dataplane/flows/flow-copy.js";
 
 /** Pause in ms before a failed write is repeated. */

@@ -11,10 +11,10 @@
  * (K4) Keys are not written. Without its key the host accepts no FastPath messages until the first view.
  */
 import type { AbstractPutOptions } from "abstract-level";
-import { AnantaError } from "../../core/errors.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import { decodeChecked, encodeChecked } from "../../runtime/checked-json.js";
-import type { Clock, Disk, Log, Store, Timer } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
+import type { Clock, Disk, Log, Store, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 
 /** Delay in ms before a write, because rules change in bursts. The Managers send changes again that were lost. */

@@ -8,20 +8,20 @@
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
  * (A2) It leaves out those of machines that have left this host. The Managers then take them back.
  */
-import type { DipId, LogIndex, VipId } from "../../core/brands.js";
-import type { AnantaError } from "../../core/errors.js";
-import { hex } from "../../core/hex.js";
-import type { FlowFilter, Tables, TrafficCounter } from "../../dataplane/contract.js";
-import { flowFilter } from "../../dataplane/flow-filter.js";
-import type { HostChange, HostItem } from "../../dataplane/host-items.js";
-import type { Position } from "../../dataplane/projection-receiver.js";
+import type { DipId, LogIndex, VipId } from "../../lib/core/brands.js";
+import type { AnantaError } from "../../lib/core/errors.js";
+import { hex } from "../../lib/core/hex.js";
+import type { FlowFilter, Tables, TrafficCounter } from "../../lib/dataplane/contract.js";
+import { flowFilter } from "../../lib/dataplane/flow-filter.js";
+import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
+import type { Position } from "../../lib/dataplane/projection-receiver.js";
 import { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../runtime/dual-stream.js";
-import type { Env, Log, Method } from "../../runtime/env.js";
-import { methodOf } from "../../runtime/method.js";
-import { Follower, type FollowerStatus } from "../../runtime/projection/follower.js";
-import { HOST_ITEMS } from "../../runtime/projection/host-item-codec.js";
-import { encodeBlock, rangesOf } from "../../runtime/projection/range-block.js";
+import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { Env, Log, Method } from "../../lib/runtime/env.js";
+import { methodOf } from "../../lib/runtime/method.js";
+import { Follower, type FollowerStatus } from "../../lib/runtime/projection/follower.js";
+import { HOST_ITEMS } from "../../lib/runtime/projection/host-item-codec.js";
+import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.js";
 import type { AgentConfig, DipConfig } from "../config.js";
 import type { MemberHealth } from "../health/monitor.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";

@@ -11,8 +11,8 @@
  * (Q3) A session that may have expired is not used again. Answers have only the sequence number, so a new session
  *      begins when no request is open, or after all streams were replaced.
  */
-import type { DipId } from "../../core/brands.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
 import type { HeldRange } from "./held-range.js";
 
 /** Number of answers that Managers store per session. */

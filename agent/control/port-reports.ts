@@ -3,10 +3,10 @@
  * every third heartbeat of a replica, on both streams, so that the leader gets those of all hosts. A lost report needs
  * no repetition, because the next one is complete. The report also says whether the host can forward packets.
  */
-import type { VipId } from "../../core/brands.js";
+import type { VipId } from "../../lib/core/brands.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../runtime/dual-stream.js";
-import type { Env } from "../../runtime/env.js";
+import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
 import type { PortUse } from "../dataplane/snat/snat-ports.js";
 

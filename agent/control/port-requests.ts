@@ -10,17 +10,17 @@
  *      request is executed twice, and no answer is handled twice.
  * (A3) If the outcome of a request can no longer be known, the projection decides: the ranges that it shows are ours.
  */
-import type { DipId, LogIndex } from "../../core/brands.js";
-import { isTransient } from "../../core/retry.js";
-import type { HostRangeItem } from "../../dataplane/host-items.js";
-import { RANGE_PORTS } from "../../dataplane/layouts.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
-import { comparePositions, type Position } from "../../dataplane/projection-receiver.js";
+import type { DipId, LogIndex } from "../../lib/core/brands.js";
+import { isTransient } from "../../lib/core/retry.js";
+import type { HostRangeItem } from "../../lib/dataplane/host-items.js";
+import { RANGE_PORTS } from "../../lib/dataplane/layouts.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
+import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { DualStream, ReplicaStream } from "../../runtime/dual-stream.js";
-import type { Env, Timer } from "../../runtime/env.js";
-import { encodeBlock, rangesOf } from "../../runtime/projection/range-block.js";
-import { untilNext } from "../../runtime/periodic.js";
+import type { DualStream, ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { Env, Timer } from "../../lib/runtime/env.js";
+import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.js";
+import { untilNext } from "../../lib/runtime/periodic.js";
 import type { AgentTimings } from "../config.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { RangeRef } from "../dataplane/snat/snat-ports.js";

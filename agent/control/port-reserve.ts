@@ -15,10 +15,10 @@
  * (R4) Ranges that the Managers recall are released once their flows are over, whatever the reserve, and before ports
  *      are requested.
  */
-import type { DipId } from "../../core/brands.js";
-import type { Random } from "../../core/random.js";
-import { BACKOFF, backoffMs } from "../../core/retry.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { Random } from "../../lib/core/random.js";
+import { BACKOFF, backoffMs } from "../../lib/core/retry.js";
+import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
 
 /** State of the ports of one DIP and protocol in the data plane. */
 export interface PortDemand {

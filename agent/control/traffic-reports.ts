@@ -1,9 +1,9 @@
 /** Reports the traffic of the host's machines to the Managers while somebody looks at it (`ananta console`). */
-import type { DipId } from "../../core/brands.js";
-import type { TrafficCounter } from "../../dataplane/contract.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../runtime/dual-stream.js";
-import type { Env } from "../../runtime/env.js";
+import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { Env } from "../../lib/runtime/env.js";
 
 /** Maximum number of machines that the protocol allows. */
 const MACHINES_MAX = 1_024;

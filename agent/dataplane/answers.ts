@@ -4,8 +4,8 @@
  * retransmissions. Senders outside get only "too big", at a limited rate, and resets for connections that this host has
  * just aborted: other answers could be used to attack third parties.
  */
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import type { PacketHeader } from "../../packet/header.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import {
   ICMPV6_PACKET_TOO_BIG,
   ICMPV6_UNREACHABLE,
@@ -17,11 +17,11 @@ import {
   unreachableBytes,
   writeIcmpv6Error,
   writeUnreachable,
-} from "../../packet/icmp.js";
-import { FLAG_DONT_FRAGMENT, PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { IPV6_MTU_MIN_BYTES } from "../../packet/ipv6.js";
-import { isIcmp, isLaterFragment } from "../../packet/parse.js";
-import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../packet/tcp.js";
+} from "../../lib/packet/icmp.js";
+import { FLAG_DONT_FRAGMENT, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { IPV6_MTU_MIN_BYTES } from "../../lib/packet/ipv6.js";
+import { isIcmp, isLaterFragment } from "../../lib/packet/parse.js";
+import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { Outbox } from "./flows/waiting-resets.js";
 import type { HostPacket } from "./host-packet.js";
 import { buildSegment } from "./segment.js";

@@ -1,9 +1,9 @@
 /** Traffic counters of a host: total, by drop reason, by DIP slot and by VIP. They only increase (D4). */
-import type { VipId } from "../../core/brands.js";
-import type { TrafficCounter } from "../../dataplane/contract.js";
-import { DROP_REASONS } from "../../dataplane/drop-reasons.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+import type { VipId } from "../../lib/core/brands.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
+import { DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 
 /** Place of VIPs that the table has no room for. Their traffic is not counted. */
 export const NO_COUNTER = 0xffff_ffff;

@@ -1,10 +1,10 @@
 /** Explains what the agent would do with a packet of a flow, and why. It changes no state. */
-import type { DipId, VipId } from "../../core/brands.js";
-import type { FlowRecord } from "../../dataplane/contract.js";
-import type { DropReason } from "../../dataplane/drop-reasons.js";
-import { RANGE_SHIFT } from "../../dataplane/layouts.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { FiveTuple } from "../../packet/five-tuple.js";
+import type { DipId, VipId } from "../../lib/core/brands.js";
+import type { FlowRecord } from "../../lib/dataplane/contract.js";
+import type { DropReason } from "../../lib/dataplane/drop-reasons.js";
+import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import type { HostCounters } from "./counters.js";
 import type { DirectFlows } from "./flows/direct-flows.js";

@@ -18,17 +18,17 @@
  * This holds for all protocols. Identifications stay as they are: two machines behind one VIP may use the same one
  * towards one destination within seconds (RFC 6864 §5.3).
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { FlowHasher, FRAGMENT_HASH } from "../../dataplane/flow-hash.js";
-import { FragmentTable } from "../../dataplane/fragment-table.js";
-import { HELD_FRAGMENT_MS, type HostLayout } from "../../dataplane/layouts.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { FAULT } from "../../packet/fault.js";
-import { writeEcn } from "../../packet/ip-in-ip.js";
-import { ECN_MASK, FRAGMENT_OFFSET_MASK, PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { parseIpHeader } from "../../packet/parse.js";
-import { TCP_HEADER_BYTES } from "../../packet/tcp.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { FlowHasher, FRAGMENT_HASH } from "../../lib/dataplane/flow-hash.js";
+import { FragmentTable } from "../../lib/dataplane/fragment-table.js";
+import { HELD_FRAGMENT_MS, type HostLayout } from "../../lib/dataplane/layouts.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { FAULT } from "../../lib/packet/fault.js";
+import { writeEcn } from "../../lib/packet/ip-in-ip.js";
+import { ECN_MASK, FRAGMENT_OFFSET_MASK, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { parseIpHeader } from "../../lib/packet/parse.js";
+import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";

@@ -1,8 +1,8 @@
 /**
- * Answers the probes by which MUXes check whether this host is alive (`dataplane/host-probe.ts`). Only MUXes that the
+ * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that the
  * Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import {
   appendHostProbe,
   asksForMembers,
@@ -16,10 +16,10 @@ import {
   type PoolMember,
   PROCESS_MARK_BYTES,
   readHostProbe,
-} from "../../dataplane/host-probe.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { formatOf, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
+} from "../../lib/dataplane/host-probe.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { formatOf, IP_IN_IP, type TunnelFormat } from "../../lib/packet/tunnel.js";
 import { FROM_MUX, type HostPacket } from "./host-packet.js";
 import { DONE, type Verdict } from "./verdict.js";
 

@@ -8,9 +8,9 @@
  * Headers keep addresses as words, as they are on the wire. `source` and `destination` are the numbers of the inner
  * addresses (`addresses.ts`), which all tables of the host use.
  */
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { createPacketHeader } from "../../packet/header.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { NatFlow } from "./flows/nat-flow.js";
 

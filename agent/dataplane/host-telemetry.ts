@@ -1,6 +1,6 @@
 /** Counters, gauges and events of a host's data plane. */
-import type { CounterSnapshot, CounterTotals, GaugeSnapshot, Telemetry } from "../../dataplane/contract.js";
-import { dropsByReason } from "../../dataplane/drop-reasons.js";
+import type { CounterSnapshot, CounterTotals, GaugeSnapshot, Telemetry } from "../../lib/dataplane/contract.js";
+import { dropsByReason } from "../../lib/dataplane/drop-reasons.js";
 import type { HostParts } from "./host-parts.js";
 import type { HostPipeline } from "./pipeline.js";
 

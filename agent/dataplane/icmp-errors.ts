@@ -9,13 +9,20 @@
  * A quoted ping has an identifier instead of ports. Checksums are updated by the difference (RFC 1624), so that earlier
  * damage stays detectable.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { updateDoubleWord, updateWord } from "../../packet/checksum.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { ICMP_CHECKSUM, ICMP_ID, isAboutDelivery, isEcho, isEchoReply, isPortUnreachable } from "../../packet/icmp.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { updateDoubleWord, updateWord } from "../../lib/packet/checksum.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import {
+  ICMP_CHECKSUM,
+  ICMP_ID,
+  isAboutDelivery,
+  isEcho,
+  isEchoReply,
+  isPortUnreachable,
+} from "../../lib/packet/icmp.js";
 import {
   IPV4_CHECKSUM,
   IPV4_DESTINATION,
@@ -23,13 +30,13 @@ import {
   PROTOCOL_ICMP,
   PROTOCOL_TCP,
   PROTOCOL_UDP,
-} from "../../packet/ipv4.js";
-import { IPV6_DESTINATION, IPV6_SOURCE } from "../../packet/ipv6.js";
-import { hasPorts, isIcmp } from "../../packet/parse.js";
-import { parseQuoted } from "../../packet/quoted.js";
-import { TCP_CHECKSUM } from "../../packet/tcp.js";
-import { translateAddress, translateAddressIpv6 } from "../../packet/translate.js";
-import { UDP_CHECKSUM } from "../../packet/udp.js";
+} from "../../lib/packet/ipv4.js";
+import { IPV6_DESTINATION, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
+import { hasPorts, isIcmp } from "../../lib/packet/parse.js";
+import { parseQuoted } from "../../lib/packet/quoted.js";
+import { TCP_CHECKSUM } from "../../lib/packet/tcp.js";
+import { translateAddress, translateAddressIpv6 } from "../../lib/packet/translate.js";
+import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
 import type { DisownedFlows } from "./flows/disowned-flows.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HostPacket } from "./host-packet.js";

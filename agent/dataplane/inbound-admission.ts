@@ -2,13 +2,13 @@
  * Decides whether a machine gets a new inbound flow. The packet path uses it for the first packet of a flow, and
  * `ananta scope` for a flow that an operator asks about, so both have the same result.
  */
-import type { DipId } from "../../core/brands.js";
-import { DROP, DROP_REASONS, type DropReason } from "../../dataplane/drop-reasons.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { FiveTuple } from "../../packet/five-tuple.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { TCP_ACK, TCP_SYN } from "../../packet/tcp.js";
+import type { DipId } from "../../lib/core/brands.js";
+import { DROP, DROP_REASONS, type DropReason } from "../../lib/dataplane/drop-reasons.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { FiveTuple } from "../../lib/packet/five-tuple.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { TCP_ACK, TCP_SYN } from "../../lib/packet/tcp.js";
 import { WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import { NO_ADDRESS, isIpv6Number } from "./tables/addresses.js";
 import type { HostTables } from "./tables/tables.js";

@@ -1,14 +1,14 @@
 /** Last step for every packet that is sent: copies it to the output, translates the copy, and counts it. */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { mixWords } from "../../dataplane/flow-hash.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { writeEcn } from "../../packet/ip-in-ip.js";
-import { isEcho, isEchoReply } from "../../packet/icmp.js";
-import { IPV4_DESTINATION, IPV4_SOURCE, PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { IPV6_DESTINATION, IPV6_SOURCE } from "../../packet/ipv6.js";
-import { hasPorts, isIcmp } from "../../packet/parse.js";
-import { clampMss, TCP_SYN } from "../../packet/tcp.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { writeEcn } from "../../lib/packet/ip-in-ip.js";
+import { isEcho, isEchoReply } from "../../lib/packet/icmp.js";
+import { IPV4_DESTINATION, IPV4_SOURCE, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { IPV6_DESTINATION, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
+import { hasPorts, isIcmp } from "../../lib/packet/parse.js";
+import { clampMss, TCP_SYN } from "../../lib/packet/tcp.js";
 import {
   rewriteDestination,
   rewriteDestinationIpv6,
@@ -21,8 +21,8 @@ import {
   translateDestinationIpv6,
   translateSource,
   translateSourceIpv6,
-} from "../../packet/translate.js";
-import { overheadBytes, TunnelWriter } from "../../packet/tunnel.js";
+} from "../../lib/packet/translate.js";
+import { overheadBytes, TunnelWriter } from "../../lib/packet/tunnel.js";
 import { tunnelMss } from "./tunnel-mss.js";
 import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";

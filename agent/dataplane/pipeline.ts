@@ -22,12 +22,12 @@
  *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Packets of known flows are not checked
  *       again.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import type { HostLayout } from "../../dataplane/layouts.js";
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { parseIpPacket } from "../../packet/parse.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import type { HostLayout } from "../../lib/dataplane/layouts.js";
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { parseIpPacket } from "../../lib/packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { HostFastpath } from "./fastpath.js";

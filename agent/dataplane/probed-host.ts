@@ -1,7 +1,7 @@
 /** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
-import type { DipId } from "../../core/brands.js";
-import type { HostProbeItem } from "../../dataplane/host-items.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 
 export interface ProbedHost {
   /** Changes whenever the result of `probes` changes. */

@@ -2,7 +2,7 @@
  * Link-local addresses (RFC 3927, RFC 4291 §2.5.6) that only a host and its machines use. A packet with one of them is
  * dropped if it comes from the wire or would leave to it.
  */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { type Addresses, isIpv6Number } from "./tables/addresses.js";
 
 /**

@@ -2,19 +2,19 @@
  * Builders of the agent's own packets in either family: answers, keepalives and probes. They are rare, so they
  * allocate.
  */
-import type { Ipv4 } from "../../core/brands.js";
-import { isIpv4Words } from "../../packet/address-words.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { isIpv4Words } from "../../lib/packet/address-words.js";
 import {
   buildIpv6Packet,
   buildTcpPacket,
   buildUdpPacket,
   type FlowFields,
   type TcpFields,
-} from "../../packet/build.js";
-import { IPV4_HEADER_BYTES, PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
+} from "../../lib/packet/build.js";
+import { IPV4_HEADER_BYTES, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 
 interface Ends {
-  /** Addresses as four words each, see `packet/header.ts`. Both have the same family. */
+  /** Addresses as four words each, see `lib/packet/header.ts`. Both have the same family. */
   readonly source: Int32Array;
   readonly destination: Int32Array;
 }

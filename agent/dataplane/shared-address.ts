@@ -2,8 +2,8 @@
  * On a server that is MUX and DIP, the tunnel packets of both have one source address. Receivers must tell them apart,
  * for FastPath and second chance, so the agent of such a server raises its outer TTL above any that a MUX sends.
  */
-import type { PacketHeader } from "../../packet/header.js";
-import { OUTER_TTL } from "../../packet/ip-in-ip.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { OUTER_TTL } from "../../lib/packet/ip-in-ip.js";
 
 const RAISED_BY = 128;
 

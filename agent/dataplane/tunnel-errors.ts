@@ -1,16 +1,16 @@
 /**
  * ICMP errors about packets that this host encapsulated. They come to the outer source, which is a locator of this
  * host. They are never for the machine with this address, because machines may not encapsulate. Errors about size set
- * the path MTU (`dataplane/path-mtu.ts`).
+ * the path MTU (`lib/dataplane/path-mtu.ts`).
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { isIcmpError, isTooBig, parseIcmp } from "../../packet/icmp.js";
-import { isFragment } from "../../packet/ipv4.js";
-import { isIcmp } from "../../packet/parse.js";
-import { parseQuotedTunnel } from "../../packet/quoted.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { isIcmpError, isTooBig, parseIcmp } from "../../lib/packet/icmp.js";
+import { isFragment } from "../../lib/packet/ipv4.js";
+import { isIcmp } from "../../lib/packet/parse.js";
+import { parseQuotedTunnel } from "../../lib/packet/quoted.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { CONTINUE, type Verdict } from "./verdict.js";

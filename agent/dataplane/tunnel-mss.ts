@@ -1,8 +1,8 @@
 /** The longest TCP segment that fits the tunnel to a machine. */
-import { IPV4_HEADER_BYTES } from "../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES } from "../../packet/ipv6.js";
-import { TCP_HEADER_BYTES } from "../../packet/tcp.js";
-import { GRE_IN_UDP, overheadBytes } from "../../packet/tunnel.js";
+import { IPV4_HEADER_BYTES } from "../../lib/packet/ipv4.js";
+import { IPV6_HEADER_BYTES } from "../../lib/packet/ipv6.js";
+import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
+import { GRE_IN_UDP, overheadBytes } from "../../lib/packet/tunnel.js";
 
 /**
  * There is room for the longer format of the tunnel, so that MUXes may change the format while a connection is open. Of

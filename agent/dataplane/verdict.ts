@@ -8,7 +8,7 @@
  *
  * Parsers return `NO_FAULT` or a fault. Faults are drop reasons, so a stage can return one as its verdict.
  */
-import { NO_FAULT } from "../../packet/fault.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
 
 export type Verdict = number;
 

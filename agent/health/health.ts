@@ -5,11 +5,11 @@
  *                                 ^---outcome------'                   |
  *     Managers <--changes at once, all of it every few seconds-- monitor
  */
-import type { DipId, PoolId } from "../../core/brands.js";
-import type { Random } from "../../core/random.js";
-import type { HostProbeItem } from "../../dataplane/host-items.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import type { Log } from "../../runtime/env.js";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
+import type { Random } from "../../lib/core/random.js";
+import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import type { Log } from "../../lib/runtime/env.js";
 import type { ProbedHost } from "../dataplane/probed-host.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
 import { Prober, type ProberOptions } from "./prober.js";

@@ -16,9 +16,9 @@
  * otherwise remove a member from its pool. To check a UDP service by its replies, configure a probe with `protocol:
  * udp`.
  */
-import type { DipId, PoolId } from "../../core/brands.js";
-import type { Random } from "../../core/random.js";
-import type { HostProbeItem } from "../../dataplane/host-items.js";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
+import type { Random } from "../../lib/core/random.js";
+import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 
 export type ProbeOutcome = { readonly ok: true } | { readonly ok: false; readonly reason: string };
 

@@ -7,17 +7,17 @@
  *
  *     start --> packets --> machine --> packets --> receive --> outcome
  */
-import type { DipId } from "../../core/brands.js";
-import { httpRequest, judgeHttp } from "../../core/http-check.js";
-import type { Random } from "../../core/random.js";
-import type { HostProbeItem } from "../../dataplane/host-items.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { addressWords, isIpv4Words } from "../../packet/address-words.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { createPacketHeader, PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { isIcmp, parseIpPacket } from "../../packet/parse.js";
-import { parseQuoted } from "../../packet/quoted.js";
+import type { DipId } from "../../lib/core/brands.js";
+import { httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import type { Random } from "../../lib/core/random.js";
+import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { createPacketHeader, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
+import { parseQuoted } from "../../lib/packet/quoted.js";
 import type { ProbeOutcome } from "./monitor.js";
 import { TcpAttempt } from "./tcp-attempt.js";
 import { PROBE_SOURCES } from "../dataplane/reserved.js";

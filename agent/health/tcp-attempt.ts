@@ -6,9 +6,17 @@
  *
  * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe.
  */
-import type { PacketHeader } from "../../packet/header.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import { buildSegment } from "../dataplane/segment.js";
-import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_PSH, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../packet/tcp.js";
+import {
+  TCP_ACK,
+  TCP_ACKNOWLEDGEMENT,
+  TCP_FIN,
+  TCP_PSH,
+  TCP_RST,
+  TCP_SEQUENCE,
+  TCP_SYN,
+} from "../../lib/packet/tcp.js";
 
 const RETRY_MS = 1_000;
 /** Maximum number of received bytes that wait to be read. The status line and headers of an answer are shorter. */

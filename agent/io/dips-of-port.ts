@@ -1,10 +1,10 @@
 /** DIPs behind one port. It finds the DIP that a packet from this port belongs to. */
-import { familyOf } from "../../core/address.js";
-import type { DipId, IpAddress } from "../../core/brands.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { addressWords } from "../../packet/address-words.js";
-import { IPV4_SOURCE } from "../../packet/ipv4.js";
-import { IPV6_SOURCE } from "../../packet/ipv6.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { IPV4_SOURCE } from "../../lib/packet/ipv4.js";
+import { IPV6_SOURCE } from "../../lib/packet/ipv6.js";
 
 interface Dip {
   readonly dipId: DipId;

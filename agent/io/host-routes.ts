@@ -1,5 +1,5 @@
 /**
- * Derives the routes of a host's packets from the kernel's view, for `linux/bpf/host-routes.h`. From the most specific:
+ * Derives the routes of a host's packets from the kernel's view, for `lib/linux/bpf/host-routes.h`. From the most specific:
  *
  *     this server's addresses, and its machines' locators    back into this server
  *     routes and subnets of the main table                   as the kernel has them
@@ -11,19 +11,19 @@
  *      an unrelated container of this server past the agent and the server's firewall.
  * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
  */
-import { familyOf } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
-import { type Hop, ROUTES_MAX, type RouteTable } from "../../linux/bpf/host-route-maps.js";
-import type { FollowedPath, HostNetwork } from "../../linux/network/host-network.js";
-import { networkOf } from "../../linux/network/local-destinations.js";
-import { readMainTable, type TableRoute } from "../../linux/network/main-table.js";
-import { macOf } from "../../linux/network/neighbour.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import { ELSEWHERE } from "../../linux/network/network-view.js";
-import { type Candidate, candidatesOf, type PathQuery } from "../../linux/network/path.js";
-import { addressWords } from "../../packet/address-words.js";
-import type { AddressWords } from "../../packet/ipv6.js";
-import type { Clock, Log } from "../../runtime/env.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { type Hop, ROUTES_MAX, type RouteTable } from "../../lib/linux/bpf/host-route-maps.js";
+import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
+import { networkOf } from "../../lib/linux/network/local-destinations.js";
+import { readMainTable, type TableRoute } from "../../lib/linux/network/main-table.js";
+import { macOf } from "../../lib/linux/network/neighbour.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
+import { type Candidate, candidatesOf, type PathQuery } from "../../lib/linux/network/path.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
 import { hasStrictFilter, reversePaths } from "./reverse-paths.js";
 

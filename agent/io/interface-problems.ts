@@ -1,9 +1,9 @@
 /** Problems of the interfaces of a host, in words for operators. */
-import type { DipId } from "../../core/brands.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import type { NetworkView } from "../../linux/network/network-view.js";
-import type { Log } from "../../runtime/env.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import type { Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 
 /** Returns why no machine can be served through the uplink, or why the server's own DIP cannot. Null: all is well. */

@@ -8,27 +8,27 @@
  * change that the kernel announces, and once a second, because other software may change the attached programs. When
  * the agent ends, its programs stay: known flows go on, and no packet leaves with a machine's own address.
  */
-import { familyOf } from "../../core/address.js";
-import type { DipId, IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { KernelFlows } from "../../dataplane/known-flow.js";
-import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { HostPrograms, removeHostPrograms } from "../../linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../linux/bpf/known-flows.js";
-import { NewConnections } from "../../linux/bpf/new-connections.js";
-import { type HookKind, hookKind } from "../../linux/bpf/tc-hook.js";
-import { LocatorPublisher } from "../../linux/local-locators.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { interfaceIndex } from "../../linux/network/interfaces.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import { cutSegments, isTunnelOfSegments } from "../../linux/ports/cut-segments.js";
-import { NOT_CUT } from "../../linux/ports/packet-socket.js";
-import { isOfTcp, type Port, type PortLosses, type Segmentation } from "../../linux/ports/port.js";
-import { WirePort } from "../../linux/ports/wire-port.js";
-import { addressWords } from "../../packet/address-words.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
+import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { HostPrograms, removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
+import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
+import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
+import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { LocatorPublisher } from "../../lib/linux/local-locators.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { interfaceIndex } from "../../lib/linux/network/interfaces.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";
+import { NOT_CUT } from "../../lib/linux/ports/packet-socket.js";
+import { isOfTcp, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
+import { WirePort } from "../../lib/linux/ports/wire-port.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
 import { addressFlags } from "./address-flags.js";

@@ -1,9 +1,9 @@
 /** Loads the kernel programs of an agent without touching an interface, so that `--check` meets what a start would. */
-import { BpfObject } from "../../linux/bpf/bpf.js";
-import { BRIDGE_OBJECT } from "../../linux/bpf/host-bridges.js";
-import { ipv6Flag, loadHostObject, mapsOf, SHARED_MAPS } from "../../linux/bpf/host-programs.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { LOCAL_OBJECT } from "../../linux/ports/local-port.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { BRIDGE_OBJECT } from "../../lib/linux/bpf/host-bridges.js";
+import { ipv6Flag, loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import { FILTERS, sideOf } from "./served-interfaces.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";

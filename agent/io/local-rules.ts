@@ -2,10 +2,10 @@
  * Selects the rules that the kernel needs for machines that have a way past the agent. They show which of their
  * packets concern VIPs. Ananta does not touch the others.
  */
-import type { DipId, IpAddress } from "../../core/brands.js";
-import { familyOf } from "../../core/address.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { LocalRules } from "../../linux/bpf/host-ways.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { LocalRules } from "../../lib/linux/bpf/host-ways.js";
 
 /**
  * `dips`: the machines that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with

@@ -1,7 +1,7 @@
-/** Passes packets to the pipeline that the kernel has translated and sent by itself (`linux/bpf/connections.h`). */
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import type { LoggedPacket } from "../../linux/bpf/new-connections.js";
-import { idleMs, seenNow } from "../../linux/bpf/seen-clock.js";
+/** Passes packets to the pipeline that the kernel has translated and sent by itself (`lib/linux/bpf/connections.h`). */
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import type { LoggedPacket } from "../../lib/linux/bpf/new-connections.js";
+import { idleMs, seenNow } from "../../lib/linux/bpf/seen-clock.js";
 import { TRACKED } from "../dataplane/pipeline.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 

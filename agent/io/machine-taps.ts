@@ -1,8 +1,8 @@
 /** Taps at the interfaces of mirrored machines. */
-import type { DipId } from "../../core/brands.js";
-import type { PacketPort } from "../../linux/ports/packet-port.js";
-import { PacketTap } from "../../linux/ports/packet-tap.js";
-import type { AddressWords } from "../../packet/ipv6.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { PacketPort } from "../../lib/linux/ports/packet-port.js";
+import { PacketTap } from "../../lib/linux/ports/packet-tap.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
 
 export interface TapPlace {
   /** Index of the interface. */

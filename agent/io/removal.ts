@@ -1,9 +1,9 @@
 /** Implements `--remove`: undoes the changes that agents made to interfaces, also those of killed agents. */
-import { removeBridgePrograms } from "../../linux/bpf/host-bridges.js";
-import { removeHostPrograms } from "../../linux/bpf/host-programs.js";
-import { removeLocalPrograms } from "../../linux/ports/local-port.js";
-import { interfaceNames } from "../../linux/network/interfaces.js";
-import { removeAddresses } from "../../linux/network/own-addresses.js";
+import { removeBridgePrograms } from "../../lib/linux/bpf/host-bridges.js";
+import { removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
+import { removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
+import { interfaceNames } from "../../lib/linux/network/interfaces.js";
+import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 
 /** Removes programs and addresses. Returns a line for each interface that had some. */

@@ -2,11 +2,11 @@
  * With a strict `rp_filter` the kernel takes an IPv4 packet only from an interface by which it would answer. A server
  * that is a DIP must then get a client's packet at that card, wherever its tunnel has ended.
  */
-import { reversePathMode } from "../../linux/network/interfaces.js";
-import type { TableRoute } from "../../linux/network/main-table.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import type { Route } from "../../linux/network/netlink-routes.js";
-import { ELSEWHERE, type NetworkView } from "../../linux/network/network-view.js";
+import { reversePathMode } from "../../lib/linux/network/interfaces.js";
+import type { TableRoute } from "../../lib/linux/network/main-table.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { Route } from "../../lib/linux/network/netlink-routes.js";
+import { ELSEWHERE, type NetworkView } from "../../lib/linux/network/network-view.js";
 
 const STRICT = 1;
 

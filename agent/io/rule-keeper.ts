@@ -2,10 +2,10 @@
  * Keeps the rules by which the kernel recognizes a machine's own traffic: that of this server itself, or of machines on
  * a bridge. The rules change with the tables, and with the addresses of subnets, name servers and Managers.
  */
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { WayPrograms } from "../../linux/bpf/host-ways.js";
-import type { OwnDestinations } from "../../linux/network/local-destinations.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { WayPrograms } from "../../lib/linux/bpf/host-ways.js";
+import type { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { localRules } from "./local-rules.js";
 

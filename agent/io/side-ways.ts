@@ -1,18 +1,18 @@
 /**
  * The machines that also have a way past the agent: this server itself, and machines on a bridge. Each kind has its
- * programs and rules while the host has such a machine (`linux/bpf/host-ways.h`).
+ * programs and rules while the host has such a machine (`lib/linux/bpf/host-ways.h`).
  */
-import { familyOf } from "../../core/address.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import { HostBridges, removeBridgePrograms } from "../../linux/bpf/host-bridges.js";
-import type { HookKind } from "../../linux/bpf/tc-hook.js";
-import type { HostNetwork } from "../../linux/network/host-network.js";
-import { OwnDestinations } from "../../linux/network/local-destinations.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import type { NetworkView } from "../../linux/network/network-view.js";
-import { removeAddresses } from "../../linux/network/own-addresses.js";
-import { LocalPort, removeLocalPrograms } from "../../linux/ports/local-port.js";
-import type { Clock, Log } from "../../runtime/env.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { HostBridges, removeBridgePrograms } from "../../lib/linux/bpf/host-bridges.js";
+import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
+import type { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
+import { LocalPort, removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { DipsOfPort } from "./dips-of-port.js";

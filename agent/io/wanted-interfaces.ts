@@ -1,5 +1,5 @@
 /** Selects the interfaces that an agent serves, from its settings. */
-import { familyOf } from "../../core/address.js";
+import { familyOf } from "../../lib/core/address.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import type { WantedInterface } from "./served-interfaces.js";

@@ -1,7 +1,7 @@
 /** Reads the packets of a capture from all MUXes and hosts, in the order of their times. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { AnantaError } from "../../core/errors.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 
 /** A MUX or host with packets of the capture. */

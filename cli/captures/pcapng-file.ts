@@ -2,7 +2,7 @@
  * Converts captured packets into a pcapng file. Each place on the way of a packet is an interface, such as "host-1
  * to-machine", and the comment of a packet says the same in words.
  */
-import { pcapngInterface, pcapngPacket, pcapngSection } from "../../packet/pcapng.js";
+import { pcapngInterface, pcapngPacket, pcapngSection } from "../../lib/packet/pcapng.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { CapturedPacket } from "./captured-packets.js";
 

@@ -1,5 +1,5 @@
 /** [pure] Cuts captured packets behind their headers: the data may have passwords of users. */
-import { NO_FAULT } from "../../packet/fault.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
 import {
   createPacketHeader,
   IPV4_HEADER_BYTES,
@@ -8,11 +8,11 @@ import {
   PROTOCOL_TCP,
   PROTOCOL_UDP,
   readIpv4Fields,
-} from "../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, readIpv6Fields, walkExtensions } from "../../packet/ipv6.js";
-import { isLaterFragment } from "../../packet/parse.js";
-import { TCP_DATA_OFFSET, TCP_HEADER_BYTES } from "../../packet/tcp.js";
-import { innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
+} from "../../lib/packet/ipv4.js";
+import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, readIpv6Fields, walkExtensions } from "../../lib/packet/ipv6.js";
+import { isLaterFragment } from "../../lib/packet/parse.js";
+import { TCP_DATA_OFFSET, TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
+import { innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 
 /** Length of the headers of UDP and ICMP. */
 const SHORT_HEADER_BYTES = 8;

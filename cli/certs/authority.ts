@@ -8,7 +8,7 @@
 import { X509Certificate, createPrivateKey } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { readIfPresent, writePrivate } from "./files.js";
 import { issueCa, type Issued, type Lifetime } from "./issue.js";
 

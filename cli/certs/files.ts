@@ -1,8 +1,8 @@
 /** Files of keys and certificates: readable by their owner only, complete or absent, and never replaced by accident. */
 import { link, mkdir, open, readFile, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import { AnantaError } from "../../core/errors.js";
-import { decodeFileText } from "../../core/file-text.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { decodeFileText } from "../../lib/core/file-text.js";
 
 const OWNER_ONLY = 0o600;
 /** Permissions of group and others. */

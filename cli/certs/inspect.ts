@@ -2,9 +2,9 @@
 import type { X509Certificate } from "node:crypto";
 import { readdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { AnantaError } from "../../core/errors.js";
-import { identityPath, parseIdentity, type Identity } from "../../core/identity.js";
-import { nameInOneLine } from "../../runtime/node/tls/certificates.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { identityPath, parseIdentity, type Identity } from "../../lib/core/identity.js";
+import { nameInOneLine } from "../../lib/runtime/node/tls/certificates.js";
 import { WARNING_PART } from "../certificate-expiry.js";
 import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } from "./authority.js";
 import { failed, readIfPresent } from "./files.js";

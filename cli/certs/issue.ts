@@ -6,7 +6,7 @@ import "reflect-metadata"; // needed by @peculiar/x509
 import { webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 import * as x509 from "@peculiar/x509";
-import { identityPath, identityUri, type Identity } from "../../core/identity.js";
+import { identityPath, identityUri, type Identity } from "../../lib/core/identity.js";
 
 /** A certificate and its private key, both as PEM. */
 export interface Issued {

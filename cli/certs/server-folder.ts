@@ -1,7 +1,7 @@
 /** Folder of a server or a person: `ca.crt`, `node.crt` and `node.key`. */
 import { X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { CA_CERTIFICATES, certificatesIn } from "./authority.js";
 import { readIfPresent, writePrivate } from "./files.js";
 import { hostsOf } from "./inspect.js";

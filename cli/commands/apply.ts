@@ -1,7 +1,7 @@
 /** `ananta apply -f FILE`: applies all objects of all files, or none; with --in-steps, as many as it can. */
 import { Command } from "commander";
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { wireApplyObject } from "../../manager/api/objects/wire.js";
 import type { ObjectRef } from "../../manager/state/objects.js";
 import type { Context } from "../context.js";
@@ -16,7 +16,7 @@ import {
 } from "../objects/changing.js";
 import { stepsOf } from "../objects/apply-steps.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 
 interface ApplyOptions {
   readonly filename: readonly string[];

@@ -1,9 +1,9 @@
 /** `ananta capture`: packets of a machine, VIP or host, as MUXes and hosts see them (docs/finding-faults.md). */
 import { Command, Option } from "commander";
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { AnantaError, type ErrorCode } from "../../core/errors.js";
-import { hex } from "../../core/hex.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
+import { hex } from "../../lib/core/hex.js";
 import { listed } from "../../manager/api/objects/listed.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";

@@ -5,8 +5,8 @@
 import { Command } from "commander";
 import { isIP } from "node:net";
 import { join, resolve } from "node:path";
-import { ROLES, identityPath, identityUri, parseIdentity, type Identity } from "../../core/identity.js";
-import { AnantaError } from "../../core/errors.js";
+import { ROLES, identityPath, identityUri, parseIdentity, type Identity } from "../../lib/core/identity.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import type { CertificateFacts } from "../certs/inspect.js";
 import type { Context } from "../context.js";

@@ -1,7 +1,7 @@
 /** `ananta cluster`: manages the Manager replicas: membership, leadership, upgrades. */
 import { Command } from "commander";
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_FIRST } from "../../core/feature-level.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaRow } from "../cluster-rows.js";
@@ -9,7 +9,7 @@ import { buildText, type ClusterView, commonLevel, withoutLevel } from "../clust
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { cluster } from "../../client/methods.js";
+import { cluster } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { surveyedView } from "../reading.js";
 import { stateCell } from "../terminal/style.js";

@@ -1,7 +1,7 @@
 /** `ananta console`: shows the site in a browser on this machine (docs/finding-faults.md). */
 import { Command } from "commander";
-import { hex } from "../../core/hex.js";
-import { environmentName } from "../../runtime/settings.js";
+import { hex } from "../../lib/core/hex.js";
+import { environmentName } from "../../lib/runtime/settings.js";
 import type { ConnectionOptions } from "../connection.js";
 import { isFormCommand, runForm, type RunCommand } from "../console/form-commands.js";
 import { SiteFacts } from "../console/site-facts.js";

@@ -1,6 +1,6 @@
 /** `ananta delete TYPE NAME...` or `ananta delete -f FILE`: deletes all of the objects, or none. */
 import { Command } from "commander";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { formatProblem } from "../../manager/api/objects/schema-messages.js";
 import { DEFAULT_TENANT, KIND_WORDS, isKind } from "../../manager/api/objects/schema.js";
 import type { ObjectRef } from "../../manager/state/objects.js";
@@ -17,7 +17,7 @@ import {
   type ProblemLine,
   type Source,
 } from "../objects/manifests.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 import { objectType, parseTargets } from "../objects/resource-types.js";
 import { serverProblems } from "../objects/server-problems.js";
 import {

@@ -1,16 +1,16 @@
 /** `ananta describe TYPE NAME`: shows all details of one object for people. */
 import { Command } from "commander";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { SimpleField } from "../../manager/state/fields.js";
 import { VIP_FIELDS } from "../../manager/state/vip-fields.js";
-import type { Client } from "../../client/client.js";
+import type { Client } from "../../lib/client/client.js";
 import { clusterListings } from "../cluster-tables.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { operator, snat } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
+import { operator, snat } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { labelText, protocolText, statusCell } from "../objects/object-columns.js";
 import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/resource-types.js";
 import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";

@@ -1,7 +1,7 @@
 /** `ananta dip sockets`: does a machine listen where the rules lead? */
 import { Command } from "commander";
-import { operator } from "../../client/methods.js";
-import { parseIpAddress } from "../../core/address.js";
+import { operator } from "../../lib/client/methods.js";
+import { parseIpAddress } from "../../lib/core/address.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";

@@ -1,6 +1,6 @@
 /** `ananta dns zone`: the names of the site as a master file. */
 import { Command } from "commander";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 import type { Context } from "../context.js";
 import { STALE, reportAge } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";

@@ -1,5 +1,5 @@
 /** `ananta explain TYPE[.FIELD]`: shows the fields of a manifest, from its schema. */
-import { nearest } from "../../core/nearest.js";
+import { nearest } from "../../lib/core/nearest.js";
 import { Command } from "commander";
 import { describeField, type Field } from "../../manager/api/objects/schema-fields.js";
 import { jsonSchema, jsonSchemaOf } from "../../manager/api/objects/json-schema.js";

@@ -1,9 +1,9 @@
 /** `ananta flow list` finds flows by VIP, machine, client or time. `ananta flow diff` compares two flows. */
 import { Command, Option } from "commander";
-import { parseIpAddress } from "../../core/address.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
 import { listed } from "../../manager/api/objects/listed.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import { ananta } from "../../proto/gen/wire.js";

@@ -1,7 +1,7 @@
 /** `ananta flow why`: what happened to a connection, open or ended within the last hours. */
 import { Command } from "commander";
-import { operator } from "../../client/methods.js";
-import type { Client } from "../../client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { Client } from "../../lib/client/client.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";

@@ -8,7 +8,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatFlow, parseFlow } from "../five-tuple.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { createTable, renderFields, type Cell } from "../terminal/table.js";
 import { vipAddressOf } from "../vip-address.js";

@@ -6,8 +6,8 @@ import { clusterListings } from "../cluster-tables.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "../objects/label-selector.js";
-import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { objectHeader, objectRow } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type ReadAt } from "../terminal/output.js";
 import {

@@ -1,7 +1,7 @@
 /** `ananta history`: who changed what, and when (docs/security.md). */
 import { Command } from "commander";
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";

@@ -6,7 +6,7 @@ import { Command } from "commander";
 import type { Context } from "../context.js";
 import { exitCodeOf, reasonOf } from "../maintenance.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 
 export function hostCommand(context: Context): Command {
   const host = new Command("host").description("hosts: the servers that run the machines behind VIPs");

@@ -3,7 +3,7 @@ import { Command } from "commander";
 import type { Context } from "../context.js";
 import { exitCodeOf, reasonOf } from "../maintenance.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 
 interface DrainOptions {
   readonly reason: string;

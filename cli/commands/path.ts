@@ -1,6 +1,6 @@
 /** `ananta path show`: how clients get to a service, how far it is, and what crosses regions. */
 import { Command } from "commander";
-import type { ApiObject } from "../../client/object-client.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { ClusterView } from "../cluster-view.js";
 import type { Context } from "../context.js";

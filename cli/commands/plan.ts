@@ -6,18 +6,18 @@
  * for scripts: it shows fields only, and has its own exit code for differences.
  */
 import { Command } from "commander";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION, validateDocument } from "../../manager/api/objects/schema.js";
 import { documentFromWire, wireApplyObject } from "../../manager/api/objects/wire.js";
 import type { ApplyObject } from "../../manager/state/commands/commands.js";
 import { objectKey, type ObjectKind } from "../../manager/state/objects.js";
-import type { Client } from "../../client/client.js";
+import type { Client } from "../../lib/client/client.js";
 import { collect, shortName, printWarnings } from "../objects/changing.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { objectChange, type ObjectChange } from "../objects/object-changes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { snatPlans, type SnatPlan } from "../objects/snat-plan.js";

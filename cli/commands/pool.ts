@@ -2,8 +2,8 @@
 import { Command } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { Context } from "../context.js";
-import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { STALE, reportAge, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";

@@ -1,10 +1,10 @@
 /** `ananta reach`: can clients of a network use a service, and if not, why? */
 import { Command } from "commander";
-import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
-import { parseIpAddress } from "../../core/address.js";
-import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../core/prefix.js";
-import type { IpAddress } from "../../core/brands.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { Context } from "../context.js";
 import { namedService } from "../named-service.js";

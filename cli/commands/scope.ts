@@ -1,10 +1,10 @@
 /** `ananta scope`: says whether a fault lies with the load balancer, and if not, where. */
 import { Command, Option } from "commander";
-import { given } from "../../core/present.js";
-import { parseIpAddress } from "../../core/address.js";
+import { given } from "../../lib/core/present.js";
+import { parseIpAddress } from "../../lib/core/address.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
-import { snat } from "../../client/methods.js";
-import type { ServiceClient, Trial } from "../../runtime/service-client.js";
+import { snat } from "../../lib/client/methods.js";
+import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
 import type { ConnectionOptions } from "../connection.js";
 import type { Context } from "../context.js";
 import { type Flow, formatEnd } from "../five-tuple.js";

@@ -1,7 +1,7 @@
 /** `ananta site`: turns one description of a site into the files of all its servers. It needs no Manager. */
 import { Command } from "commander";
 import { join } from "node:path";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { Context } from "../context.js";
 import { readFailure } from "../objects/manifests.js";
 import { renderSite } from "../site/render.js";

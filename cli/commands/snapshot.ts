@@ -5,7 +5,7 @@
  */
 import { Command, Option } from "commander";
 import { join } from "node:path";
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import {
   readSnapshotFile,
@@ -16,7 +16,7 @@ import {
 import { restoreHistories } from "../../manager/history/history-backup.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { configOf, managerSettings, type ManagerSettings } from "../../manager/settings.js";
-import { readSettings } from "../../runtime/settings.js";
+import { readSettings } from "../../lib/runtime/settings.js";
 import { backupName, removeOldBackups } from "../backups.js";
 import type { Context } from "../context.js";
 import { downloadSnapshot } from "../snapshot-download.js";

@@ -1,13 +1,13 @@
 /** `ananta snat who`, `usage` and `forecast`: reports about source-NAT ports. */
 import { Command } from "commander";
-import { parseIpAddress } from "../../core/address.js";
+import { parseIpAddress } from "../../lib/core/address.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
 import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";
-import { snat } from "../../client/methods.js";
+import { snat } from "../../lib/client/methods.js";
 import { protocolText } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { STALE, TABLE_FORMAT, reportAge, warnIfOnlyTable } from "../reading.js";

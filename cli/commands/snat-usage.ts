@@ -4,11 +4,11 @@
  * for silent hosts.
  */
 import type { Command } from "commander";
-import { parseIpAddress } from "../../core/address.js";
+import { parseIpAddress } from "../../lib/core/address.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { snat } from "../../client/methods.js";
+import { snat } from "../../lib/client/methods.js";
 import { protocolText } from "../objects/object-columns.js";
 import { reportAge, warnIfOnlyTable } from "../reading.js";
 import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";

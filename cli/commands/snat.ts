@@ -1,11 +1,11 @@
 /** `ananta snat`, and `snat list`, which shows the owners of source-NAT ports. */
 import { Command } from "commander";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
-import { parseIpAddress } from "../../core/address.js";
+import { parseIpAddress } from "../../lib/core/address.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { snat } from "../../client/methods.js";
+import { snat } from "../../lib/client/methods.js";
 import { protocolText } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { snatReportCommands } from "./snat-reports.js";

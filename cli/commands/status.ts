@@ -3,7 +3,7 @@
  * majority.
  */
 import { Command } from "commander";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION } from "../../manager/api/objects/schema.js";
 import { clusterListings, type Listings } from "../cluster-tables.js";
 import { buildText, type ClusterView, commonLevel } from "../cluster-view.js";

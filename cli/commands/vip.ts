@@ -4,7 +4,7 @@ import { DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
 import type { Context } from "../context.js";
 import { formatDuration, parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 import { vipRefOf } from "../vip-address.js";
 import { vipShowCommand } from "./vip-show.js";
 

@@ -2,7 +2,7 @@
  * Runs the commands behind the console's forms in this process, with the operator's own connection. Only these commands
  * can be run, and no word of a form can be an option.
  */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { Shell } from "../terminal/shell.js";
 
 export interface CommandResult {

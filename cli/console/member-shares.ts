@@ -1,7 +1,7 @@
 /** Part of the new connections that each member of a pool gets, by the rule that MUXes use. */
-import type { DipId, PoolId } from "../../core/brands.js";
-import { MEMBER_DOWN, MEMBER_DRAINING, type MuxPoolMember } from "../../dataplane/mux-items.js";
-import { servingMembers } from "../../dataplane/serving-members.js";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
+import { MEMBER_DOWN, MEMBER_DRAINING, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import type { ananta } from "../../proto/gen/wire.js";
 
 export interface MemberFacts {

@@ -2,8 +2,8 @@
  * Data of the console, short enough for 2,000 VIPs and 500 hosts. The Managers are asked only while a page is open, and
  * only once for all pages. When a replica dies, the others answer.
  */
-import { type Client, noAnswer } from "../../client/client.js";
-import { operator, snat } from "../../client/methods.js";
+import { type Client, noAnswer } from "../../lib/client/client.js";
+import { operator, snat } from "../../lib/client/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { HostRow, MuxRow } from "../cluster-rows.js";
 import { clusterView } from "../cluster-view.js";

@@ -4,7 +4,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { dirname, join } from "node:path";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { refusalOf } from "./page-access.js";
 
 /** Maximum length in bytes of a request's body: a form. */
@@ -17,11 +17,11 @@ const SCRIPTS = ["charts", "console", "elements", "events", "forms", "links", "o
 
 /** Files by path, relative to the folder of the package or of the chart library. No others are served. */
 const FILES: Readonly<Record<string, readonly [string, string]>> = {
-  "/": ["console/index.html", "text/html"],
-  "/console.css": ["console/console.css", "text/css"],
-  "/site.css": ["console/site.css", "text/css"],
-  "/vips.css": ["console/vips.css", "text/css"],
-  ...Object.fromEntries(SCRIPTS.map((name) => [`/${name}.js`, [`console/${name}.js`, "text/javascript"]])),
+  "/": ["cli/console/page/index.html", "text/html"],
+  "/console.css": ["cli/console/page/console.css", "text/css"],
+  "/site.css": ["cli/console/page/site.css", "text/css"],
+  "/vips.css": ["cli/console/page/vips.css", "text/css"],
+  ...Object.fromEntries(SCRIPTS.map((name) => [`/${name}.js`, [`cli/console/page/${name}.js`, "text/javascript"]])),
   "/uplot.js": ["uPlot.esm.js", "text/javascript"],
   "/uplot.css": ["uPlot.min.css", "text/css"],
 };

@@ -1,17 +1,17 @@
 /**
  * Functions shared by the commands that change something: options, outcomes, and waiting until MUXes use the change.
  */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../manager/api/objects/listed.js";
 import { DEFAULT_TENANT, isKind } from "../../manager/api/objects/schema.js";
 import type { ObjectRef } from "../../manager/state/objects.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Client } from "../../client/client.js";
-import { sleep } from "../../client/watch.js";
+import type { Client } from "../../lib/client/client.js";
+import { sleep } from "../../lib/client/watch.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 
 const LOOK_MS = 100;
 /** Number of objects checked per round. All must be in force, so it is enough to look at the first ones. */

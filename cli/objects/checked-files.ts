@@ -3,8 +3,8 @@
  * `plan`.
  */
 import type { Command } from "commander";
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_FIRST } from "../../core/feature-level.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { levelProblems, problemsError } from "../../manager/api/objects/request-problems.js";
 import type { ApplyObject } from "../../manager/state/commands/commands.js";
 import type { Context } from "../context.js";

@@ -19,8 +19,8 @@ import {
   Parser,
   type YAMLMap,
 } from "yaml";
-import { isMisread, unifyLineEnds } from "../../core/file-text.js";
-import { DEPTH_MAX, scanJson } from "../../core/json-text.js";
+import { isMisread, unifyLineEnds } from "../../lib/core/file-text.js";
+import { DEPTH_MAX, scanJson } from "../../lib/core/json-text.js";
 import type { PathKey } from "../../manager/api/objects/schema-messages.js";
 import { copiedPart, type SyntaxProblem, syntaxProblem } from "./yaml-problems.js";
 import { isMergeKey, YamlValues } from "./yaml-values.js";

@@ -1,7 +1,7 @@
 /** Columns of the tables of stored objects. */
 import type { ObjectKind } from "../../manager/state/objects.js";
 import { protocolName } from "../../manager/api/objects/wire.js";
-import type { ApiObject } from "../../client/object-client.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { stateCell } from "../terminal/style.js";
 import type { Cell } from "../terminal/table.js";
 

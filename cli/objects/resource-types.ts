@@ -1,5 +1,5 @@
 /** Types that `get`, `describe` and `delete` accept, with the names and abbreviations that users type. */
-import { nearest } from "../../core/nearest.js";
+import { nearest } from "../../lib/core/nearest.js";
 import type { ObjectKind } from "../../manager/state/objects.js";
 import { UsageError } from "../terminal/exit-codes.js";
 

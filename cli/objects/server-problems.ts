@@ -1,5 +1,5 @@
 /** Problems that a replica found in the objects of a request: index in the request, path and message. */
-import type { AnantaError } from "../../core/errors.js";
+import type { AnantaError } from "../../lib/core/errors.js";
 import type { Problem } from "../../manager/api/objects/schema-messages.js";
 import { isRecord } from "./manifests.js";
 

@@ -4,7 +4,7 @@
  * have as copies is counted, because that is what their readers go through.
  */
 import { type Alias, isAlias, isMap, isNode, isScalar, isSeq, type YAMLMap } from "yaml";
-import { DEPTH_MAX } from "../../core/json-text.js";
+import { DEPTH_MAX } from "../../lib/core/json-text.js";
 import { isMapping } from "../../manager/api/objects/schema-values.js";
 import type { SyntaxProblem } from "./yaml-problems.js";
 

@@ -1,7 +1,7 @@
 /** Arguments that the tests of TCP and UDP share, and the check of the machine on which they run. */
 import { ananta } from "../../proto/gen/wire.js";
-import type { Client } from "../../client/client.js";
-import type { ServiceClient } from "../../runtime/service-client.js";
+import type { Client } from "../../lib/client/client.js";
+import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 import { ReportedError, EXIT, UsageError } from "../terminal/exit-codes.js";
 import { vipAddressOf } from "../vip-address.js";

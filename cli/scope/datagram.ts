@@ -2,8 +2,8 @@
  * Test of a UDP service with one datagram. No answer is needed: the counters of MUX, host and machine show how far the
  * datagram came.
  */
-import type { Client } from "../../client/client.js";
-import type { ServiceClient } from "../../runtime/service-client.js";
+import type { Client } from "../../lib/client/client.js";
+import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Flow } from "../five-tuple.js";
 import { type FlowFacts, readFlow, readService, readSite, type ServiceFacts } from "./facts.js";
 import { foreignAnswer, withSightings } from "./sightings.js";

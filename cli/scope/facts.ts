@@ -1,7 +1,7 @@
 /** Facts about one service that `ananta scope` reads from the Managers, in the types of this folder. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import type { ApiObject } from "../../client/object-client.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApiObject } from "../../lib/client/object-client.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { clusterView, muxProblem } from "../cluster-view.js";
 import type { Flow } from "../five-tuple.js";

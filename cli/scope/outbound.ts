@@ -1,7 +1,7 @@
 /** Decides whether a machine can open connections to the outside, by its SNAT ports. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { AnantaError, type ErrorCode } from "../../core/errors.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { SiteFacts } from "./facts.js";
 import { finding, verdict, type Verdict } from "./verdict.js";

@@ -1,7 +1,7 @@
 /** Test connections from a member of the pool that its own host has dropped, by reason. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import type { Trial } from "../../runtime/service-client.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { Trial } from "../../lib/runtime/service-client.js";
 import type { ServiceFacts } from "./facts.js";
 import type { Service } from "./test-connections.js";
 import { finding, type Verdict, verdict } from "./verdict.js";

@@ -1,9 +1,9 @@
 /** Checks that connections which were answered have come to the site. Otherwise something else answers there. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { sleep } from "../../client/watch.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { sleep } from "../../lib/client/watch.js";
 import { ananta } from "../../proto/gen/wire.js";
-import type { Trial } from "../../runtime/service-client.js";
+import type { Trial } from "../../lib/runtime/service-client.js";
 import type { Flow } from "../five-tuple.js";
 import { readFlow, type ServiceFacts } from "./facts.js";
 import { flowOf, type Service } from "./test-connections.js";

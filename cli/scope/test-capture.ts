@@ -2,14 +2,14 @@
  * Captures the packets of a test for its report, with `ananta capture`. Only their headers are kept, and only those of
  * this machine, because the report goes to somebody else.
  */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { AnantaError } from "../../core/errors.js";
-import { hex } from "../../core/hex.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { hex } from "../../lib/core/hex.js";
 import { type CapturedPacket, capturedPackets } from "../captures/captured-packets.js";
 import { pcapngFile } from "../captures/pcapng-file.js";
 import { withoutData } from "../captures/without-data.js";
-import type { ServiceClient } from "../../runtime/service-client.js";
+import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 import type { Service } from "./test-connections.js";
 

@@ -1,7 +1,7 @@
 /** Test connections from this machine to a service, and the way of each that failed. */
-import type { Client } from "../../client/client.js";
-import { parseIpAddress } from "../../core/address.js";
-import type { ServiceClient, Trial } from "../../runtime/service-client.js";
+import type { Client } from "../../lib/client/client.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
 import type { Flow } from "../five-tuple.js";
 import { readFlow } from "./facts.js";
 import type { TestedFlow } from "./verdict.js";

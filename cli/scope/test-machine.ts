@@ -1,7 +1,7 @@
 /** The machine from which `ananta scope` sends its test traffic. */
-import type { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import type { ServiceClient } from "../../runtime/service-client.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 
 /**

@@ -2,7 +2,7 @@
  * [pure] Decides whether a fault lies with the load balancer. The steps are those of a support engineer: does a
  * connection open? If not, does the configuration lead to a machine that takes it? If it does, where do packets end?
  */
-import type { Trial } from "../../runtime/service-client.js";
+import type { Trial } from "../../lib/runtime/service-client.js";
 import { type Cause, CAUSES, type Hop } from "./causes.js";
 import type { FlowFacts, MemberFacts, ServiceFacts, SiteFacts } from "./facts.js";
 import { memberCause } from "./member-cause.js";

@@ -4,8 +4,8 @@
  */
 import type { z } from "zod";
 import { agentSettings } from "../../agent/settings.js";
-import { endpointText } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
+import { endpointText } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { isMapping } from "../../manager/api/objects/schema-values.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";

@@ -1,5 +1,5 @@
 /** Checks of a site that concern several of its parts, and the settings of its processes. */
-import { nearest } from "../../core/nearest.js";
+import { nearest } from "../../lib/core/nearest.js";
 import type { PathKey, Problem } from "../../manager/api/objects/schema-messages.js";
 import { formatPath } from "../../manager/api/objects/schema-messages.js";
 import { problemsOf } from "../../manager/api/objects/schema-problems.js";

@@ -14,7 +14,7 @@ import {
   shortText,
 } from "../../manager/api/objects/schema-values.js";
 import { show } from "../../manager/api/objects/schema-messages.js";
-import { TLS_MODES } from "../../runtime/node/tls/settings.js";
+import { TLS_MODES } from "../../lib/runtime/node/tls/settings.js";
 
 export const ROLES = ["manager", "mux", "host"] as const;
 export type Role = (typeof ROLES)[number];

@@ -1,6 +1,6 @@
 /**
  * systemd units of a site's processes. Each process has the user `ananta` and only the capabilities that its role
- * needs. It reports its start and its life to systemd (`runtime/supervisor.ts`), which restarts it when it
+ * needs. It reports its start and its life to systemd (`lib/runtime/supervisor.ts`), which restarts it when it
  * fails or hangs.
  */
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";

@@ -1,5 +1,5 @@
 /** Durations in text: "500ms", "10s", "1.5m", "2h", "7d", or plain seconds. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { UsageError } from "./exit-codes.js";
 
 const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };

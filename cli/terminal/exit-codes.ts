@@ -2,7 +2,7 @@
  * Exit codes for scripts. "Outcome unknown" has its own code, because it is neither success nor failure. Only changes
  * use it; a read without an answer counts as unreachable.
  */
-import type { AnantaError } from "../../core/errors.js";
+import type { AnantaError } from "../../lib/core/errors.js";
 
 export const EXIT = {
   ok: 0,

@@ -1,5 +1,5 @@
 /** Ends the writing of a file at Ctrl-C, so that no part of it stays under the name of the whole. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { OUTPUT_LOST } from "./shell.js";
 
 /** True after Ctrl-C, but not if only the output was lost: a file can be written without it. */

@@ -1,5 +1,5 @@
 /** Progress line on standard error that says what the program waits for. Only on a terminal. */
-import type { Timer } from "../../runtime/env.js";
+import type { Timer } from "../../lib/runtime/env.js";
 import type { Shell } from "./shell.js";
 
 /** Delay in ms before the line appears, so that quick commands print none. */

@@ -1,10 +1,10 @@
 /**
  * Access of commands to their machine: files, terminal, environment. `main.ts` has the real one, tests have their own.
  */
-import type { Env, Network } from "../../runtime/env.js";
-import type { Visitor } from "../../fabric/visitor.js";
-import type { ServiceClient } from "../../runtime/service-client.js";
-import type { TlsSettings } from "../../runtime/node/tls/settings.js";
+import type { Env, Network } from "../../lib/runtime/env.js";
+import type { Visitor } from "../start/visitor.js";
+import type { ServiceClient } from "../../lib/runtime/service-client.js";
+import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 
 /** Reason of `Shell.interrupted` when output can no longer be written, such as after `ananta get vips -w | head`. */
 export const OUTPUT_LOST = "output lost";

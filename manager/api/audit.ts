@@ -1,7 +1,7 @@
 /** Names of callers for the history of changes, and actions that are recorded there without a change of the state. */
-import { hex } from "../../core/hex.js";
-import { identityPath } from "../../core/identity.js";
-import type { CallContext } from "../../runtime/env.js";
+import { hex } from "../../lib/core/hex.js";
+import { identityPath } from "../../lib/core/identity.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import { ACTOR_LEVEL, type RecordActionCommand } from "../state/commands/commands.js";
 

@@ -1,10 +1,10 @@
 /**
  * `ananta history`: changes by operators, from the history of the answering replica (proto/ananta/v1/operator.proto).
  */
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { ChangeFilter, ChangeHistory } from "../history/change-history.js";
 import type { ReplicaView } from "../replica-view.js";
 import { noPage } from "./objects/pages.js";

@@ -2,11 +2,11 @@
  * Service for the members of the Manager cluster and their changes (proto/ananta/v1/cluster.proto). Only the leader can
  * change them. Another replica forwards the call to it, once.
  */
-import { type LogIndex, nodeId, type NodeId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { type LogIndex, nodeId, type NodeId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext, MessageStream, Method } from "../../runtime/env.js";
+import type { CallContext, MessageStream, Method } from "../../lib/runtime/env.js";
 import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";

@@ -2,10 +2,10 @@
  * Status of the cluster as this replica knows it, without asking others, so that it also works when no other replica
  * answers.
  */
-import type { DipId, HostId, LogIndex } from "../../core/brands.js";
-import { given } from "../../core/present.js";
+import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
+import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import { ownIdentity } from "../projection/identity.js";
 import type { MuxStreams } from "../projection/mux-streams.js";

@@ -1,7 +1,7 @@
 /** Export of the DNS server's zones for `ananta dns zone`, in pages. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import { canonicalName } from "../dns/dns-name.js";
 import { linesOf, linesOfTop, namesOf } from "../dns/master-file.js";
 import type { ReplicaDns } from "../dns/replica-dns.js";

@@ -3,9 +3,9 @@
  * snapshot, above all a new one. Pages come newest first, and each shrinks the gap, so that an interruption loses
  * nothing.
  */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Timer } from "../../runtime/env.js";
+import type { Timer } from "../../lib/runtime/env.js";
 import type { ChangeHistory } from "../history/change-history.js";
 import type { Change } from "../history/changes.js";
 import type { HistoryGap } from "../history/history-keys.js";

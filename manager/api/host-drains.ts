@@ -2,10 +2,10 @@
  * `ananta host drain` and `undrain`. The change goes through the log like any other. The number of open connections is
  * known only to the host, which has streams to two replicas; so this replica asks the others, too.
  */
-import { AnantaError } from "../../core/errors.js";
-import { needsLevel } from "../../core/feature-level.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { needsLevel } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkName } from "../projection/registration.js";

@@ -3,7 +3,7 @@
  * muxSafeIndex has reached it. Works on any replica, because all of them know both. Objects that MUXes do not use are
  * in force at once. Their deletion is in force when the second entry has removed them, and the name is free again.
  */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import type { ReplicaView } from "../replica-view.js";
 import { isForMuxes, objectKey } from "../state/objects.js";
 import type { ObjectOutcome } from "../state/commands/results.js";

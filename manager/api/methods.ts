@@ -1,6 +1,6 @@
 /** All methods of a replica's API, with their message types. */
 import { ananta } from "../../proto/gen/wire.js";
-import { servedCallsOf } from "../../runtime/method.js";
+import { servedCallsOf } from "../../lib/runtime/method.js";
 
 const v1 = ananta.v1;
 

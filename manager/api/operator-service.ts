@@ -1,8 +1,8 @@
 /** Service for operators and their tools (proto/ananta/v1/operator.proto). Any replica answers. */
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkName, tenantOf } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";

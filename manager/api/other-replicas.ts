@@ -2,7 +2,7 @@
  * Sends requests to the other replicas directly. Some facts, such as the streams of a MUX or host, are known to a few
  * replicas only.
  */
-import type { Method } from "../../runtime/env.js";
+import type { Method } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 
 /** Returns the responses that arrive within `deadlineMs`. Replicas that are down or slow are left out. */

@@ -2,10 +2,10 @@
  * Reads of the replicated state: linearizable by ReadIndex (Raft dissertation §6.4), or stale from the entries applied
  * here, with the age of this replica's last contact with a quorum.
  */
-import { parseIpAddress } from "../../core/address.js";
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { CallContext } from "../../runtime/env.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 
 export interface ReadPoint {

@@ -1,6 +1,6 @@
 /** All services of a replica's gRPC server. */
 import type { ananta } from "../../proto/gen/wire.js";
-import { bidi, serverStream, unary, type CallContext, type Handler } from "../../runtime/env.js";
+import { bidi, serverStream, unary, type CallContext, type Handler } from "../../lib/runtime/env.js";
 import { checkAgain } from "./access/own-requests.js";
 import { isFromReplica } from "./audit.js";
 import type { AgentStreams } from "../projection/agent-streams.js";

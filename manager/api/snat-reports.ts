@@ -1,14 +1,14 @@
 /** Reports about SNAT ports for operators: former owners, numbers, forecasts (proto/ananta/v1/snat.proto). */
-import type { IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { HistoryGap, Space } from "../history/history-keys.js";
 import type { OwnershipHistory } from "../history/ownership-history.js";
 import { forecast, stockPoints } from "../history/stock-trend.js";
 import { checkAddress } from "../projection/address-wire.js";
 import { checkProtocol } from "../projection/range-wire.js";
-import { encodeBlock } from "../../runtime/projection/range-block.js";
+import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import type { PortReports } from "../projection/port-reports.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { SnatShare } from "../state/state-machine.js";

@@ -1,15 +1,15 @@
 /** Unary calls for SNAT ports, for clients in any language (proto/ananta/v1/snat.proto). */
-import type { DipId, HostId, IpAddress } from "../../core/brands.js";
-import { parseIpAddress } from "../../core/address.js";
-import { AnantaError } from "../../core/errors.js";
+import type { DipId, HostId, IpAddress } from "../../lib/core/brands.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import { checkAddress } from "../projection/address-wire.js";
 import { checkName, registration, tenantOf } from "../projection/registration.js";
 import { isHex128 } from "../projection/identity.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkProtocol } from "../projection/range-wire.js";
-import { encodeBlock } from "../../runtime/projection/range-block.js";
+import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import { checkPorts, releasedBlocks } from "../projection/snat-requests.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { Command } from "../state/commands/commands.js";

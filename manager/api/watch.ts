@@ -21,11 +21,11 @@
  * (W6) An object has no events after "deleted", although it stays in the state until MUXes and hosts have removed it.
  * Nor is it in the initial state.
  */
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import { muxItemKey } from "../../dataplane/mux-items.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { muxItemKey } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Timer } from "../../runtime/env.js";
+import type { Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type ObjectRef, objectKey } from "../state/objects.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";

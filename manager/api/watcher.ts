@@ -2,10 +2,10 @@
  * One watch: sends the initial state and then changes, as fast as its client reads. watch.ts has the rules (W1) to
  * (W6).
  */
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { MessageStream, Timer } from "../../runtime/env.js";
+import type { MessageStream, Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { AnyStoredObject, ObjectKind, ObjectRef } from "../state/objects.js";
 import { wireObject } from "./objects/status.js";

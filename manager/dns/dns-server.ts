@@ -6,8 +6,8 @@
  * The question is copied into the response as it came, because resolvers vary the case of letters against forged
  * responses. The records behind it are ready bytes (`zone-answers.ts`).
  */
-import type { Random } from "../../core/random.js";
-import type { Clock } from "../../runtime/env.js";
+import type { Random } from "../../lib/core/random.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import type { NameSource } from "./name-source.js";
 import { HEADER_BYTES, type Query, RCODE, readQuery } from "./query.js";
 import { RateLimit } from "./rate-limit.js";

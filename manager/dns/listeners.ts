@@ -1,6 +1,6 @@
 /** Sockets of a replica's DNS server, at all configured addresses. */
-import type { Log } from "../../runtime/env.js";
-import { type QueryListener, listenForQueries } from "../../runtime/node/query-listener.js";
+import type { Log } from "../../lib/runtime/env.js";
+import { type QueryListener, listenForQueries } from "../../lib/runtime/node/query-listener.js";
 import type { ReplicaDns } from "./replica-dns.js";
 
 export class DnsListeners {

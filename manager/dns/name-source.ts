@@ -5,7 +5,7 @@
  * Names are absolute, in lower case, without a trailing dot, and in ASCII (international names as "xn--" labels), for
  * example "sql.global.example.com".
  */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 
 export interface NameSource {
   /**

@@ -2,7 +2,7 @@
  * [pure] Limit of responses to one network. Senders of UDP datagrams can forge their address, and a server that answers
  * all of them would help to flood the owner of that address.
  */
-import { parseIpv6 } from "../../core/address.js";
+import { parseIpv6 } from "../../lib/core/address.js";
 
 /** Number of counters. Two networks that share one share their limit; the seed keeps others from choosing such pairs. */
 const COUNTERS = 65_536;

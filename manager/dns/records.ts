@@ -1,6 +1,6 @@
 /** Encoder of resource records. `dns-packet` encodes them; this file adds compression of the owner's name. */
 import { encode, type Answer } from "dns-packet";
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { HEADER_BYTES } from "./query.js";
 import { SOA_TIMERS, type Zone, ZONE_TTL_SECONDS } from "./zone.js";
 

@@ -1,8 +1,8 @@
 /** Setting `dns` of a Manager: the zones of its DNS server (docs/dns.md). */
 import { z } from "zod";
-import type { IpAddress } from "../../core/brands.js";
-import { ipAddress } from "../../runtime/setting-parts.js";
-import { hostPort } from "../../runtime/settings.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { ipAddress } from "../../lib/runtime/setting-parts.js";
+import { hostPort } from "../../lib/runtime/settings.js";
 import { canonicalName, isWithin } from "./dns-name.js";
 import type { DnsConfig, Zone } from "./zone.js";
 

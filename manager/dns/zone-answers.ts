@@ -6,7 +6,7 @@
  * A name belongs to the first that has it: a name server of the zone, then the sources in their order. A name without
  * records but with names below it exists, too (RFC 8020).
  */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { isWithin } from "./dns-name.js";
 import type { NameAnswer, NameRecord, NameSource } from "./name-source.js";
 import { RCODE, TYPE } from "./query.js";

@@ -1,5 +1,5 @@
 /** Zones that the DNS server is authoritative for, and the records at their top. */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 
 export interface DnsConfig {
   /** Addresses "host:port" for UDP and TCP. */

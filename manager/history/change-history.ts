@@ -11,9 +11,9 @@
  * the history survives when all replicas are replaced one after the other.
  * (H3) The history never blocks the replica. If the store fails, the replica continues without it.
  */
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Clock, Disk, Log, Store } from "../../runtime/env.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";

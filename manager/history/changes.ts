@@ -1,5 +1,5 @@
 /** [pure] Changes by operators, as the history of changes keeps them: who did what, when, to which object. */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import type { Command, SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch, CommandResult, ObjectOutcome } from "../state/commands/results.js";
 import { objectKey } from "../state/objects.js";

@@ -2,8 +2,8 @@
  * Writes of a history: one at a time, and soon after the first new record. After a failure nothing more is written, and
  * the replica continues without the history.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { Clock, Log, Store, Timer } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock, Log, Store, Timer } from "../../lib/runtime/env.js";
 
 /**
  * Delay in ms before writing, to form batches. Records that were not written when a process is killed are created again

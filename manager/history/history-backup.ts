@@ -4,9 +4,9 @@
  * (B1) A backup has no record of an entry beyond its state, because the restored cluster uses these indexes again.
  */
 import { deflateRawSync, inflateRawSync } from "node:zlib";
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Disk, Store } from "../../runtime/env.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Disk, Store } from "../../lib/runtime/env.js";
 import { SYNCED } from "../raft/index.js";
 import { numberIn, THROUGH_KEY } from "./history-keys.js";
 import { type HistoryRecord, putRecord } from "./records.js";

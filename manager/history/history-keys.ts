@@ -12,8 +12,8 @@
  * fourteen prefixes per bucket. Buckets are limited by time and size, and old records are removed by deleting whole
  * buckets.
  */
-import type { IpAddress, LogIndex } from "../../core/brands.js";
-import { utf8 } from "../../core/utf8.js";
+import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
+import { utf8 } from "../../lib/core/utf8.js";
 import type { SnatProtocol } from "../state/snat/port-ranges.js";
 
 /** Number of block sizes: 1, 2, 4 ... 8,192 ranges. */

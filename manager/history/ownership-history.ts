@@ -11,9 +11,9 @@
  * (O3) The history never blocks the replica. If the store fails, the failure is reported and the replica continues
  * without it.
  */
-import type { DipId, LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Clock, Disk, Log, Store } from "../../runtime/env.js";
+import type { DipId, LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { Dip } from "../state/objects.js";
 import type { AppliedBatch } from "../state/commands/results.js";

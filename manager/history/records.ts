@@ -4,7 +4,7 @@
  * end with no white space, and are taken as they are.
  */
 import { crc32 } from "node:zlib";
-import type { Log, Store } from "../../runtime/env.js";
+import type { Log, Store } from "../../lib/runtime/env.js";
 import { bytes, text } from "./history-keys.js";
 
 export type HistoryRecord = readonly [key: string, value: string];

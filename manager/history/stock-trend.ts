@@ -3,7 +3,7 @@
  * quarantined), by least squares. The method is simple so that its result is easy to check. Operators also see the time
  * span of the samples.
  */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import type { SnatProtocol } from "../state/snat/port-ranges.js";
 import type { SnatUsage } from "../state/state-machine.js";
 

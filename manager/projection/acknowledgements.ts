@@ -5,7 +5,7 @@
  * Reports are kept by stream, so the end of an older stream does not remove what a newer one of the same MUX has
  * reported.
  */
-import type { HostId, LogIndex } from "../../core/brands.js";
+import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import type { Leader } from "../leader.js";
 import type { MuxReport } from "../stages/mux-pool-management.js";
 

@@ -1,7 +1,7 @@
 /** Converts IP addresses of both families between messages and the log, which has only canonical ones. */
-import { formatIpv4, formatIpv6, parseIpv4, parseIpv6, unusableIpv6 } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import { formatIpv4, formatIpv6, parseIpv4, parseIpv6, unusableIpv6 } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 
 /**
  * Returns the canonical address. Throws INVALID_ARGUMENT for other text, and for IPv6 addresses that no packet can be

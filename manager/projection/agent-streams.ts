@@ -5,13 +5,13 @@
  *   activate(index in force) -> whole view or deltas up to muxSafeIndex (active); acknowledgements come back
  *   requests -> the leader's SNAT stage -> answers, once every live MUX has the grant in force
  */
-import type { DipId, HostId, LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { HostItem } from "../../dataplane/host-items.js";
+import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { MessageStream } from "../../runtime/env.js";
-import { HOST_ITEMS } from "../../runtime/projection/host-item-codec.js";
-import { encodeBlock } from "../../runtime/projection/range-block.js";
+import type { MessageStream } from "../../lib/runtime/env.js";
+import { HOST_ITEMS } from "../../lib/runtime/projection/host-item-codec.js";
+import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import type { Leader } from "../leader.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { RegisterHostCommand } from "../state/commands/commands.js";

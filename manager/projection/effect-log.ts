@@ -3,10 +3,10 @@
  * moment ago, for example with another replica, then gets deltas instead of a whole view. The size is limited: a
  * receiver further behind gets a whole view.
  */
-import { assert } from "../../core/assert.js";
-import type { HostId, LogIndex } from "../../core/brands.js";
-import type { HostChange } from "../../dataplane/host-items.js";
-import type { MuxChange } from "../../dataplane/mux-items.js";
+import { assert } from "../../lib/core/assert.js";
+import type { HostId, LogIndex } from "../../lib/core/brands.js";
+import type { HostChange } from "../../lib/dataplane/host-items.js";
+import type { MuxChange } from "../../lib/dataplane/mux-items.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 
 /** Consecutive changes. They are complete up to index `upTo`. */

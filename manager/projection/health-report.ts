@@ -2,8 +2,8 @@
  * Checks the health report of a Host Agent, and reduces it to the differences from the replicated state. Agents send a
  * whole report every few seconds, which therefore costs no log entry while nothing changes.
  */
-import type { DipId, HostId, PoolId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { isSilentText } from "../stages/host-watch.js";
 import type { HealthTransition, ReportHealthCommand } from "../state/commands/commands.js";

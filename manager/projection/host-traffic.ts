@@ -2,9 +2,9 @@
  * Traffic counters of the hosts with a stream to this replica, for `ananta console`. Hosts report them only while
  * somebody asks, because there are thousands of hosts. They are not in the log, and no decision uses them.
  */
-import type { DipId, HostId } from "../../core/brands.js";
+import type { DipId, HostId } from "../../lib/core/brands.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Clock } from "../../runtime/env.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import { checkCount } from "./snat-requests.js";
 
 const MACHINES_MAX = 1_024;

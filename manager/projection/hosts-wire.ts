@@ -2,8 +2,8 @@
  * Converts reports of MUXes on the hosts that they probe from messages, with a check of every field, and back for the
  * leader.
  */
-import type { HostId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { HostId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { HostsReport, HostReport } from "../stages/host-watch.js";
 

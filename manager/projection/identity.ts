@@ -1,6 +1,6 @@
 /** Checks the sender, cluster and epoch of a hello. Other clusters and older epochs are refused. */
-import { AnantaError } from "../../core/errors.js";
-import { checkProtocolVersion, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN } from "../../core/protocol-version.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { checkProtocolVersion, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN } from "../../lib/core/protocol-version.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 

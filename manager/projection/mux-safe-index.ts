@@ -5,7 +5,7 @@
  *
  * Views and answers for agents end at this index, so that no agent uses ports that a MUX does not know.
  */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 
 export class MuxSafeIndex {
   #value = 0 as LogIndex;

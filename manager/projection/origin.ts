@@ -1,5 +1,5 @@
 /** Checks the origin of a request (session and sequence number), which makes a retry harmless. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Origin } from "../state/commands/commands.js";
 import { isHex128 } from "./identity.js";

@@ -1,6 +1,6 @@
 /** Load reports of MUXes as messages, and back. Decoding checks every field. */
-import type { VipId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { VipId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { TALKERS_MAX, type OverloadReport } from "../stages/isolation.js";
 

@@ -2,10 +2,10 @@
  * Keeps the newest report on the use of SNAT ports from each host with a stream to this replica. The reports are for
  * operators only. They are not in the log, and no decision uses them.
  */
-import type { DipId, HostId, IpAddress, VipId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { DipId, HostId, IpAddress, VipId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Clock } from "../../runtime/env.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE } from "../state/snat/port-ranges.js";
 import { checkAddress } from "./address-wire.js";
 import { checkProtocol } from "./range-wire.js";

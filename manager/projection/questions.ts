@@ -1,5 +1,5 @@
 /** Numbered questions to the other end of a stream. A question without an answer in time resolves with null. */
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 
 export class Questions<Answer> {
   readonly #clock: Clock;

@@ -2,13 +2,13 @@
  * Common part of the streams to MUXes and Host Agents: the feed of the projection, heartbeats, flow resets, and the end
  * of the stream. `mux-streams.ts` and `agent-streams.ts` add the parts that differ.
  */
-import type { LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { MessageStream, Timer } from "../../runtime/env.js";
-import type { WireUpdate } from "../../runtime/projection/item-codec.js";
+import type { MessageStream, Timer } from "../../lib/runtime/env.js";
+import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
 import type { ReplicaView } from "../replica-view.js";
 import { newEpoch } from "./identity.js";
 import { ManagerListChanges } from "./manager-list.js";

@@ -1,5 +1,5 @@
 /** Checks all fields of a host's registration, which arrives on its agent's stream or in the unary call. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { HeldRange, RegisterHostCommand } from "../state/commands/commands.js";
 import { checkAddress } from "./address-wire.js";

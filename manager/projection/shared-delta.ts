@@ -2,8 +2,8 @@
  * Newest delta of a view that several receivers follow. The leader sends it to all MUXes, one after the other: the next
  * one at the same position gets the same object, which the transport then encodes only once.
  */
-import type { LogIndex } from "../../core/brands.js";
-import type { WireUpdate } from "../../runtime/projection/item-codec.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
 
 /** Range of the log that a delta covers. */
 interface Covered {

@@ -1,6 +1,6 @@
 /** Checks all fields of requests for ports and of releases, which arrive on agents' streams and in unary calls. */
-import type { DipId, HostId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { DipId, HostId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { AllocateSnatCommand, RangeBlock, ReleaseSnatCommand } from "../state/commands/commands.js";
 import { checkBlock, checkProtocol } from "./range-wire.js";

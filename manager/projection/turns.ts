@@ -2,7 +2,7 @@
  * Sends views to receivers in turns, for a few ms in each event-loop iteration. Two thousand agents that return at
  * once, or a MUX that needs a large view, therefore do not delay other work.
  */
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import { runSlice } from "../slices.js";
 
 /** A short piece of work. Returns true when nothing is left to do now. */

@@ -1,9 +1,9 @@
 /** Changes and whole views of a projection as update messages. */
-import type { LogIndex } from "../../core/brands.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
-import type { ItemChange } from "../../dataplane/projection-receiver.js";
-import type { ItemCodec, WireUpdate } from "../../runtime/projection/item-codec.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import type { ItemChange } from "../../lib/dataplane/projection-receiver.js";
+import type { ItemCodec, WireUpdate } from "../../lib/runtime/projection/item-codec.js";
 import { itemBytes } from "../state/views/item-bytes.js";
 
 /** Changes of several log entries together. Of changes with the same key the last one counts. */

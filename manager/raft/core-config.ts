@@ -1,5 +1,5 @@
 /** Converts the node's settings in ms into the core's settings in ticks and bytes. */
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 import { simpleMembership } from "./core/membership.js";
 import type { CoreConfig, Observe, VotingRight } from "./core/types.js";
 import type { RaftNodeConfig } from "./raft-node.js";

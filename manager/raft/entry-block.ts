@@ -7,8 +7,8 @@
  *
  * (B1) Encodings are cached by the identity of the entries array, because arrays of entries never change (core/log.ts).
  */
-import { AnantaError } from "../../core/errors.js";
-import type { LogIndex, Term } from "../../core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
 import { decodeMembership } from "./core/membership-codec.js";
 import type { Entry } from "./core/types.js";
 

@@ -1,6 +1,6 @@
 /** Builds a snapshot from the data folder of a stopped replica: its own snapshot, and every entry after it. */
-import type { LogIndex, Term } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { isCommand } from "./apply-committed.js";
 import { simpleMembership } from "./core/membership.js";
 import type { Member } from "./core/types.js";

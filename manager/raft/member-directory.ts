@@ -6,7 +6,7 @@
  * acknowledgements.
  * (U2) An address in the settings wins over that in the log. The log cannot change while a majority is elsewhere.
  */
-import type { LogIndex, NodeId } from "../../core/brands.js";
+import type { LogIndex, NodeId } from "../../lib/core/brands.js";
 import { membersOf } from "./core/membership.js";
 import type { RaftCore } from "./core/raft.js";
 import type { RaftMember, RaftNodeConfig } from "./raft-node.js";

@@ -6,8 +6,8 @@
  * LEADERSHIP_LOST (outcome unknown) when this node stops leading before that: the new leader completes or drops the
  * change.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { LogIndex, Term } from "../../core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
 import { isJoint } from "./core/membership.js";
 import type { State } from "./core/state.js";
 

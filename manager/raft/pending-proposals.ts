@@ -4,8 +4,8 @@
  * (W1) A promise resolves only when the proposed entry, with the same index and term, was applied here.
  * (W2) Otherwise it rejects with LEADERSHIP_LOST, never as failed, because another leader may still commit the entry.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { LogIndex, Term } from "../../core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
 import type { Entry } from "./core/types.js";
 
 interface Waiting {

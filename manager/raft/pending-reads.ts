@@ -2,9 +2,9 @@
  * Callers of `readIndex`. Each waits for two steps: the core confirms an index, and this replica applies the log up to
  * it.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { LogIndex } from "../../core/brands.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { ConfirmedRead } from "./core/ready.js";
 
 interface Waiting {

@@ -2,9 +2,9 @@
  * The caller that waits for a leadership transfer. There is at most one, because the core accepts one transfer at a
  * time. The wait is limited, because a leader that loses its quorum meanwhile learns of no other leader.
  */
-import type { NodeId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { NodeId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { State } from "./core/state.js";
 
 export class PendingTransfer {

@@ -1,6 +1,6 @@
 /** Errors for requests that the Raft core does not accept. */
-import type { NodeId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import type { NodeId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ChangeMembershipResult, ProposeResult } from "./core/ready.js";
 import type { TransferResult } from "./core/transfer.js";
 

@@ -14,9 +14,9 @@
  */
 import { basename, dirname } from "node:path";
 import { crc32 } from "node:zlib";
-import { logIndex, term } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Disk, DiskFile } from "../../runtime/env.js";
+import { logIndex, term } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Disk, DiskFile } from "../../lib/runtime/env.js";
 import { decodeMembership, encodeMembership } from "./core/membership-codec.js";
 import { DIGEST_PATTERN, SnapshotDigest } from "./snapshot-digest.js";
 import { SNAPSHOT_CHUNK_BYTES_MAX, type StoredSnapshot } from "./storage/storage.js";

@@ -8,8 +8,8 @@
  *
  * (Y1) While the core installs a snapshot, no other is received, so that its chunks are not overwritten.
  */
-import type { NodeId } from "../../core/brands.js";
-import type { Log } from "../../runtime/env.js";
+import type { NodeId } from "../../lib/core/brands.js";
+import type { Log } from "../../lib/runtime/env.js";
 import type { SnapshotMeta } from "./core/types.js";
 import type { RaftStorage, ReceivingSnapshot, StoredSnapshot } from "./storage/storage.js";
 import type { RaftTransport, SnapshotChunk, SnapshotOffer } from "./transport/transport.js";

@@ -6,8 +6,8 @@
  * The transfer always ends with the core's install-snapshot message or with a report of failure. Otherwise the leader
  * would never send to that follower again.
  */
-import type { NodeId } from "../../core/brands.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { NodeId } from "../../lib/core/brands.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { InstallSnapshot } from "./core/messages.js";
 import type { RaftStorage, StoredSnapshot } from "./storage/storage.js";
 import type { RaftTransport, SnapshotChunkAck } from "./transport/transport.js";

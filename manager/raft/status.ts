@@ -1,5 +1,5 @@
 /** Converts the core's state into `RaftStatus`. */
-import type { LogIndex, NodeId, Term } from "../../core/brands.js";
+import type { LogIndex, NodeId, Term } from "../../lib/core/brands.js";
 import { isJoint, membersOf } from "./core/membership.js";
 import type { State } from "./core/state.js";
 import type { Membership } from "./core/types.js";

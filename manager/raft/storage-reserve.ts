@@ -1,5 +1,5 @@
 /** Monitors the free space of the log's file system, so that proposals stop before LevelDB runs out of space. */
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RaftStorage } from "./storage/storage.js";
 
 const RESERVE_BYTES = 64 * 1024 * 1024;

@@ -7,7 +7,7 @@
  * The ticker therefore lets the process handle waiting input first, and then reports the real duration. The core counts
  * all of it in ages and only little of it in timeouts.
  */
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 
 /** Number of event-loop turns for waiting input: one to read sockets, one for events that the streams have deferred. */
 const DRAIN_TURNS = 2;

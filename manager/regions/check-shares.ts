@@ -3,7 +3,7 @@
  * each beat to its followers. Each replica then knows its own share, without further messages: an endpoint belongs to
  * the replica with the highest hash of (replica, endpoint). If a replica fails, only its endpoints move.
  */
-import type { NodeId } from "../../core/brands.js";
+import type { NodeId } from "../../lib/core/brands.js";
 
 /** Time in ms after which a silent replica makes no checks any more. Followers answer heartbeats every 30 ms. */
 const SILENT_MS = 2_000;

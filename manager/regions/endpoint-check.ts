@@ -7,11 +7,11 @@
  *      so is one that is not for the tenant. The setting `endpointCheckPrefixes` allows exceptions.
  * (C3) The first address of a name that takes the connection is judged, because clients use that one, too.
  */
-import { parseIpAddress, unusableAddress } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import { type CheckOutcome, httpRequest, judgeHttp } from "../../core/http-check.js";
-import type { Env, ServiceConnection } from "../../runtime/env.js";
+import { parseIpAddress, unusableAddress } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import type { Env, ServiceConnection } from "../../lib/runtime/env.js";
 import type { EndpointCheck } from "../state/regions/global-endpoint.js";
 import { isInPrefixes } from "./foreign-addresses.js";
 

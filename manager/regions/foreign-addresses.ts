@@ -2,8 +2,8 @@
  * [pure] Addresses that the checks of a tenant may not reach. The Managers call them from inside the site, where the
  * tenant itself may have no access, and the tenant reads the results.
  */
-import type { IpAddress } from "../../core/brands.js";
-import { parsePrefix, prefixContains } from "../../core/prefix.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isTenant } from "../state/vip-map.js";
 

@@ -2,8 +2,8 @@
  * Content of `GET /health/VIP` and `/health/TENANT/VIP`: whether the VIP serves, and why not. It is the state that DNS
  * uses, and names no address.
  */
-import type { Clock } from "../../runtime/env.js";
-import type { HealthPages } from "../../runtime/health-http.js";
+import type { Clock } from "../../lib/runtime/env.js";
+import type { HealthPages } from "../../lib/runtime/health-http.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isVip, type VipObject } from "../state/vip-map.js";
 import { vipHealth } from "./vip-health.js";

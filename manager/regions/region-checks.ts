@@ -8,9 +8,9 @@
  * (K2) A result that may not take effect yet (`endpoint-health`) is considered again until it does, or until the next
  *      check replaces it.
  */
-import type { IpAddress, NodeId } from "../../core/brands.js";
-import { parseIpAddress } from "../../core/address.js";
-import type { Env, Timer } from "../../runtime/env.js";
+import type { IpAddress, NodeId } from "../../lib/core/brands.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import type { Env, Timer } from "../../lib/runtime/env.js";
 import { afterResult, type EndpointResult } from "../state/regions/endpoint-health.js";
 import type { GlobalEndpointSpec, RegionalEndpoint } from "../state/regions/global-endpoint.js";
 import type { StateMachine } from "../state/state-machine.js";

@@ -1,5 +1,5 @@
 /** Metrics of global endpoints and of the health pages. */
-import type { Metric } from "../../runtime/metrics.js";
+import type { Metric } from "../../lib/runtime/metrics.js";
 import type { Manager } from "../manager.js";
 
 /** `answered`: number of answers of the health pages by HTTP status. */

@@ -2,8 +2,8 @@
  * Health of a VIP of this site, for global endpoints and for `GET /health`. It is read from the replicated state, so it
  * is the same on every replica.
  */
-import type { PoolId } from "../../core/brands.js";
-import { MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../dataplane/mux-items.js";
+import type { PoolId } from "../../lib/core/brands.js";
+import { MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { VipObject } from "../state/vip-map.js";
 

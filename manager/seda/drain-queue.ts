@@ -6,7 +6,7 @@
  * O(levels). p-queue's own queue is a sorted array without a bound, with O(n) insertion.
  */
 import type { Queue } from "p-queue";
-import { assert } from "../../core/assert.js";
+import { assert } from "../../lib/core/assert.js";
 
 type Run = () => Promise<unknown>;
 interface Options {

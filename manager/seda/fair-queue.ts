@@ -3,7 +3,7 @@
  * delays only itself. In a full queue a new item replaces the newest item of the key with the most items. All
  * operations are O(1), or O(keys) in a full queue.
  */
-import { assert } from "../../core/assert.js";
+import { assert } from "../../lib/core/assert.js";
 
 interface Lane<T> {
   readonly key: string;

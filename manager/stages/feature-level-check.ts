@@ -1,5 +1,5 @@
 /** Checks that the cluster's feature level may be raised. */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { RaftNode } from "../raft/index.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { refusal, type Submission } from "./submission.js";

@@ -7,7 +7,7 @@
  *     MUXes get answers again                                                            -> no longer silent
  * (W1) The leader asks a host only after a MUX has reported it. A host that only the Managers cannot reach is not
  * silent.
- * (W2) Two MUXes judge each host (`dataplane/probing-muxes.ts`), and both must find it bad. A MUX that has not renewed
+ * (W2) Two MUXes judge each host (`lib/dataplane/probing-muxes.ts`), and both must find it bad. A MUX that has not renewed
  * its lease recently does not count.
  * (W3) Reports on a host count only if its agent supports probes. Either the boot id of the process that registered
  * last says so, or this process has answered the MUX before. A host is therefore judged even if it died before the
@@ -15,12 +15,12 @@
  * (W4) A silent host stays silent until these MUXes find it good. Its probed members then wait for their first good
  * health probe.
  */
-import type { HostId } from "../../core/brands.js";
-import { levelMessage } from "../../core/feature-level.js";
-import { answersProbes, PROCESS_MARK_BYTES } from "../../dataplane/host-probe.js";
-import { probingMuxes } from "../../dataplane/probing-muxes.js";
-import { IP_IN_IP } from "../../packet/tunnel.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { HostId } from "../../lib/core/brands.js";
+import { levelMessage } from "../../lib/core/feature-level.js";
+import { answersProbes, PROCESS_MARK_BYTES } from "../../lib/dataplane/host-probe.js";
+import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
+import { IP_IN_IP } from "../../lib/packet/tunnel.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { ExpireHostsCommand, RenewHostsCommand, ReportHealthCommand } from "../state/commands/commands.js";
 import type { Host } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";

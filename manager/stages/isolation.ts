@@ -16,7 +16,7 @@
  * (O4) The log decides the duration, because it knows the number of earlier withdrawals. A VIP with `action: none` is
  * never withdrawn.
  */
-import type { VipId } from "../../core/brands.js";
+import type { VipId } from "../../lib/core/brands.js";
 
 /** Load of one MUX. It counts only while it is recent. */
 export interface OverloadReport {

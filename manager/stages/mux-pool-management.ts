@@ -7,9 +7,9 @@
  * when it *sent* the renewal, and a peer has relieved it, if there is one. Apply refuses to remove the last MUX.
  * (I3) The leader waits longer while MUXes that were silent keep coming back: they are late, and not dead.
  */
-import type { LogIndex, MuxId } from "../../core/brands.js";
-import { Patience } from "../../core/patience.js";
-import type { Clock, Log } from "../../runtime/env.js";
+import type { LogIndex, MuxId } from "../../lib/core/brands.js";
+import { Patience } from "../../lib/core/patience.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { StateMachine } from "../state/state-machine.js";
 
 export interface MuxTimings {

@@ -3,9 +3,9 @@
  * before, so the leader checks before it proposes: a process at other addresses must wait until the present one is
  * silent. A restart at the same addresses waits for nothing.
  */
-import type { HostId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { HostId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { JoinMuxCommand, RegisterHostCommand } from "../state/commands/commands.js";
 import type { Mux } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";

@@ -2,8 +2,8 @@
  * Collects the load reports of MUXes on the leader. `Isolation` decides which VIP to withdraw, and the withdrawal goes
  * through the log like an operator's. Its deadline is in the log too, so the VIP returns under any leader.
  */
-import type { VipId } from "../../core/brands.js";
-import type { Clock, Log } from "../../runtime/env.js";
+import type { VipId } from "../../lib/core/brands.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { WithdrawVipCommand } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { Isolation, type OverloadReport, type Withdraw } from "./isolation.js";

@@ -2,8 +2,8 @@
  * The last check of a command before it enters the log. An entry that replicas cannot decode would stop every replica
  * at every start, so the command is encoded and decoded here once.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { LogIndex } from "../../core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import { PAYLOAD_BYTES_MAX } from "../raft/index.js";
 import { decodeBatch, encodeBatch } from "../state/index.js";
 import { commandFormatOf, type SubmittedCommand } from "../state/commands/commands.js";

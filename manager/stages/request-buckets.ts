@@ -8,7 +8,7 @@
  * tenant, or none. Size and rate of a tenant's bucket are proportional to its weight. Buckets are not replicated: a new
  * leader begins with full ones.
  */
-import type { DipId } from "../../core/brands.js";
+import type { DipId } from "../../lib/core/brands.js";
 
 export interface BucketRate {
   /** Sustained rate in requests per second; 0: no limit. */

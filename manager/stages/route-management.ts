@@ -12,8 +12,8 @@
  *
  * A later change does not restart the time of an earlier one.
  */
-import type { HostId, LogIndex } from "../../core/brands.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { HostId, LogIndex } from "../../lib/core/brands.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { StateMachine } from "../state/state-machine.js";
 
 /** Maximum time in ms to wait for hosts (S2). Agents acknowledge within a few ms unless they are dead or paused. */

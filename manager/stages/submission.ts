@@ -1,6 +1,6 @@
 /** A command on its way through the leader, with its deadline and the callback for its result. */
-import type { LogIndex } from "../../core/brands.js";
-import type { AnantaError } from "../../core/errors.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { AnantaError } from "../../lib/core/errors.js";
 import type { StageEvent } from "../seda/stage.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { CommandResult } from "../state/commands/results.js";

@@ -2,8 +2,8 @@
  * [pure] Explains, for operators, why MUXes get no answer from a host. If the host keeps answering the Managers
  * meanwhile, its agent works, and the network drops the tunnel. No decision about traffic depends on this.
  */
-import type { HostId } from "../../core/brands.js";
-import { BOTH_FORMATS, GRE_IN_UDP, TUNNEL_PORT } from "../../packet/tunnel.js";
+import type { HostId } from "../../lib/core/brands.js";
+import { BOTH_FORMATS, GRE_IN_UDP, TUNNEL_PORT } from "../../lib/packet/tunnel.js";
 
 /** Interval in ms of questions to a host that MUXes do not reach. */
 const ASK_MS = 500;

@@ -5,7 +5,7 @@
  *
  * A copy of a request that is on its way to the log goes there as well. Its answer is that of the first one.
  */
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { Proposer } from "./proposer.js";
 import { refusal, type QueuedSubmission, type Submission } from "./submission.js";

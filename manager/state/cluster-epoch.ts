@@ -8,7 +8,7 @@
  * their quarantine (RFC 6888 REQ-8). Until then the first hello of a host overrides a restored owner whose host has not
  * declared its ranges yet.
  */
-import type { HostId, LogIndex } from "../../core/brands.js";
+import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { byNumber } from "./order.js";
 import { QUARANTINE_MS } from "./snat/quarantine.js";
 

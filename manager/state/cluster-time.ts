@@ -3,7 +3,7 @@
  * clock to the last applied value. The state takes the maximum, so that time never goes back, whatever a new leader's
  * clock says. No clock is read here.
  */
-import { assert } from "../../core/assert.js";
+import { assert } from "../../lib/core/assert.js";
 
 export class ClusterTime {
   private ms = 0;

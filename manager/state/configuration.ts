@@ -3,7 +3,7 @@
  * hold, which DIPs may get SNAT ports, and which views must be recomputed. All changes of objects go through these
  * functions.
  */
-import type { DipId, HostId } from "../../core/brands.js";
+import type { DipId, HostId } from "../../lib/core/brands.js";
 import { forgetDrains } from "./apply/drains.js";
 import type { AnyStoredObject } from "./objects.js";
 import { isEqual } from "./equal.js";

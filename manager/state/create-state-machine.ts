@@ -2,8 +2,8 @@
  * Creates the replicated state machine. Each entry is applied in this order: cluster time advances, expired sessions
  * and quarantines end, then the commands run in order. Nothing else changes the state.
  */
-import { assert } from "../../core/assert.js";
-import type { LogIndex, PoolId, VipId } from "../../core/brands.js";
+import { assert } from "../../lib/core/assert.js";
+import type { LogIndex, PoolId, VipId } from "../../lib/core/brands.js";
 import { type ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
 import { endDrains } from "./apply/drains.js";

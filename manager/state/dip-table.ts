@@ -5,9 +5,9 @@
  * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it, unique in the site.
  * It is *in use* while it is hosted, a pool names it, or it owns port ranges.
  */
-import { familyOf } from "../../core/address.js";
-import { assert } from "../../core/assert.js";
-import type { DipId, HostId, IpAddress, PoolId } from "../../core/brands.js";
+import { familyOf } from "../../lib/core/address.js";
+import { assert } from "../../lib/core/assert.js";
+import type { DipId, HostId, IpAddress, PoolId } from "../../lib/core/brands.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
 import type { Dip } from "./objects.js";

@@ -8,7 +8,7 @@
  * For some time, MUXes and hosts still see a former member as ended, so that those that were disconnected learn of it.
  * Then the record is removed.
  */
-import type { DipId, PoolId, Port } from "../../core/brands.js";
+import type { DipId, PoolId, Port } from "../../lib/core/brands.js";
 import { byNumber } from "./order.js";
 
 /**

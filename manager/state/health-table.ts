@@ -2,7 +2,7 @@
  * Pool members that are down according to their hosts' probes. Hosts report only changes, and only members that are
  * down are stored. For a draining member that has left its pool, the last state stays.
  */
-import type { DipId, LogIndex, PoolId } from "../../core/brands.js";
+import type { DipId, LogIndex, PoolId } from "../../lib/core/brands.js";
 
 export interface DownMember {
   readonly poolId: PoolId;

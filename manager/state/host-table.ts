@@ -2,8 +2,8 @@
  * Table of hosts, which run DIPs. A host keeps its id until it is removed. Each start of its agent is a new
  * incarnation with its own boot id. Third-party clients of the SNAT API are hosts too.
  */
-import { assert } from "../../core/assert.js";
-import type { HostId } from "../../core/brands.js";
+import { assert } from "../../lib/core/assert.js";
+import type { HostId } from "../../lib/core/brands.js";
 import type { Host } from "./hosts-and-muxes.js";
 import { IdTable } from "./id-table.js";
 

@@ -1,5 +1,5 @@
 /** Records of hosts and MUXes in the state machine. */
-import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../lib/core/brands.js";
 import type { MuxCapacity } from "./commands/commands.js";
 
 export interface Host {

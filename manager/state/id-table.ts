@@ -1,5 +1,5 @@
 /** Records by id. Ids rise from 1 and are never used again, also after a record was removed. */
-import { assert } from "../../core/assert.js";
+import { assert } from "../../lib/core/assert.js";
 
 export class IdTable<Id extends number, Value> {
   /** Id of the next new record. Only the reader of a snapshot sets it. */

@@ -3,7 +3,7 @@
  * that replaces the earlier ones. Every answer that grants ports waits for the live MUXes. All hold the same tables, so
  * the smallest live MUX limits what may be configured and granted.
  */
-import type { IpAddress, MuxId } from "../../core/brands.js";
+import type { IpAddress, MuxId } from "../../lib/core/brands.js";
 import type { MuxCapacity } from "./commands/commands.js";
 import type { Mux } from "./hosts-and-muxes.js";
 import { IdTable } from "./id-table.js";

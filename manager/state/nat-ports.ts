@@ -3,7 +3,7 @@
  * port and keeps it as long as it is a member, in the spec or in the configuration that MUXes use. A port that a user
  * has noted therefore never leads to another machine meanwhile.
  */
-import type { IpAddress, Port } from "../../core/brands.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
 import type { NatPort } from "./objects.js";
 import { portsIn } from "./snat/port-text.js";
 import { type VipMap, type VipObject, versionsOf } from "./vip-map.js";

@@ -3,8 +3,8 @@
  * unique per kind and tenant. Every field has an effect in the state machine and in a projection. `api/objects/schema`
  * checks ranges of values, and `apply` checks everything that depends on other objects.
  */
-import type { SecurityRuleItem } from "../../dataplane/host-items.js";
-import type { DipId, IpAddress, LogIndex, PoolId, Port, VipId } from "../../core/brands.js";
+import type { SecurityRuleItem } from "../../lib/dataplane/host-items.js";
+import type { DipId, IpAddress, LogIndex, PoolId, Port, VipId } from "../../lib/core/brands.js";
 import type { MirrorSessionSpec } from "./mirrors/mirror-session.js";
 import type { GlobalEndpointSpec } from "./regions/global-endpoint.js";
 import type { VipFields } from "./vip-fields.js";

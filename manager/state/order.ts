@@ -1,8 +1,8 @@
 /**
  * Sort orders for listings, snapshots and digests. They are the same on every replica, whatever the order of insertion.
  */
-import { parseIpv4, parseIpv6 } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
+import { parseIpv4, parseIpv6 } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 
 export const byNumber = (a: number, b: number): number => a - b;
 

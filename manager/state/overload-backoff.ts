@@ -10,7 +10,7 @@
  * (B1) The hour counts only while the VIP is announced: from the end of its withdrawal, also if an operator ended or
  * extended it.
  */
-import type { VipId } from "../../core/brands.js";
+import type { VipId } from "../../lib/core/brands.js";
 
 export interface OverloadBackoff {
   readonly vipId: VipId;

@@ -4,8 +4,8 @@
  *
  * Every reader gets the feature level of its input, and refuses fields of a higher level with FAILED_PRECONDITION.
  */
-import type { Port } from "../../core/brands.js";
-import { needsLevel } from "../../core/feature-level.js";
+import type { Port } from "../../lib/core/brands.js";
+import { needsLevel } from "../../lib/core/feature-level.js";
 import { address, integer, list, malformed, text } from "./commands/command-fields.js";
 import type { SimpleField } from "./fields.js";
 import {

@@ -2,9 +2,9 @@
  * Interface of the replicated state machine: a pure function of the log, with views for reading. The same log gives the
  * same bytes: `digest()` is equal on all replicas at the same `appliedIndex`.
  */
-import type { DipId, HostId, IpAddress, LogIndex, NodeId, PoolId, VipId } from "../../core/brands.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
+import type { DipId, HostId, IpAddress, LogIndex, NodeId, PoolId, VipId } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { UnsettledEpoch } from "./cluster-epoch.js";
 import type { Command, CommandBatch, Origin, SubmittedCommand } from "./commands/commands.js";
 import type { Drain } from "./drain-table.js";
@@ -29,7 +29,7 @@ export interface StateMachine {
   /** Identity of the site; null before `bootstrap` was applied. */
   readonly site: { readonly clusterId: string; readonly clusterEpoch: number; readonly hashKey: string } | null;
 
-  /** Feature level of the cluster's log, snapshots and messages (core/feature-level.ts); 1 before `bootstrap`. */
+  /** Feature level of the cluster's log, snapshots and messages (lib/core/feature-level.ts); 1 before `bootstrap`. */
   readonly featureLevel: number;
 
   /** Epoch of the state, not of the configuration: 0 before `bootstrap`; `begin-epoch` raises it. */

@@ -1,6 +1,6 @@
 /** The whole replicated state, with one part per concept. `apply/` changes it; `snapshot` writes and reads it. */
-import type { HostId, LogIndex, NodeId } from "../../core/brands.js";
-import { FEATURE_LEVEL_FIRST } from "../../core/feature-level.js";
+import type { HostId, LogIndex, NodeId } from "../../lib/core/brands.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { ClusterEpoch } from "./cluster-epoch.js";
 import { ClusterTime } from "./cluster-time.js";
@@ -48,7 +48,7 @@ export interface State {
    */
   readonly images: BeforeImages;
   site: Site | null;
-  /** Feature level of the log and snapshots (core/feature-level.ts). */
+  /** Feature level of the log and snapshots (lib/core/feature-level.ts). */
   featureLevel: number;
   readonly time: ClusterTime;
   readonly epoch: ClusterEpoch;

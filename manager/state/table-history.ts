@@ -8,8 +8,8 @@
  * (T2) A set occurs once. A set that returns, for example with a member that flaps, moves to the front. The order in
  * which the owners of a slot last owned it stays the same.
  */
-import type { DipId, PoolId } from "../../core/brands.js";
-import type { TableMember } from "../../dataplane/host-items.js";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
+import type { TableMember } from "../../lib/dataplane/host-items.js";
 
 /**
  * Maximum number of sets per pool. A flow whose owner is in none of them ends if it also loses its MUX. The hosts need

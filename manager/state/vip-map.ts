@@ -4,8 +4,8 @@
  *
  * `apply/object-checks` validates objects before they are stored here.
  */
-import { assert } from "../../core/assert.js";
-import type { IpAddress, PoolId, VipId } from "../../core/brands.js";
+import { assert } from "../../lib/core/assert.js";
+import type { IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { isEqual } from "./equal.js";
 import {
   type AnyStoredObject,

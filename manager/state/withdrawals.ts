@@ -2,7 +2,7 @@
  * VIPs whose routes all MUXes withdraw for some time, because of an attack or at an operator's request. Each withdrawal
  * ends by itself. Packets that still arrive are forwarded.
  */
-import type { VipId } from "../../core/brands.js";
+import type { VipId } from "../../lib/core/brands.js";
 
 export interface Withdrawal {
   readonly vipId: VipId;

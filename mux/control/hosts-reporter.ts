@@ -1,7 +1,7 @@
 /** Reports the results of this MUX's host probes to the Managers, over the active stream. */
 import { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../runtime/dual-stream.js";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { HostProbes } from "../hosts/host-probes.js";
 import type { HostVerdict } from "../hosts/probed-host.js";
 

@@ -8,14 +8,14 @@
  * (K3) A disk that fails costs the copy, and nothing else.
  */
 import type { AbstractBatchOptions } from "abstract-level";
-import { AnantaError } from "../../core/errors.js";
-import { utf8 } from "../../core/utf8.js";
-import type { TableDelta } from "../../dataplane/contract.js";
-import { type MuxChange, type MuxItem, muxItemKey } from "../../dataplane/mux-items.js";
-import type { Position } from "../../dataplane/projection-receiver.js";
-import { ProjectionStore } from "../../dataplane/projection-store.js";
-import { decodeChecked, encodeChecked } from "../../runtime/checked-json.js";
-import type { Env, Store, Timer } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { utf8 } from "../../lib/core/utf8.js";
+import type { TableDelta } from "../../lib/dataplane/contract.js";
+import { type MuxChange, type MuxItem, muxItemKey } from "../../lib/dataplane/mux-items.js";
+import type { Position } from "../../lib/dataplane/projection-receiver.js";
+import { ProjectionStore } from "../../lib/dataplane/projection-store.js";
+import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
+import type { Env, Store, Timer } from "../../lib/runtime/env.js";
 
 /** Delay in ms before a write, because the view changes in bursts. */
 const WRITE_DELAY_MS = 1_000;

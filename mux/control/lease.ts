@@ -15,7 +15,7 @@
  * (L3) A MUX that lags the log for longer than a lease stops renewing, so that the others need not wait for it for
  * ever.
  */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 
 /** Maximum number of unconfirmed renewals that are remembered: 8 s, or four leases, at one renewal per ms. */
 const RENEWALS_MAX = 8_192;

@@ -23,8 +23,8 @@
  * the only MUX left (L2).
  * (M6) A process that cannot join stands in for the one before it, if that is still a member.
  */
-import type { LogIndex } from "../../core/brands.js";
-import type { MuxPeerItem } from "../../dataplane/mux-items.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
 import type { Standing } from "../peers/peer-channel.js";
 import type { LeaseState } from "./lease.js";
 

@@ -3,9 +3,9 @@
  * and once when it ends. Without reports the Managers assume that there is no overload.
  */
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Clock, Timer } from "../../runtime/env.js";
-import type { ReplicaStream } from "../../runtime/dual-stream.js";
-import { untilNext } from "../../runtime/periodic.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
+import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import { untilNext } from "../../lib/runtime/periodic.js";
 import { FAIRNESS_INTERVAL_MS, type Load } from "../fairness/fairness.js";
 
 export class OverloadReporter {

@@ -4,7 +4,7 @@
  * although it sends heartbeats. The decision uses what replicas report about themselves: their applied index, and when
  * they last knew of a working quorum.
  */
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 
 /** The MUX switches to the standby replica when the active one has lagged behind it for this time in ms. */
 const BEHIND_MS = 300;

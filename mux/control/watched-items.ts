@@ -2,15 +2,15 @@
  * [pure] Keeps the few items of the projection that the control side of a MUX needs: the VIPs to announce, and the
  * members of the pool. All other items are stored in the tables only.
  */
-import type { IpAddress, MuxId, VipId } from "../../core/brands.js";
-import type { TableDelta } from "../../dataplane/contract.js";
+import type { IpAddress, MuxId, VipId } from "../../lib/core/brands.js";
+import type { TableDelta } from "../../lib/dataplane/contract.js";
 import {
   muxItemKey,
   type MuxChange,
   type MuxItem,
   type MuxPeerItem,
   type MuxVipItem,
-} from "../../dataplane/mux-items.js";
+} from "../../lib/dataplane/mux-items.js";
 
 export class WatchedItems {
   private readonly vips = new Map<VipId, MuxVipItem>();

@@ -5,8 +5,8 @@
  *
  * (V1) Avoidance never leaves a pool without a member for new flows. The fault may be this MUX's, or a host only busy.
  */
-import { MEMBER_DOWN, MEMBER_DRAINING, MEMBER_UP, type MuxPoolItem } from "../../dataplane/mux-items.js";
-import { servingMembers } from "../../dataplane/serving-members.js";
+import { MEMBER_DOWN, MEMBER_DRAINING, MEMBER_UP, type MuxPoolItem } from "../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../lib/dataplane/serving-members.js";
 
 export interface Avoided {
   readonly silentHosts: ReadonlySet<number>;

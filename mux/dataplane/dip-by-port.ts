@@ -2,8 +2,8 @@
  * Finds the DIP of a VIP's port: of a port of inbound NAT, or of a range of eight SNAT ports. Return traffic of SNAT
  * needs no flow state: every MUX has the same one record per range, so any MUX can forward a reply (Ananta §3.2.3).
  */
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 
 export class DipByPort {
   readonly #records: RecordTable;

@@ -7,18 +7,18 @@
  * (S2) When a rule gets another pool, such a flow may belong to the former one. Its segments are dropped for a second.
  *      Until then its host has reported it, and the client repeats them.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../dataplane/flow-hash.js";
-import { MEMBER_ENDED } from "../../dataplane/mux-items.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { FAULT, NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader, type PacketHeader } from "../../packet/header.js";
-import { isEchoReply, isIcmpError } from "../../packet/icmp.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { isIcmp, startsTcpFlow } from "../../packet/parse.js";
-import { isAboutReceiver, parseQuoted, reverseFlow } from "../../packet/quoted.js";
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../packet/tcp.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../lib/dataplane/flow-hash.js";
+import { MEMBER_ENDED } from "../../lib/dataplane/mux-items.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { FAULT, NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
+import { isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
+import { isAboutReceiver, parseQuoted, reverseFlow } from "../../lib/packet/quoted.js";
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { Fastpath } from "./fastpath.js";
 import type { FlowTable } from "./flow-table.js";

@@ -1,11 +1,11 @@
 /** The DIPs: dipId -> slot -> locator, the outer destination address. */
-import type { DipId } from "../../core/brands.js";
-import type { TrafficCounter } from "../../dataplane/contract.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { isIpv4Words } from "../../packet/address-words.js";
-import type { AddressWords } from "../../packet/ipv6.js";
-import { IP_IN_IP } from "../../packet/tunnel.js";
+import type { DipId } from "../../lib/core/brands.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { isIpv4Words } from "../../lib/packet/address-words.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { TunnelPlan } from "../hosts/tunnel-plan.js";
 import type { KernelTables } from "./kernel-tables.js";
 

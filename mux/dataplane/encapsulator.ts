@@ -1,15 +1,15 @@
 /**
  * Sends packets of a MUX: adds an outer header and leaves the inner packet unchanged. A packet that does not fit the
  * path is fragmented if its sender allows that. Otherwise the sender gets "fragmentation needed" with the VIP as
- * source. The fabric's MTU and messages of routers on the way to each host set the limit (`dataplane/path-mtu.ts`).
+ * source. The fabric's MTU and messages of routers on the way to each host set the limit (`lib/dataplane/path-mtu.ts`).
  */
-import { AnswerLimit } from "../../dataplane/answer-limit.js";
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { isShortest, PATH_MTU_LEAST, type PathMtus } from "../../dataplane/path-mtu.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { fragmentCount, writeFragment } from "../../packet/fragment.js";
-import type { PacketHeader } from "../../packet/header.js";
+import { AnswerLimit } from "../../lib/dataplane/answer-limit.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { isShortest, PATH_MTU_LEAST, type PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { fragmentCount, writeFragment } from "../../lib/packet/fragment.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import {
   ICMPV6_PACKET_TOO_BIG,
   icmpv6ErrorBytes,
@@ -18,11 +18,11 @@ import {
   unreachableBytes,
   writeIcmpv6Error,
   writeUnreachable,
-} from "../../packet/icmp.js";
-import { FLAG_DONT_FRAGMENT, IPV4_TOTAL_LENGTH } from "../../packet/ipv4.js";
-import { IPV6_MTU_MIN_BYTES } from "../../packet/ipv6.js";
-import { isIcmp } from "../../packet/parse.js";
-import { IP_IN_IP, overheadBytes, preferredFormat, TunnelWriter } from "../../packet/tunnel.js";
+} from "../../lib/packet/icmp.js";
+import { FLAG_DONT_FRAGMENT, IPV4_TOTAL_LENGTH } from "../../lib/packet/ipv4.js";
+import { IPV6_MTU_MIN_BYTES } from "../../lib/packet/ipv6.js";
+import { isIcmp } from "../../lib/packet/parse.js";
+import { IP_IN_IP, overheadBytes, preferredFormat, TunnelWriter } from "../../lib/packet/tunnel.js";
 import { buildReset } from "./reset.js";
 import type { SentResets } from "./sent-resets.js";
 

@@ -1,15 +1,15 @@
 /**
  * Explains what the MUX would do with a packet of a flow, without changing any state. For `flow explain` and for tests.
  */
-import type { DipId, IpAddress, PoolId, VipId } from "../../core/brands.js";
-import type { FlowRecord } from "../../dataplane/contract.js";
-import type { DropReason } from "../../dataplane/drop-reasons.js";
-import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../dataplane/flow-hash.js";
-import { RANGE_SHIFT } from "../../dataplane/layouts.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { addressWords, formatWords } from "../../packet/address-words.js";
-import type { FiveTuple } from "../../packet/five-tuple.js";
-import { createPacketHeader, type PacketHeader } from "../../packet/header.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
+import type { FlowRecord } from "../../lib/dataplane/contract.js";
+import type { DropReason } from "../../lib/dataplane/drop-reasons.js";
+import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../lib/dataplane/flow-hash.js";
+import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import type { FiveTuple } from "../../lib/packet/five-tuple.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import type { FlowTable } from "./flow-table.js";
 import type { SentResets } from "./sent-resets.js";
 import type { MuxTables } from "./tables.js";

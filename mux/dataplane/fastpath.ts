@@ -17,7 +17,7 @@
  * A flow has one word of state in the flow table: 0 (not examined), `NEVER`, or the time of the last message. A flow
  * causes few messages, and their rate is limited, so sending them may allocate memory.
  */
-import { PacketBatch } from "../../dataplane/packet-batch.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import {
   FASTPATH_ADDRESS,
   FASTPATH_MESSAGE_BYTES,
@@ -29,17 +29,17 @@ import {
   RESPONDER,
   REVOKE,
   writeFastpathMessage,
-} from "../../dataplane/fastpath-message.js";
-import { DISTRIBUTION_FIVE_TUPLE } from "../../dataplane/flow-hash.js";
-import { TokenBucket } from "../../dataplane/token-bucket.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { buildUdpPacket } from "../../packet/build.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader, MAPPED_WORD, type PacketHeader } from "../../packet/header.js";
-import type { Ipv4 } from "../../core/brands.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
-import type { AddressWords } from "../../packet/ipv6.js";
-import { parsePacket } from "../../packet/parse.js";
+} from "../../lib/dataplane/fastpath-message.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { buildUdpPacket } from "../../lib/packet/build.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader, MAPPED_WORD, type PacketHeader } from "../../lib/packet/header.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { parsePacket } from "../../lib/packet/parse.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { FlowTable } from "./flow-table.js";
 import type { MuxTables } from "./tables.js";

@@ -31,12 +31,12 @@
  * Times are milliseconds modulo 2^32, signed, and ages are differences. All numbers are signed 32-bit words, so that
  * none is allocated on the heap.
  */
-import { TOUCH_MS } from "../../dataplane/aged-queues.js";
-import { IDLE_CLASSES_MAX, IdleClasses } from "../../dataplane/idle-classes.js";
-import type { MuxLayout, MuxTimeouts } from "../../dataplane/layouts.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
+import { TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
+import { IDLE_CLASSES_MAX, IdleClasses } from "../../lib/dataplane/idle-classes.js";
+import type { MuxLayout, MuxTimeouts } from "../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export const UNTRUSTED = 0;

@@ -13,10 +13,10 @@
  * (H2) Copies of a SYN go to one member for as long as it takes new connections.
  * (H3) A member that takes no new connections gets no SYN.
  */
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { TCP_FIN, TCP_RST } from "../../packet/tcp.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
 import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { MemberTable } from "./members.js";
 import type { Pool } from "./pool-table.js";

@@ -1,5 +1,5 @@
 /**
- * Tables from which the kernel's program selects the DIP of a new TCP connection (`linux/bpf/balance.h`). They repeat
+ * Tables from which the kernel's program selects the DIP of a new TCP connection (`lib/linux/bpf/balance.h`). They repeat
  * the VIPs, rules and Maglev tables of the pipeline, so both select the same DIP.
  *
  *     vipBuckets   hash of the address           -> id and slot of the VIP
@@ -11,11 +11,11 @@
  * The kernel reads while this process writes. A record therefore becomes valid with its last word. What finds no room
  * here is left to the pipeline: the program passes it the SYNs that it cannot handle.
  */
-import { mixWords } from "../../dataplane/flow-hash.js";
-import type { MuxRuleItem } from "../../dataplane/mux-items.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { AddressWords } from "../../packet/ipv6.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import type { MuxRuleItem } from "../../lib/dataplane/mux-items.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-tables.js";
 import type { Pool } from "./pool-table.js";
 

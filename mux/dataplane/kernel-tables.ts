@@ -11,14 +11,14 @@
  *     newFlows     per queue                                  | connections that the program has begun
  *
  * A flow in the kernel stores the epochs that it was added with. Incrementing an epoch invalidates all flows that
- * depend on it: the kernel passes their next packets to the pipeline. `linux/bpf/mux.h` declares the same layouts as C
+ * depend on it: the kernel passes their next packets to the pipeline. `lib/linux/bpf/mux.h` declares the same layouts as C
  * structs, and a test compares them. `kernel-balancer.ts` writes the tables for new connections.
  *
  * Numbers are 32-bit words in host byte order; counters have two words.
  */
-import type { PathMtus } from "../../dataplane/path-mtu.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../packet/tunnel.js";
+import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
 
 /** The shared arrays, and how many records they hold. */
 export interface KernelMemory {

@@ -9,8 +9,8 @@
  * A change that concerns the flow increments an epoch. This invalidates the flow even while it is being written to the
  * kernel's table. It is then counted and listed again.
  */
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import type { PacketHeader } from "../../packet/header.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 /**
@@ -23,7 +23,7 @@ const COUNTED = 65_536;
 /** Maximum number of flows of one family per event-loop turn. Further flows are listed with a later packet. */
 const NOTES = 1_024;
 
-/** Sizes in bytes of `struct flow_key4`, `struct flow_key6` and `struct flow` in `linux/bpf/mux.bpf.c`. */
+/** Sizes in bytes of `struct flow_key4`, `struct flow_key6` and `struct flow` in `lib/linux/bpf/mux.bpf.c`. */
 export const KEY_BYTES = 12;
 export const KEY_IPV6_BYTES = 36;
 export const FLOW_BYTES = 40;

@@ -11,12 +11,12 @@
  *     drain is over       all flows end
  *     DIP ends            all flows are stale: the Maglev table selects another DIP
  */
-import type { MuxPoolItem } from "../../dataplane/mux-items.js";
-import { MEMBER_DOWN, MEMBER_ENDED, MEMBER_UP, type MemberState } from "../../dataplane/mux-items.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { servingMembers } from "../../dataplane/serving-members.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
+import type { MuxPoolItem } from "../../lib/dataplane/mux-items.js";
+import { MEMBER_DOWN, MEMBER_ENDED, MEMBER_UP, type MemberState } from "../../lib/dataplane/mux-items.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { servingMembers } from "../../lib/dataplane/serving-members.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { DipTable } from "./dip-table.js";
 import type { KernelTables } from "./kernel-tables.js";
 

@@ -1,27 +1,27 @@
 /**
- * The data plane of a MUX in TypeScript: connects the parts, and implements the contract of `dataplane/contract.ts`.
+ * The data plane of a MUX in TypeScript: connects the parts, and implements the contract of `lib/dataplane/contract.ts`.
  *
  *     items --> MuxTables --+
  *                           +--> MuxPipeline --> encapsulated packets
  *     packets ------------- + <--> FlowTable
  */
-import { parseIpv4, parseIpv6 } from "../../core/address.js";
-import { assert } from "../../core/assert.js";
-import type { IpAddress, VipId } from "../../core/brands.js";
-import type { CaptureScope } from "../../dataplane/capture/capture-scope.js";
-import type { Flows, PacketProcessor, Tables, Telemetry } from "../../dataplane/contract.js";
-import { dropsByReason } from "../../dataplane/drop-reasons.js";
-import { EventRing } from "../../dataplane/event-ring.js";
+import { parseIpv4, parseIpv6 } from "../../lib/core/address.js";
+import { assert } from "../../lib/core/assert.js";
+import type { IpAddress, VipId } from "../../lib/core/brands.js";
+import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
+import type { Flows, PacketProcessor, Tables, Telemetry } from "../../lib/dataplane/contract.js";
+import { dropsByReason } from "../../lib/dataplane/drop-reasons.js";
+import { EventRing } from "../../lib/dataplane/event-ring.js";
 import {
   FABRIC_MTU_BYTES,
   MUX_LAYOUT,
   MUX_TIMEOUTS,
   type MuxLayout,
   type MuxTimeouts,
-} from "../../dataplane/layouts.js";
-import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
-import type { FiveTuple } from "../../packet/five-tuple.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+} from "../../lib/dataplane/layouts.js";
+import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
+import type { FiveTuple } from "../../lib/packet/five-tuple.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import {
   explainFlow,
   flowHistory,
@@ -31,7 +31,7 @@ import {
   type ExplainOptions,
   type MuxExplanation,
 } from "./explain.js";
-import { addressWords, formatWords } from "../../packet/address-words.js";
+import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import { Fairness, type Load } from "../fairness/fairness.js";
 import { HeavyHitters } from "../fairness/heavy-hitters.js";
 import type { PeerChannel } from "../peers/peer-channel.js";

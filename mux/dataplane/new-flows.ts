@@ -1,5 +1,5 @@
 /**
- * Connections that the kernel's program has begun by itself (`linux/bpf/balance.h`). The program writes a record
+ * Connections that the kernel's program has begun by itself (`lib/linux/bpf/balance.h`). The program writes a record
  * after the SYN and another one after the next packet. They get here the same entries in the flow table as if their
  * packets had passed the pipeline. Read them before packets are processed and before the tables change, so that a
  * connection keeps its DIP. A FIN or a RST gets a record of the first kind, too.
@@ -9,10 +9,10 @@
  * The program leaves a SYN to the pipeline if it has seen its ports at another DIP (`handshakes.ts`). It may lack that
  * knowledge. The records then show that it sends an open connection elsewhere, and the pipeline takes it back.
  */
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { TCP_SYN } from "../../packet/tcp.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { TCP_SYN } from "../../lib/packet/tcp.js";
 import type { Fastpath } from "./fastpath.js";
 import { CLOSED, type FlowTable } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";

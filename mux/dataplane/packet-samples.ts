@@ -1,5 +1,5 @@
 /** Selects one packet in N for the sketch of heavy hitters. The others cost one decrement. */
-import type { PacketHeader } from "../../packet/header.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import type { HeavyHitters } from "../fairness/heavy-hitters.js";
 
 /** At a million packets/s this gives a thousand samples per second. */

@@ -1,7 +1,7 @@
 /** The MUXes of the pool by address. They are few, so look-ups search the list without an index. */
-import type { MuxPeerItem } from "../../dataplane/mux-items.js";
-import { MAPPED_WORD } from "../../packet/header.js";
-import { addressWords } from "../../packet/address-words.js";
+import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
+import { MAPPED_WORD } from "../../lib/packet/header.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import type { Pool } from "../peers/peer-channel.js";
 
 export class PeerTable {

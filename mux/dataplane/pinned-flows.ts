@@ -1,25 +1,25 @@
 /**
  * Flows that keep their DIP whatever the rules say: flows of inbound NAT, flows whose rule has been removed, and stray
- * flows that hosts report (`dataplane/stray-flows.ts`). They have ordinary entries in the flow table.
+ * flows that hosts report (`lib/dataplane/stray-flows.ts`). They have ordinary entries in the flow table.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { FASTPATH_ADDRESS } from "../../dataplane/fastpath-message.js";
-import { DISTRIBUTION_FIVE_TUPLE } from "../../dataplane/flow-hash.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import {
   dipOfStrayFlows,
   disownsFlows,
   readStrayFlows,
   STRAY_FLOWS_PORT,
   type StrayFlow,
-} from "../../dataplane/stray-flows.js";
-import { TokenBucket } from "../../dataplane/token-bucket.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader, type PacketHeader } from "../../packet/header.js";
-import { innerLength, innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { parsePacket, startsTcpFlow } from "../../packet/parse.js";
+} from "../../lib/dataplane/stray-flows.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { parsePacket, startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
 import { type FlowTable, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";

@@ -17,23 +17,23 @@
  * (P2) Processing a packet allocates nothing, except for the MUX's own answers, whose rate is limited. Numbers are
  * signed 32-bit words in typed arrays and in `header`, which is reused for each packet.
  */
-import type { TrafficCounter } from "../../dataplane/contract.js";
-import { DROP, DROP_REASONS } from "../../dataplane/drop-reasons.js";
-import { FragmentTable } from "../../dataplane/fragment-table.js";
-import { DISTRIBUTION_FIVE_TUPLE, FRAGMENT_HASH } from "../../dataplane/flow-hash.js";
-import { HELD_FRAGMENT_MS, type MuxLayout } from "../../dataplane/layouts.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { PathMtus } from "../../dataplane/path-mtu.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { FAULT, NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { parseIcmp } from "../../packet/icmp.js";
-import { decapsulatedEcn } from "../../packet/ip-in-ip.js";
-import { ECN_MASK, FRAGMENT_OFFSET_MASK, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { isIcmp, parseFirstFragment, parseIpHeader, parseTransport } from "../../packet/parse.js";
-import { parseUdp } from "../../packet/udp.js";
-import { TCP_RST, TCP_SYN } from "../../packet/tcp.js";
-import { innerLength, innerOffset, tunnelledFamily } from "../../packet/tunnel.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
+import { DROP, DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
+import { FragmentTable } from "../../lib/dataplane/fragment-table.js";
+import { DISTRIBUTION_FIVE_TUPLE, FRAGMENT_HASH } from "../../lib/dataplane/flow-hash.js";
+import { HELD_FRAGMENT_MS, type MuxLayout } from "../../lib/dataplane/layouts.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { FAULT, NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { parseIcmp } from "../../lib/packet/icmp.js";
+import { decapsulatedEcn } from "../../lib/packet/ip-in-ip.js";
+import { ECN_MASK, FRAGMENT_OFFSET_MASK, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { isIcmp, parseFirstFragment, parseIpHeader, parseTransport } from "../../lib/packet/parse.js";
+import { parseUdp } from "../../lib/packet/udp.js";
+import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";

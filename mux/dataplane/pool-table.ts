@@ -3,11 +3,11 @@
  * and all rules of the pool share it. A `Pool` object stays the same while anything refers to it, so rules need no
  * look-up per packet.
  */
-import type { PoolId } from "../../core/brands.js";
-import { buildMaglevTable, maglevSize } from "../../dataplane/maglev.js";
-import type { MuxPoolItem } from "../../dataplane/mux-items.js";
-import { servingMembers } from "../../dataplane/serving-members.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+import type { PoolId } from "../../lib/core/brands.js";
+import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
+import type { MuxPoolItem } from "../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../lib/dataplane/serving-members.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { MemberTable } from "./members.js";
 
 const NO_SLOTS = new Uint16Array(0);

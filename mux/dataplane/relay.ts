@@ -2,13 +2,13 @@
  * Relays packets between the MUXes of a pool: fragments to the MUX that collects them, and packets without an owner to
  * a MUX that may have newer tables. A relayed packet is encapsulated like one to a host.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { FRAGMENT_HASH } from "../../dataplane/flow-hash.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { TokenBucket } from "../../dataplane/token-bucket.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { markRelayed } from "../../packet/relay-mark.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { FRAGMENT_HASH } from "../../lib/dataplane/flow-hash.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { markRelayed } from "../../lib/packet/relay-mark.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
 import { relayTarget } from "../peers/relay-target.js";
 import type { Encapsulator } from "./encapsulator.js";

@@ -1,9 +1,9 @@
 /** Builds the TCP reset that answers a segment (RFC 9293 §3.10.7.1), for flows that a MUX must end. */
-import type { Ipv4 } from "../../core/brands.js";
-import { buildIpv6Packet, buildTcpPacket } from "../../packet/build.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { IPV4_HEADER_BYTES, PROTOCOL_TCP } from "../../packet/ipv4.js";
-import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../packet/tcp.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { buildIpv6Packet, buildTcpPacket } from "../../lib/packet/build.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { IPV4_HEADER_BYTES, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../lib/packet/tcp.js";
 
 /**
  * Returns a reset from the segment's destination to its source. Null if the segment is a reset itself: two resets would

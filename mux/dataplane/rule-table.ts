@@ -1,13 +1,13 @@
 /** Rules: (VIP, protocol, port) -> pool. An all-port rule has port 0, and protocol 0 if it is for all protocols. */
-import type { Distribution } from "../../dataplane/flow-hash.js";
-import type { MuxRuleItem } from "../../dataplane/mux-items.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+import type { Distribution } from "../../lib/dataplane/flow-hash.js";
+import type { MuxRuleItem } from "../../lib/dataplane/mux-items.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { Pool, PoolTable } from "./pool-table.js";
 
 /**
  * Time in ms after which MUXes know the connections that a rule's former pool has. Their hosts report them within some
- * ms of the change (`dataplane/stray-flows.ts`).
+ * ms of the change (`lib/dataplane/stray-flows.ts`).
  */
 const REPORTED_MS = 1_000;
 

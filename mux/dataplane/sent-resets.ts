@@ -1,5 +1,5 @@
 /** The last resets that this MUX sent to clients, so that `ananta flow why` can say who ended a connection. */
-import type { PacketHeader } from "../../packet/header.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 
 /** Resets are rate-limited, so this is the memory of some seconds in a flood, and of hours otherwise. */
 const RESETS = 4_096;

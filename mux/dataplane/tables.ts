@@ -2,16 +2,16 @@
  * The tables of a MUX: implements `Tables` and stores items of the control plane in typed arrays. All checks that can
  * fail come first, so a delta is in force as a whole or not at all (D1).
  */
-import { assertNever } from "../../core/assert.js";
-import type { LogIndex } from "../../core/brands.js";
-import type { ApplyResult, TableDelta, Tables } from "../../dataplane/contract.js";
-import { FlowHasher } from "../../dataplane/flow-hash.js";
-import { RANGE_SHIFT, type MuxLayout } from "../../dataplane/layouts.js";
-import { maglevSize } from "../../dataplane/maglev.js";
-import { muxStoreKey, muxStoreKeyOf, type MuxChange, type MuxItem } from "../../dataplane/mux-items.js";
-import { ProjectionStore, type PlanStep } from "../../dataplane/projection-store.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { addressWords, isIpv4Words } from "../../packet/address-words.js";
+import { assertNever } from "../../lib/core/assert.js";
+import type { LogIndex } from "../../lib/core/brands.js";
+import type { ApplyResult, TableDelta, Tables } from "../../lib/dataplane/contract.js";
+import { FlowHasher } from "../../lib/dataplane/flow-hash.js";
+import { RANGE_SHIFT, type MuxLayout } from "../../lib/dataplane/layouts.js";
+import { maglevSize } from "../../lib/dataplane/maglev.js";
+import { muxStoreKey, muxStoreKeyOf, type MuxChange, type MuxItem } from "../../lib/dataplane/mux-items.js";
+import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
 import { type Avoided, AvoidedMembers } from "./avoided-members.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipTable } from "./dip-table.js";

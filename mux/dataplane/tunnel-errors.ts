@@ -1,16 +1,16 @@
 /**
  * Handles ICMP errors about packets that this MUX encapsulated. Routers send them to the outer source, which is the
- * MUX. The MUX learns path MTUs from them (`dataplane/path-mtu.ts`) and ignores other errors, because the Managers
+ * MUX. The MUX learns path MTUs from them (`lib/dataplane/path-mtu.ts`) and ignores other errors, because the Managers
  * decide whether a host is reachable.
  */
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { DISTRIBUTION_FIVE_TUPLE } from "../../dataplane/flow-hash.js";
-import type { PathMtus } from "../../dataplane/path-mtu.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { createPacketHeader, type PacketHeader } from "../../packet/header.js";
-import { isTooBig, parseIcmp } from "../../packet/icmp.js";
-import { isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { parseInTunnel } from "../../packet/quoted.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
+import { isTooBig, parseIcmp } from "../../lib/packet/icmp.js";
+import { isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { parseInTunnel } from "../../lib/packet/quoted.js";
 import type { MuxTables } from "./tables.js";
 
 const FLOW_LABEL_MASK = 0xf_ffff;

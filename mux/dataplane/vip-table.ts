@@ -1,9 +1,9 @@
 /** VIPs by address, with their traffic and their drop thresholds for fair shares. */
-import type { VipId } from "../../core/brands.js";
-import type { TrafficCounter } from "../../dataplane/contract.js";
-import { mixWords } from "../../dataplane/flow-hash.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND, WordIndex } from "../../dataplane/word-index.js";
+import type { VipId } from "../../lib/core/brands.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND, WordIndex } from "../../lib/dataplane/word-index.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export class VipTable {

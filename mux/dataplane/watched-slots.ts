@@ -2,8 +2,8 @@
  * VIPs and DIPs whose packets are captured, as slots of the tables. The kernel's program does not forward their flows,
  * so that all their packets pass the pipeline.
  */
-import type { CaptureScope } from "../../dataplane/capture/capture-scope.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
+import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { KnownFlows } from "./known-flows.js";
 import type { MuxTables } from "./tables.js";
 

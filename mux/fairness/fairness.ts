@@ -8,7 +8,7 @@
  * Demand is therefore higher than what the pipeline received. If packets are lost, shares are below it even without a
  * configured limit.
  */
-import type { VipId } from "../../core/brands.js";
+import type { VipId } from "../../lib/core/brands.js";
 import type { VipTable } from "../dataplane/vip-table.js";
 import { dropThreshold, fairShares } from "./fair-share.js";
 import { OverloadDetector, type OverloadOptions } from "./overload.js";

@@ -6,8 +6,8 @@
  * The packet path adds samples, so the sketch uses typed arrays of fixed size and allocates nothing. Only one packet in
  * a thousand is added, so a linear search over a few hundred entries is fast enough without an index.
  */
-import type { IpAddress, VipId } from "../../core/brands.js";
-import { formatWords } from "../../packet/address-words.js";
+import type { IpAddress, VipId } from "../../lib/core/brands.js";
+import { formatWords } from "../../lib/packet/address-words.js";
 
 export interface HeavyHitter {
   readonly vipId: VipId;

@@ -1,5 +1,5 @@
 /**
- * [pure] Probes the hosts in the tables of this MUX (`dataplane/host-probe.ts`), and prepares the report for the
+ * [pure] Probes the hosts in the tables of this MUX (`lib/dataplane/host-probe.ts`), and prepares the report for the
  * Managers.
  *
  *     tables: DIPs --> hosts, locators --> probes --> out
@@ -13,7 +13,7 @@
  * A host that is silent here may be reachable from elsewhere. The report therefore says whether this MUX hears any host
  * at all (`hearsOthers`). While hosts are silent and none has answered lately, the MUX probes more of the others.
  */
-import { hex } from "../../core/hex.js";
+import { hex } from "../../lib/core/hex.js";
 import {
   appendHostProbe,
   HOST_ANSWER,
@@ -26,12 +26,12 @@ import {
   markOfProbe,
   memberOf,
   readHostProbe,
-} from "../../dataplane/host-probe.js";
-import type { MuxPeerItem } from "../../dataplane/mux-items.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { probingMuxes } from "../../dataplane/probing-muxes.js";
-import { addressWords, isIpv4Words } from "../../packet/address-words.js";
-import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../packet/tunnel.js";
+} from "../../lib/dataplane/host-probe.js";
+import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
+import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
+import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
 import { Avoidance, type AvoidanceOptions } from "./avoidance.js";
 import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";

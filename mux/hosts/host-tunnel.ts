@@ -5,7 +5,7 @@
  * A format works from its first answer until `MISSED_MAX` of its probes in a row were lost while their twins were
  * answered. A host that answers nothing therefore keeps its formats.
  */
-import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat, type TunnelFormats } from "../../packet/tunnel.js";
+import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
 
 /** Fewer than the five lost probes that make a host silent, so that the format changes first. */
 const MISSED_MAX = 3;

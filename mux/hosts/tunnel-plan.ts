@@ -1,5 +1,5 @@
 /** [pure] Chooses the formats of the tunnel that a MUX sends in, from its setting `tunnel` and its probes of hosts. */
-import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat, type TunnelFormats } from "../../packet/tunnel.js";
+import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
 import type { HostTunnel } from "./host-tunnel.js";
 
 export const TUNNEL_SETTINGS = ["auto", "udp", "ip-in-ip"] as const;

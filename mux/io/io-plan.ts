@@ -1,7 +1,7 @@
 /** Decides how a MUX uses its interface. A start and `--check` both run this code. */
-import type { MuxHook } from "../../linux/bpf/mux-hook.js";
-import type { XdpFeatures } from "../../linux/network/interface-driver.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
+import type { MuxHook } from "../../lib/linux/bpf/mux-hook.js";
+import type { XdpFeatures } from "../../lib/linux/network/interface-driver.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
 
 /** Largest MTU in bytes whose packets fit the largest frame of an AF_XDP socket. */
 const SOCKET_MTU_MAX = 3_822;

@@ -1,10 +1,10 @@
 /** Loads the programs that a MUX attaches. A start and `--check` both run this code. */
-import type { IpAddress } from "../../core/brands.js";
-import type { MuxLayout } from "../../dataplane/layouts.js";
-import { programsAt } from "../../linux/bpf/mux-attach.js";
-import { MuxProgram } from "../../linux/bpf/mux-program.js";
-import type { HookKind } from "../../linux/bpf/tc-hook.js";
-import { processorCount } from "../../linux/processors.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { MuxLayout } from "../../lib/dataplane/layouts.js";
+import { programsAt } from "../../lib/linux/bpf/mux-attach.js";
+import { MuxProgram } from "../../lib/linux/bpf/mux-program.js";
+import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { processorCount } from "../../lib/linux/processors.js";
 import type { IoPlan } from "./io-plan.js";
 
 export interface LoadOptions {

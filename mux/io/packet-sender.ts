@@ -1,14 +1,20 @@
 /** Sends the packets of a MUX's process to the next hops that the programs in the kernel use, too. */
-import type { IpAddress } from "../../core/brands.js";
-import { mixWords } from "../../dataplane/flow-hash.js";
-import type { PacketBatch } from "../../dataplane/packet-batch.js";
-import { type HopTable, WAY } from "../../linux/bpf/hop-table.js";
-import type { FrameMemory } from "../../linux/ports/frame-memory.js";
-import { SideExits } from "../../linux/ports/side-exits.js";
-import { addressWords, formatWords } from "../../packet/address-words.js";
-import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_PROTOCOL, IPV4_SOURCE, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_SOURCE } from "../../packet/ipv6.js";
-import { UDP_DESTINATION_PORT } from "../../packet/udp.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { type HopTable, WAY } from "../../lib/linux/bpf/hop-table.js";
+import type { FrameMemory } from "../../lib/linux/ports/frame-memory.js";
+import { SideExits } from "../../lib/linux/ports/side-exits.js";
+import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import {
+  IPV4_DESTINATION,
+  IPV4_HEADER_BYTES,
+  IPV4_PROTOCOL,
+  IPV4_SOURCE,
+  PROTOCOL_UDP,
+} from "../../lib/packet/ipv4.js";
+import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
+import { UDP_DESTINATION_PORT } from "../../lib/packet/udp.js";
 import { NO_ROUTE } from "../dataplane/kernel-tables.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import type { Attachment } from "./attachment.js";

@@ -9,16 +9,16 @@
  * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
  * (R3) A default route of the MUX's interface beats a better one of another card, which usually is for management.
  */
-import type { IpAddress } from "../../core/brands.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { bareHop, type Hop, type HopTable, ROUTES, WAY } from "../../linux/bpf/hop-table.js";
-import type { LocalLocators } from "../../linux/local-locators.js";
-import type { FollowedPath, HostNetwork } from "../../linux/network/host-network.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import { ELSEWHERE } from "../../linux/network/network-view.js";
-import type { NextHop, Path, PathQuery } from "../../linux/network/path.js";
-import { formatWords } from "../../packet/address-words.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { bareHop, type Hop, type HopTable, ROUTES, WAY } from "../../lib/linux/bpf/hop-table.js";
+import type { LocalLocators } from "../../lib/linux/local-locators.js";
+import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
+import type { NextHop, Path, PathQuery } from "../../lib/linux/network/path.js";
+import { formatWords } from "../../lib/packet/address-words.js";
 import type { XdpIoConfig } from "../config.js";
 import { type KernelRoutes, NO_ROUTE } from "../dataplane/kernel-tables.js";
 

@@ -10,16 +10,16 @@
  * peers relay are not signed: they can do no more than a client's own packet, and are not relayed again (P1 of the
  * pipeline).
  */
-import type { Ipv4 } from "../../core/brands.js";
-import { DROP } from "../../dataplane/drop-reasons.js";
-import type { MuxPeerItem } from "../../dataplane/mux-items.js";
-import { type PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { ReplayWindow } from "../../dataplane/replay-window.js";
-import { TokenBucket } from "../../dataplane/token-bucket.js";
-import { udpPacketBytes, writeUdpPacket } from "../../packet/build.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import type { PacketHeader } from "../../packet/header.js";
-import { UDP_HEADER_BYTES } from "../../packet/udp.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { ReplayWindow } from "../../lib/dataplane/replay-window.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { udpPacketBytes, writeUdpPacket } from "../../lib/packet/build.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { UDP_HEADER_BYTES } from "../../lib/packet/udp.js";
 import { type Cover, coverOf, coverOfSuccessor, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
 import {
   isForProcess,

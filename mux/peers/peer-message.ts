@@ -15,8 +15,8 @@
  * (C2) One process accepts a message, and only once: the message names the receiver and its process, and (incarnation,
  * sequence) of the sender only grows, see `ReplayWindow`.
  */
-import { getLong, setLong } from "../../dataplane/long.js";
-import { isEqualTag, SIP_KEY_BYTES, SIP_TAG_BYTES, sipHash128 } from "../../dataplane/sip-hash.js";
+import { getLong, setLong } from "../../lib/dataplane/long.js";
+import { isEqualTag, SIP_KEY_BYTES, SIP_TAG_BYTES, sipHash128 } from "../../lib/dataplane/sip-hash.js";
 
 /** UDP source and destination port. */
 export const PEER_PORT = 46_802;

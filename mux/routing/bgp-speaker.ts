@@ -1,10 +1,10 @@
 /** Connects the BGP announcer to this server: TCP connections, BFD, and the kernel's paths to the routers. */
-import { familyOf } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
-import { BfdMonitor } from "../../linux/bfd/monitor.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { connectTcp } from "../../linux/tcp-md5.js";
-import type { Env } from "../../runtime/env.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { BfdMonitor } from "../../lib/linux/bfd/monitor.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { connectTcp } from "../../lib/linux/tcp-md5.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { BgpRouterConfig, BgpRoutesConfig, MuxConfig, XdpIoConfig } from "../config.js";
 import { parseCommunity } from "./bgp/community.js";
 import { sendHoldMs } from "./bgp/session.js";

@@ -1,9 +1,9 @@
 /** Creates the announcer that the settings name, for a MUX on a network interface. */
-import { assertNever } from "../../core/assert.js";
-import type { IpAddress } from "../../core/brands.js";
-import { AddressResponder } from "../../linux/network/address-responder.js";
-import { VIP_INTERFACE, VipInterface } from "../../linux/network/vip-interface.js";
-import type { Env } from "../../runtime/env.js";
+import { assertNever } from "../../lib/core/assert.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AddressResponder } from "../../lib/linux/network/address-responder.js";
+import { VIP_INTERFACE, VipInterface } from "../../lib/linux/network/vip-interface.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { MuxConfig, XdpIoConfig } from "../config.js";
 import { createSpeaker } from "./bgp-speaker.js";
 import { KernelAnnouncer } from "./kernel-announcer.js";

@@ -1,11 +1,11 @@
 /**
  * Announces VIPs to the router of the embedded site: the whole list every 250 ms, in one datagram
- * (dataplane/fabric-frame.ts). When a MUX dies, its announcements stop, and the router removes its routes after the
+ * (lib/dataplane/fabric-frame.ts). When a MUX dies, its announcements stop, and the router removes its routes after the
  * hold time, as after a lost BGP session. If the list is too long for a datagram, only its beginning is announced.
  */
-import type { IpAddress } from "../../core/brands.js";
-import { encodeAnnouncement } from "../../dataplane/fabric-frame.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { encodeAnnouncement } from "../../lib/dataplane/fabric-frame.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 
 /** Four announcements per hold time: three may be lost. */

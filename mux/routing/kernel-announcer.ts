@@ -1,10 +1,10 @@
 /**
  * Announces VIPs as host routes of this machine's kernel, which a routing daemon beside the MUX exports. The routes
- * point to an interface that disappears soon after the MUX stops working (linux/network/vip-interface.ts), and its
+ * point to an interface that disappears soon after the MUX stops working (lib/linux/network/vip-interface.ts), and its
  * routes with it.
  */
-import type { IpAddress } from "../../core/brands.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 
 /** Delay in ms between attempts to create the interface or its routes. */

@@ -9,8 +9,8 @@
  * All MUXes forward packets to any VIP, and select the same DIPs. So it does no harm if two of them answer for a VIP for
  * a moment, and open connections go on.
  */
-import type { IpAddress } from "../../core/brands.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 import { vipsOf } from "./vip-owners.js";
 
@@ -24,7 +24,7 @@ const OVERLAP_MS = 2_000;
 const TELL_AT_MS = [0, 250, 1_000, 4_000] as const;
 const RETRY_MS = 1_000;
 
-/** Answers neighbours for addresses, see linux/network/address-responder.ts. */
+/** Answers neighbours for addresses, see lib/linux/network/address-responder.ts. */
 export interface NeighbourResponder {
   answerFor(addresses: readonly IpAddress[]): void;
   announce(addresses: readonly IpAddress[]): void;

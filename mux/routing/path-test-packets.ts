@@ -7,12 +7,12 @@
  *     28   4  number that the sender has given the tested VIP
  *     32   1  kind: 1 test, 2 receipt, 3 control
  */
-import type { Ipv4 } from "../../core/brands.js";
-import { isIpv4Words } from "../../packet/address-words.js";
-import { buildIpv6Packet, buildUdpPacket } from "../../packet/build.js";
-import { IPV4_HEADER_BYTES, IPV4_PROTOCOL, PROTOCOL_UDP } from "../../packet/ipv4.js";
-import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER } from "../../packet/ipv6.js";
-import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES, UDP_LENGTH, UDP_SOURCE_PORT } from "../../packet/udp.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { isIpv4Words } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet, buildUdpPacket } from "../../lib/packet/build.js";
+import { IPV4_HEADER_BYTES, IPV4_PROTOCOL, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER } from "../../lib/packet/ipv6.js";
+import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES, UDP_LENGTH, UDP_SOURCE_PORT } from "../../lib/packet/udp.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 
 /** Port of tests at VIPs. The other kinds go to the port at which MUXes take messages of their peers. */

@@ -11,13 +11,13 @@
  *      a control packet has come back at some time.
  * (T5) Packets of clients prove the path, too.
  */
-import { familyOf, type AddressFamily } from "../../core/address.js";
-import type { IpAddress } from "../../core/brands.js";
-import type { Random } from "../../core/random.js";
-import { WIRE_LINK, type PacketBatch } from "../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../dataplane/word-index.js";
-import { addressWords } from "../../packet/address-words.js";
-import { MAPPED_WORD } from "../../packet/header.js";
+import { familyOf, type AddressFamily } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Random } from "../../lib/core/random.js";
+import { WIRE_LINK, type PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { MAPPED_WORD } from "../../lib/packet/header.js";
 import {
   buildPathPacket,
   CONTROL,

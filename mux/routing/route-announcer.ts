@@ -1,5 +1,5 @@
 /** Tells routers which VIPs have this MUX as next hop: by BGP in a data centre (Ananta §3.3.1). */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 
 export interface RouteAnnouncer {
   start(): void;

@@ -1,8 +1,8 @@
 /** A BGP session with its TCP connection and timer. A problem is logged once, not with every attempt. */
-import type { IpAddress } from "../../core/brands.js";
-import type { BfdEvent } from "../../linux/bfd/messages.js";
-import type { Path } from "../../linux/network/path.js";
-import type { Clock, Log, Timer } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { BfdEvent } from "../../lib/linux/bfd/messages.js";
+import type { Path } from "../../lib/linux/network/path.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import { bfdAdvice } from "./bgp/advice.js";
 import { BgpSession, type BgpSessionOptions, type WantedRoutes } from "./bgp/session.js";
 import type { RouterSessionStatus } from "./route-announcer.js";

@@ -1,5 +1,5 @@
 /** [pure] Divides VIPs over MUXes, of which each answers for its own. Every MUX computes the same result. */
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 
 /**
  * Returns the VIPs of the MUX `own`. Each VIP prefers the MUXes in an order of its own (rendezvous hashing), and gets

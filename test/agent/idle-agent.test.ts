@@ -4,7 +4,7 @@ import { type Agent, createAgent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
 import type { PacketTap } from "../../agent/dataplane/mirrors/mirrors.js";
 import type { PacketIo } from "../../agent/io/packet-io.js";
-import type { DipId, IpAddress, LogIndex } from "../../core/brands.js";
+import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { tcp } from "../packet/packet-kit.js";
 import { dipItem, SMALL_LAYOUT } from "./dataplane/agent-kit.js";

@@ -2,8 +2,8 @@
 import { describe, expect, it } from "vitest";
 import { agentSettings, configOf } from "../../agent/settings.js";
 import type { AgentConfig } from "../../agent/config.js";
-import type { IpAddress } from "../../core/brands.js";
-import type { Uplink } from "../../linux/network/uplink.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Uplink } from "../../lib/linux/network/uplink.js";
 
 const uplink: Uplink = {
   interface: "eth0",

@@ -3,9 +3,9 @@ import { fileURLToPath } from "node:url";
 import fc from "fast-check";
 import protobuf from "protobufjs";
 import { expect, test } from "vitest";
-import { putRequest, readPutResponse, readStatusResponse } from "../../bench/etcd/lean-wire.js";
+import { putRequest, readPutResponse, readStatusResponse } from "./etcd/lean-wire.js";
 
-const root = protobuf.loadSync(fileURLToPath(new URL("../../bench/etcd/etcd.proto", import.meta.url)));
+const root = protobuf.loadSync(fileURLToPath(new URL("./etcd/etcd.proto", import.meta.url)));
 const type = (name: string): protobuf.Type => root.lookupType(`etcdserverpb.${name}`);
 const seed = Number(process.env["ANANTA_TEST_SEED"]);
 

@@ -1,10 +1,10 @@
 /** Checks the parts of the benchmark's replicas. */
 import { expect, test } from "vitest";
-import type { LogIndex, Term } from "../../core/brands.js";
-import { measureCore } from "../../bench/replica/core-alone.js";
-import { KeyValueStore } from "../../bench/replica/key-value.js";
-import { payloadOf } from "../../bench/replica/payload.js";
-import { PUTS } from "../../bench/replica/wire.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
+import { measureCore } from "./replica/core-alone.js";
+import { KeyValueStore } from "./replica/key-value.js";
+import { payloadOf } from "./replica/payload.js";
+import { PUTS } from "./replica/wire.js";
 
 const entry = (at: number) => ({ index: (at + 1) as LogIndex, term: 1 as Term, payload: payloadOf(at, 0) });
 

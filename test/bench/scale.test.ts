@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { decodeLight } from "../../bench/scale/light-codec.js";
-import { dipsOf, dipsOfHost, endpointsOf, portsOf, tenantOfDip } from "../../bench/scale/objects.js";
-import { readStalls } from "../../bench/scale/stall-watch.js";
-import { turnNames } from "../../bench/scale/turn-names.js";
+import { decodeLight } from "./scale/light-codec.js";
+import { dipsOf, dipsOfHost, endpointsOf, portsOf, tenantOfDip } from "./scale/objects.js";
+import { readStalls } from "./scale/stall-watch.js";
+import { turnNames } from "./scale/turn-names.js";
 import { AGENT_FOLLOW } from "../../manager/api/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { percentile, resultNumber, spreadOf, spreadText } from "../../bench/measure/statistics.js";
+import { percentile, resultNumber, spreadOf, spreadText } from "./measure/statistics.js";
 
 test("a percentile is the nearest rank: always one of the values", () => {
   const values = [5, 1, 4, 2, 3];

@@ -4,16 +4,16 @@
  */
 import { cpSync } from "node:fs";
 import { join } from "node:path";
-import { atExit, temporaryFolder } from "../../bench/measure/cleanup.js";
-import { freePortBlock } from "../../bench/measure/ports.js";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
-import type { ApiObject, ReplicaView } from "../../fabric/control/manager-api.js";
-import { EmbeddedSite } from "../../fabric/embedded-site.js";
-import { DataFolder } from "../../fabric/launcher/data-folder.js";
-import { planSite, PORT_SPAN } from "../../fabric/site.js";
-import { leaderOf } from "../../fabric/site-status.js";
+import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
+import { freePortBlock } from "../bench/measure/ports.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import type { ApiObject, ReplicaView } from "../../cli/start/control/manager-api.js";
+import { EmbeddedSite } from "../../cli/start/embedded-site.js";
+import { DataFolder } from "../../cli/start/launcher/data-folder.js";
+import { planSite, PORT_SPAN } from "../../cli/start/site.js";
+import { leaderOf } from "../../cli/start/site-status.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
-import { createNodeEnv, type NodeEnv } from "../../runtime/node/env.js";
+import { createNodeEnv, type NodeEnv } from "../../lib/runtime/node/env.js";
 import { LINKS_MAX, linksOf, preload } from "./links.js";
 import { missingPart } from "./missing-part.js";
 import { Operator } from "./operator.js";

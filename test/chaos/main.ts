@@ -5,7 +5,7 @@
 import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { mapStacksOnDemand, stackOf } from "../../runtime/stacks.js";
+import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { ChaosSite } from "./chaos-site.js";
 import { OTHER_FAULTS } from "./faults.js";
 import { SLOW_FAULTS } from "./faults/slow.js";

@@ -1,6 +1,6 @@
 /** The chaos run must not cause violations by itself, so faults that overlap must be compatible. */
 import { expect, test } from "vitest";
-import { createRandom, type Random } from "../../core/random.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { virtualTime } from "../kit/virtual-time.js";
 import type { ChaosSite } from "./chaos-site.js";

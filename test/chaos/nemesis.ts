@@ -2,7 +2,7 @@
  * Injects one fault after the other until the time is over: a kill of the leader and one of the other faults in turn.
  * After each fault everything must serve again before the next one begins.
  */
-import type { Random } from "../../core/random.js";
+import type { Random } from "../../lib/core/random.js";
 import type { ChaosSite } from "./chaos-site.js";
 import { type Fault, shuffled } from "./faults/fault.js";
 import { KILL_LEADER } from "./faults/managers.js";

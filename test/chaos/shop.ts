@@ -5,9 +5,9 @@
  *     clients --> "pop-up":80 --> pool "green"                            exists at times
  *     machines of "green" --> outbound by "exit-1" or "exit-2"
  */
-import type { IpAddress, Port } from "../../core/brands.js";
-import type { ApiObject } from "../../fabric/control/manager-api.js";
-import { BACKEND_PORT, exampleObjects, type SitePlan } from "../../fabric/site.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import { BACKEND_PORT, exampleObjects, type SitePlan } from "../../cli/start/site.js";
 
 export interface Shop {
   readonly pool: "blue" | "green";

@@ -5,7 +5,7 @@
 import { spawnSync } from "node:child_process";
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { atExit } from "../../bench/measure/cleanup.js";
+import { atExit } from "../bench/measure/cleanup.js";
 
 /**
  * Size in MiB: far above the reserve below which proposals are refused (64 MiB) and the data of a run of some minutes.

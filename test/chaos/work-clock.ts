@@ -7,7 +7,7 @@
  * Linux counts these waits in /proc/PID/schedstat. On other systems all time is working time.
  */
 import { readFileSync } from "node:fs";
-import type { Clock, Timer } from "../../runtime/env.js";
+import type { Clock, Timer } from "../../lib/runtime/env.js";
 
 const INTERVAL_MS = 500;
 const LOOK_MS = 50;

@@ -2,12 +2,12 @@
  * Clients of the site under faults: requesters that get and release ports, operators that write and read pools, and a
  * reader that lists the owners. All use the public API, and all requests are recorded.
  */
-import { AnantaError } from "../../core/errors.js";
-import { hex } from "../../core/hex.js";
-import { type ApiObject, type ManagerApi, type PortBlock } from "../../fabric/control/manager-api.js";
-import { GrantLedger, rangeKey, rangesOf } from "../../fabric/ownership.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { hex } from "../../lib/core/hex.js";
+import { type ApiObject, type ManagerApi, type PortBlock } from "../../cli/start/control/manager-api.js";
+import { GrantLedger, rangeKey, rangesOf } from "../../cli/start/ownership.js";
 import * as methods from "../../manager/api/methods.js";
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { Outcome, RangeName, RangeOwner } from "../linearizability/history.js";
 import { OwnerWatch } from "./owner-watch.js";
 import { Recorder } from "./recorder.js";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { FakeSite } from "./fake-site.js";
 

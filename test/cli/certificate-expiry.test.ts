@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { ReplicaStatus } from "../../client/client.js";
+import type { ReplicaStatus } from "../../lib/client/client.js";
 import { clusterView } from "../../cli/cluster-view.js";
 
 const DAY_MS = 86_400_000;

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { EXIT } from "../../cli/terminal/exit-codes.js";
 import { untilInterrupted } from "../../cli/terminal/interruption.js";
 import { OUTPUT_LOST } from "../../cli/terminal/shell.js";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { snapshotFileParts } from "../../manager/raft/index.js";
 import { meta, stored } from "../raft/storage-contract.js";
 import { FakeSite } from "./fake-site.js";

@@ -1,9 +1,9 @@
 /** Rates and shares of members that the console computes from the answers of the Managers. */
 import { describe, expect, test } from "vitest";
 import { memberShares } from "../../cli/console/member-shares.js";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { SiteFacts } from "../../cli/console/site-facts.js";
-import type { Client } from "../../client/client.js";
+import type { Client } from "../../lib/client/client.js";
 import { Rates } from "../../cli/console/rates.js";
 
 test("rates come from two readings by the clock of the process", () => {

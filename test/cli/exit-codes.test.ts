@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { createProgress } from "../../cli/terminal/progress.js";
-import { AnantaError, type ErrorCode } from "../../core/errors.js";
+import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { FakeSite, type Mischief } from "./fake-site.js";

@@ -2,14 +2,14 @@
  * Simulated Manager replicas for the CLI, on the simulated network: one store of objects for all of them, and a setting
  * per replica for its reaction to requests. Also a shell whose output is kept.
  */
-import { cluster, operator, snat } from "../../client/methods.js";
+import { cluster, operator, snat } from "../../lib/client/methods.js";
 import { runCli } from "../../cli/program.js";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { objectsFromWire, wireApplyObject } from "../../manager/api/objects/wire.js";
 import type { ApplyObject } from "../../manager/state/commands/commands.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import { type Clock, serverStream, unary, type Handler, type Method } from "../../runtime/env.js";
-import type { Trial } from "../../runtime/service-client.js";
+import { type Clock, serverStream, unary, type Handler, type Method } from "../../lib/runtime/env.js";
+import type { Trial } from "../../lib/runtime/service-client.js";
 import { allCommands } from "../kit/all-commands.js";
 import { VirtualWorld, testSeed } from "../kit/virtual-world.js";
 import { recordedNetwork } from "./recorded-network.js";

@@ -2,8 +2,8 @@
 import { describe, expect, it } from "vitest";
 import { stepsOf } from "../../cli/objects/apply-steps.js";
 import { checkManifests, type ManifestObject, parseManifest } from "../../cli/objects/manifests.js";
-import { scanJson } from "../../core/json-text.js";
-import { createRandom } from "../../core/random.js";
+import { scanJson } from "../../lib/core/json-text.js";
+import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { FakeSite } from "./fake-site.js";
 

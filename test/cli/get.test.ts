@@ -1,6 +1,6 @@
 /** `ananta get`: lists, single objects and watches. */
 import { describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { siteWithWeb } from "./site-with-web.js";
 
 describe("get", () => {

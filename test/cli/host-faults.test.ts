@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import { PortReports as AgentReports } from "../../agent/control/port-reports.js";
 import { clusterView } from "../../cli/cluster-view.js";
 import { finding, verdict, withSiteFaults } from "../../cli/scope/verdict.js";
-import type { HostId } from "../../core/brands.js";
+import type { HostId } from "../../lib/core/brands.js";
 import { PortReports } from "../../manager/projection/port-reports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { virtualTime } from "../kit/virtual-time.js";

@@ -1,6 +1,6 @@
 /** `ananta plan` and `ananta diff`: they show what apply would change, without changing anything. */
 import { describe, expect, test } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { FakeSite } from "./fake-site.js";
 
 const manifest = (weight: number, extra = ""): string => `apiVersion: ananta/v1

@@ -1,5 +1,5 @@
 /** A network that keeps the requests of its user, as "method JSON". */
-import type { Network } from "../../runtime/env.js";
+import type { Network } from "../../lib/runtime/env.js";
 
 export function recordedNetwork(network: Network, requests: string[]): Network {
   const record = ({ path }: { readonly path: string }, request: unknown): void =>

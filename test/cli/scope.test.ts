@@ -4,7 +4,7 @@ import type { HostFacts } from "../../cli/scope/facts.js";
 import { judgeOutbound } from "../../cli/scope/outbound.js";
 import { symptom, SYMPTOMS } from "../../cli/scope/symptoms.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { TrialResult } from "../../runtime/service-client.js";
+import type { TrialResult } from "../../lib/runtime/service-client.js";
 import type { FakeSite } from "./fake-site.js";
 import { siteWithWeb } from "./site-with-web.js";
 

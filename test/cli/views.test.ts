@@ -1,6 +1,6 @@
 /** Output of `ananta describe`, `status`, `snat list`, `flow` and `version`. */
 import { describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { SimpleField } from "../../manager/state/fields.js";
 import { VIP_FIELDS } from "../../manager/state/vip-fields.js";
 import { FakeSite } from "./fake-site.js";

@@ -1,10 +1,10 @@
 /** The client library against three replicas on virtual time. */
 import { afterEach, describe, expect, test } from "vitest";
-import { type ClientOptions, noAnswer } from "../../client/client.js";
-import { checkEndpoints } from "../../client/endpoints.js";
-import { operator } from "../../client/methods.js";
-import { ObjectClient } from "../../client/object-client.js";
-import { AnantaError } from "../../core/errors.js";
+import { type ClientOptions, noAnswer } from "../../lib/client/client.js";
+import { checkEndpoints } from "../../lib/client/endpoints.js";
+import { operator } from "../../lib/client/methods.js";
+import { ObjectClient } from "../../lib/client/object-client.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { FakeSite, type Mischief } from "../cli/fake-site.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 

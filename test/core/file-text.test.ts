@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { decodeFileText, isMisread } from "../../core/file-text.js";
+import { decodeFileText, isMisread } from "../../lib/core/file-text.js";
 
 describe("text of a file", () => {
   const text = "name: wéb\nport: 80\n";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { identityPath, identityUri, parseIdentity, ROLES } from "../../core/identity.js";
+import { identityPath, identityUri, parseIdentity, ROLES } from "../../lib/core/identity.js";
 
 describe("identities", () => {
   it("reads the SPIFFE ID of every role, and writes it back", () => {

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { backoffMs } from "../../core/retry.js";
+import { backoffMs } from "../../lib/core/retry.js";
 
 const pauses = (random: number, randomShare?: number): readonly number[] =>
   [1, 2, 3, 4, 5, 2_000].map((failures) =>

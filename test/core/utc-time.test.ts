@@ -1,8 +1,8 @@
 /** `parseUtcTime` agrees with `Date.parse`, and refuses what is no time. */
 /* eslint-disable no-restricted-globals -- Date is the reference here, not a clock */
 import { expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { parseUtcTime } from "../../core/utc-time.js";
+import { createRandom } from "../../lib/core/random.js";
+import { parseUtcTime } from "../../lib/core/utc-time.js";
 import { SEED } from "../packet/packet-kit.js";
 
 const text = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`;

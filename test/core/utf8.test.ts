@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { utf8 } from "../../core/utf8.js";
+import { createRandom } from "../../lib/core/random.js";
+import { utf8 } from "../../lib/core/utf8.js";
 import { testSeed } from "../kit/virtual-world.js";
 
 const SIGNS = ["a", "\0", "ü", "€", "😀", "\ud800"];

@@ -1,10 +1,10 @@
 /** Captures of a process: a ring that waits for resets, and the flows whose packets it has. */
 import { expect, test } from "vitest";
-import { Captures } from "../../dataplane/capture/captures.js";
-import type { CaptureSpec } from "../../dataplane/capture/capture.js";
-import { DROP, DROP_REASONS } from "../../dataplane/drop-reasons.js";
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
-import { addressWords } from "../../packet/address-words.js";
+import { Captures } from "../../lib/dataplane/capture/captures.js";
+import type { CaptureSpec } from "../../lib/dataplane/capture/capture.js";
+import { DROP, DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import { batchOf, tcp } from "../packet/packet-kit.js";
 
 const SECOND_MS = 1_000;

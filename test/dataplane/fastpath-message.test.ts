@@ -8,9 +8,9 @@ import {
   readFastpathMessage,
   REDIRECT,
   writeFastpathMessage,
-} from "../../dataplane/fastpath-message.js";
-import { ReplayWindow } from "../../dataplane/replay-window.js";
-import { sipHash128 } from "../../dataplane/sip-hash.js";
+} from "../../lib/dataplane/fastpath-message.js";
+import { ReplayWindow } from "../../lib/dataplane/replay-window.js";
+import { sipHash128 } from "../../lib/dataplane/sip-hash.js";
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 const counting = (count: number): Uint8Array => Uint8Array.from({ length: count }, (_, i) => i);

@@ -9,9 +9,9 @@ import {
   readFastpathMessage,
   REVOKE,
   writeFastpathMessage,
-} from "../../dataplane/fastpath-message.js";
-import { formatIpv4 } from "../../core/address.js";
-import type { Ipv4 } from "../../core/brands.js";
+} from "../../lib/dataplane/fastpath-message.js";
+import { formatIpv4 } from "../../lib/core/address.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 import { encapsulate, udp } from "../packet/packet-kit.js";
 import { Connection, FastpathSite, IPV4, MASTER, type Seen } from "./fastpath-site.js";

@@ -5,16 +5,16 @@
  *     client machine (DIP 3) --host A-- as the client VIP ---> server VIP --MUX--> --host B-- server machine (DIP 1)
  */
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
-import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { fastpathHostKey } from "../../dataplane/fastpath-message.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
-import { formatWords } from "../../packet/address-words.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { parseIpHeader } from "../../packet/parse.js";
+import { formatWords } from "../../lib/packet/address-words.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { parseIpHeader } from "../../lib/packet/parse.js";
 import { SMALL_LAYOUT as HOST_LAYOUT } from "../agent/dataplane/agent-kit.js";
 import { SMALL_LAYOUT as MUX_LAYOUT } from "../mux/dataplane/mux-kit.js";
 import { packetOf, toHex } from "../packet/fixtures/notation.js";

@@ -3,14 +3,14 @@
  * VIP again.
  */
 import { describe, expect, it } from "vitest";
-import type { HostId, IpAddress } from "../../core/brands.js";
+import type { HostId, IpAddress } from "../../lib/core/brands.js";
 import {
   FASTPATH_MESSAGE_BYTES,
   fastpathHostKey,
   type FastpathMessage,
   readFastpathMessage,
-} from "../../dataplane/fastpath-message.js";
-import { NAT_TIMEOUTS } from "../../dataplane/layouts.js";
+} from "../../lib/dataplane/fastpath-message.js";
+import { NAT_TIMEOUTS } from "../../lib/dataplane/layouts.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 import {
   type Addresses,

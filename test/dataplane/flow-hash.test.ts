@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { distributionPorts, distributionProtocol, FlowHasher } from "../../dataplane/flow-hash.js";
-import { addressWords } from "../../packet/address-words.js";
-import { createPacketHeader } from "../../packet/header.js";
+import { createRandom } from "../../lib/core/random.js";
+import { distributionPorts, distributionProtocol, FlowHasher } from "../../lib/dataplane/flow-hash.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
 import { address, SEED } from "../packet/packet-kit.js";
 
 /** A second HalfSipHash-2-4, written from its definition with BigInt: slow, and without any code of the product. */

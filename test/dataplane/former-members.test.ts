@@ -1,13 +1,13 @@
 /** A client of UDP keeps its port while its member leaves the pool. It stays there until the member is dead. */
 import { describe, expect, it } from "vitest";
 import { Health } from "../../agent/health/health.js";
-import type { PoolId } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { fastpathHostKey } from "../../dataplane/fastpath-message.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import { MEMBER_DRAINING, type MuxItem } from "../../dataplane/mux-items.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import type { Log } from "../../runtime/env.js";
+import type { PoolId } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { MEMBER_DRAINING, type MuxItem } from "../../lib/dataplane/mux-items.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import type { Log } from "../../lib/runtime/env.js";
 import * as agentKit from "../agent/dataplane/agent-kit.js";
 import { EitherHost } from "../agent/dataplane/either-family.js";
 import { probeItem } from "../agent/health/probe-kit.js";

@@ -3,20 +3,20 @@
  * ten million.
  */
 import { describe, expect, it } from "vitest";
-import { createRandom, type Random } from "../../core/random.js";
-import type { DipId, IpAddress, LogIndex, PoolId } from "../../core/brands.js";
-import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
+import type { DipId, IpAddress, LogIndex, PoolId } from "../../lib/core/brands.js";
+import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { createAgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
-import { FASTPATH_ADDRESS } from "../../dataplane/fastpath-message.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import { STRAY_FLOWS_PORT } from "../../dataplane/stray-flows.js";
+import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { STRAY_FLOWS_PORT } from "../../lib/dataplane/stray-flows.js";
 import { createMuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
 import { PEER_MESSAGE_BYTES } from "../../mux/peers/peer-message.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { innerFamily } from "../../packet/ip-in-ip.js";
-import { formatWords } from "../../packet/address-words.js";
-import { NO_FAULT } from "../../packet/fault.js";
-import { isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcpFlow } from "../../packet/parse.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { innerFamily } from "../../lib/packet/ip-in-ip.js";
+import { formatWords } from "../../lib/packet/address-words.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
 import { redirectOf } from "../packet/fixtures/agent-rows-fastpath.js";
 import { AGENT_CHANCE_ROWS } from "../packet/fixtures/agent-rows-second-chance.js";
 import { MUX, MUX6, MUX_CONFIGURATIONS } from "../packet/fixtures/mux-site.js";

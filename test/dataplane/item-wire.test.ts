@@ -1,11 +1,11 @@
 /** Encoding of a host's items: both ends must have the same values, or their digests differ. */
 import { expect, test } from "vitest";
-import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../core/brands.js";
-import { digestOf } from "../../dataplane/digest.js";
-import { type HostItem, hostItemKey } from "../../dataplane/host-items.js";
+import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../lib/core/brands.js";
+import { digestOf } from "../../lib/dataplane/digest.js";
+import { type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
 import { viewUpdate } from "../../manager/projection/update-messages.js";
 import { ananta } from "../../proto/gen/wire.js";
-import { HOST_ITEMS as CODEC } from "../../runtime/projection/host-item-codec.js";
+import { HOST_ITEMS as CODEC } from "../../lib/runtime/projection/host-item-codec.js";
 
 const at = { clusterEpoch: 1, index: 5 as LogIndex, digest: "0123456789abcdef" };
 const vipId = 3 as VipId;

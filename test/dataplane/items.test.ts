@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import type { DipId, IpAddress, PoolId, VipId } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { digestOf, EMPTY_DIGEST, formatDigest, sameItem, tenantTag, xorDigests } from "../../dataplane/digest.js";
-import { hostItemKey, type HostItem } from "../../dataplane/host-items.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { digestOf, EMPTY_DIGEST, formatDigest, sameItem, tenantTag, xorDigests } from "../../lib/dataplane/digest.js";
+import { hostItemKey, type HostItem } from "../../lib/dataplane/host-items.js";
 import {
   MEMBER_DRAINING,
   muxItemKey,
@@ -10,8 +10,8 @@ import {
   muxStoreKeyOf,
   type MuxItem,
   type MuxPoolMember,
-} from "../../dataplane/mux-items.js";
-import { ProjectionStore } from "../../dataplane/projection-store.js";
+} from "../../lib/dataplane/mux-items.js";
+import { ProjectionStore } from "../../lib/dataplane/projection-store.js";
 import { SEED } from "../packet/packet-kit.js";
 
 const vip = (vipId: number, address = `203.0.113.${vipId}`): MuxItem => ({

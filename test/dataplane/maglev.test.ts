@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import type { DipId } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { buildMaglevTable, maglevMember, maglevSize } from "../../dataplane/maglev.js";
-import type { MuxPoolMember } from "../../dataplane/mux-items.js";
+import type { DipId } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { buildMaglevTable, maglevMember, maglevSize } from "../../lib/dataplane/maglev.js";
+import type { MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { SEED } from "../packet/packet-kit.js";
 
 const member = (dipId: number, weight = 1): MuxPoolMember => ({ dipId: dipId as DipId, weight });

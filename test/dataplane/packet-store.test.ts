@@ -1,7 +1,7 @@
 /** The store of captured packets keeps what it says: up to its size, the newest as a ring, or what is around events. */
 import { expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { PacketStore } from "../../dataplane/capture/packet-store.js";
+import { createRandom } from "../../lib/core/random.js";
+import { PacketStore } from "../../lib/dataplane/capture/packet-store.js";
 import { SEED } from "../packet/packet-kit.js";
 
 const ARENA = Uint8Array.from({ length: 4_000 }, (_, at) => at);

@@ -1,11 +1,11 @@
 /** Path MTUs to hosts: limited in number, accepted only for packets that were sent, and kept for ten minutes. */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { DROP } from "../../dataplane/drop-reasons.js";
-import { PathMtus } from "../../dataplane/path-mtu.js";
-import { addressWords } from "../../packet/address-words.js";
-import { createPacketHeader } from "../../packet/header.js";
-import { parseIpPacket } from "../../packet/parse.js";
+import { createRandom } from "../../lib/core/random.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { parseIpPacket } from "../../lib/packet/parse.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 import { SEED } from "../packet/packet-kit.js";
 

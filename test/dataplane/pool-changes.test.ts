@@ -7,7 +7,7 @@
  * State machine, MUXes, hosts and router are the product's (`pool-site.ts`).
  */
 import { afterAll, describe, expect, it } from "vitest";
-import { createRandom, type Random } from "../../core/random.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
 import { SEED } from "../packet/packet-kit.js";
 import { machines, PoolSite } from "./pool-site.js";
 

@@ -5,18 +5,18 @@
  * have it.
  */
 import { expect } from "vitest";
-import { formatIpv4 } from "../../core/address.js";
-import type { DipId, HostId, IpAddress, Ipv4, LogIndex, Port } from "../../core/brands.js";
-import { createRandom, type Random } from "../../core/random.js";
-import type { HostChange } from "../../dataplane/host-items.js";
-import type { MuxChange } from "../../dataplane/mux-items.js";
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import { formatIpv4 } from "../../lib/core/address.js";
+import type { DipId, HostId, IpAddress, Ipv4, LogIndex, Port } from "../../lib/core/brands.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
+import type { HostChange } from "../../lib/dataplane/host-items.js";
+import type { MuxChange } from "../../lib/dataplane/mux-items.js";
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { type AgentDataplane, createAgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
-import { RouterModel } from "../../fabric/router-model.js";
+import { RouterModel } from "../../cli/start/router-model.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
-import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE } from "../../packet/ipv4.js";
-import { TCP_FLAGS, TCP_SYN } from "../../packet/tcp.js";
+import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE } from "../../lib/packet/ipv4.js";
+import { TCP_FLAGS, TCP_SYN } from "../../lib/packet/tcp.js";
 import { pool, Site as State, vip } from "../manager/state/fixture.js";
 import { probeSpec } from "../manager/state/specs.js";
 import { packetsOf, SEED, tcp } from "../packet/packet-kit.js";

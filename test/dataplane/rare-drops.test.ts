@@ -3,9 +3,9 @@
  * reason, and packets for which there is room pass.
  */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import type { DipId } from "../../core/brands.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
+import { createRandom } from "../../lib/core/random.js";
+import type { DipId } from "../../lib/core/brands.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { AgentBench, endpointItem, HOST, rangeItem, SMALL_LAYOUT, VIP } from "../agent/dataplane/agent-kit.js";
 import * as muxKit from "../mux/dataplane/mux-kit.js";
 import { MuxBench } from "../mux/dataplane/mux-kit.js";

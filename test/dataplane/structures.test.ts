@@ -1,12 +1,12 @@
 /** Compares fast structures with simple models: random operations from a printed seed. */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { AgedQueues, NO_RECORD, TOUCH_MS } from "../../dataplane/aged-queues.js";
-import { EventRing } from "../../dataplane/event-ring.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { RecordTable } from "../../dataplane/record-table.js";
-import { TokenBucket } from "../../dataplane/token-bucket.js";
-import { NOT_FOUND, WordIndex } from "../../dataplane/word-index.js";
+import { createRandom } from "../../lib/core/random.js";
+import { AgedQueues, NO_RECORD, TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
+import { EventRing } from "../../lib/dataplane/event-ring.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND, WordIndex } from "../../lib/dataplane/word-index.js";
 import { SEED } from "../packet/packet-kit.js";
 
 describe("a word index", () => {

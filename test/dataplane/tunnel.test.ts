@@ -1,6 +1,6 @@
 /** The tunnel in UDP at both pipelines: its bytes, its room, errors about it, and who may send it. */
 import { describe, expect, it } from "vitest";
-import { BOTH_FORMATS, GRE_IN_UDP, type TunnelFormats } from "../../packet/tunnel.js";
+import { BOTH_FORMATS, GRE_IN_UDP, type TunnelFormats } from "../../lib/packet/tunnel.js";
 import { AgentBench, DIP, dipItem, endpointItem, MUX, muxItem, VIP } from "../agent/dataplane/agent-kit.js";
 import { dipItem as muxDipItem, MuxBench, SITE, VIP as MUX_VIP } from "../mux/dataplane/mux-kit.js";
 import { packetOf } from "../packet/fixtures/notation.js";

@@ -6,7 +6,7 @@
  *     client <------ direct ------ agent <-- VM           replies, and outbound SNAT
  */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { MuxBench } from "../mux/dataplane/mux-kit.js";
 import * as muxKit from "../mux/dataplane/mux-kit.js";
 import { AgentBench } from "../agent/dataplane/agent-kit.js";

@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { rangeKey, rangesOf } from "../../fabric/ownership.js";
-import { ManagerApi, type ReplicaView } from "../../fabric/control/manager-api.js";
-import { createNodeEnv } from "../../runtime/node/env.js";
+import { rangeKey, rangesOf } from "../../cli/start/ownership.js";
+import { ManagerApi, type ReplicaView } from "../../cli/start/control/manager-api.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const CLI = join(ROOT, "dist/cli/main.js");

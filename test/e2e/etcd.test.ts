@@ -1,10 +1,10 @@
 /** The benchmarks' comparison with etcd: real members, both clients, a dead leader, and nothing left behind. */
 import { existsSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { EtcdError } from "../../bench/etcd/etcd-client.js";
-import { findEtcd, startEtcd } from "../../bench/etcd/etcd-cluster.js";
-import { GrpcEtcdClient } from "../../bench/etcd/grpc-client.js";
-import { LeanEtcdClient } from "../../bench/etcd/lean-client.js";
+import { EtcdError } from "../bench/etcd/etcd-client.js";
+import { findEtcd, startEtcd } from "../bench/etcd/etcd-cluster.js";
+import { GrpcEtcdClient } from "../bench/etcd/grpc-client.js";
+import { LeanEtcdClient } from "../bench/etcd/lean-client.js";
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 

@@ -12,12 +12,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { expect, it } from "vitest";
-import type { IpAddress, Port } from "../../core/brands.js";
-import type * as embedded from "../../fabric/embedded-site.js";
-import type * as identity from "../../fabric/endpoints/identity-server.js";
-import type * as folders from "../../fabric/launcher/data-folder.js";
-import { BACKEND_PORT } from "../../fabric/site.js";
-import type * as node from "../../runtime/node/env.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import type * as embedded from "../../cli/start/embedded-site.js";
+import type * as identity from "../../cli/start/endpoints/identity-server.js";
+import type * as folders from "../../cli/start/launcher/data-folder.js";
+import { BACKEND_PORT } from "../../cli/start/site.js";
+import type * as node from "../../lib/runtime/node/env.js";
 import { Call } from "../site/call.js";
 
 const run = promisify(execFile);
@@ -31,10 +31,10 @@ it(
   "a service that stops gets no new connections from either MUX, and gets them again after its restart",
   { timeout: 240_000 },
   async () => {
-    const { EmbeddedSite } = (await built("fabric/embedded-site.js")) as typeof embedded;
-    const { DataFolder } = (await built("fabric/launcher/data-folder.js")) as typeof folders;
-    const { IdentityServer } = (await built("fabric/endpoints/identity-server.js")) as typeof identity;
-    const { createNodeEnv } = (await built("runtime/node/env.js")) as typeof node;
+    const { EmbeddedSite } = (await built("cli/start/embedded-site.js")) as typeof embedded;
+    const { DataFolder } = (await built("cli/start/launcher/data-folder.js")) as typeof folders;
+    const { IdentityServer } = (await built("cli/start/endpoints/identity-server.js")) as typeof identity;
+    const { createNodeEnv } = (await built("lib/runtime/node/env.js")) as typeof node;
 
     const path = mkdtempSync(join(tmpdir(), "ananta-health-"));
     const folder = new DataFolder(path);

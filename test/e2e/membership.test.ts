@@ -6,11 +6,11 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import { Client } from "../../client/client.js";
-import { operator } from "../../client/methods.js";
-import { createSiteCertificates } from "../../fabric/launcher/site-certificates.js";
-import { createNodeEnv } from "../../runtime/node/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { Site } from "./embedded-site.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");

@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { inspect } from "../../cli/certs/inspect.js";
-import { unary } from "../../runtime/env.js";
-import { createNodeEnv } from "../../runtime/node/env.js";
+import { unary } from "../../lib/runtime/env.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { textCodec } from "../kit/network-contract.js";
 import { type OddCertificate, type OddOptions, oddCertificate } from "./odd-certificates.js";
 

@@ -2,7 +2,7 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { once } from "node:events";
 import { afterEach, expect, test } from "vitest";
-import { freePortBlock } from "../../bench/measure/ports.js";
+import { freePortBlock } from "../bench/measure/ports.js";
 import { ProxyMesh } from "../chaos/proxy-mesh.js";
 
 let server: Server;

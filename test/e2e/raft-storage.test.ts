@@ -7,11 +7,11 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, write
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
 import { LevelStorage } from "../../manager/raft/storage/level-storage.js";
 import type { OpenedStorage } from "../../manager/raft/storage/storage.js";
-import { createNodeDisk } from "../../runtime/node/disk.js";
-import { nodeClock } from "../../runtime/node/env.js";
+import { createNodeDisk } from "../../lib/runtime/node/disk.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
 import { batch, entries, meta, stored, texts } from "../raft/storage-contract.js";
 
 const OWNER = { clusterId: "test", clusterEpoch: 1, nodeId: 1 };

@@ -8,8 +8,8 @@ const dist = new URL("../../dist/", import.meta.url);
 
 test("a stack has the built file, and the source file when it is printed", () => {
   const script = `
-    import { mapStacksOnDemand, stackOf } from "${new URL("runtime/stacks.js", dist).href}";
-    import { AnantaError } from "${new URL("core/errors.js", dist).href}";
+    import { mapStacksOnDemand, stackOf } from "${new URL("lib/runtime/stacks.js", dist).href}";
+    import { AnantaError } from "${new URL("lib/core/errors.js", dist).href}";
     mapStacksOnDemand();
     const failure = () => AnantaError.from("a defect");
     for (const stack of [failure().stack, stackOf(failure()), failure().stack]) console.log(stack.split("\\n")[1].trim());
@@ -18,8 +18,8 @@ test("a stack has the built file, and the source file when it is printed", () =>
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
   expect(stderr).toBe("");
   const lines = stdout.trim().split("\n");
-  expect(lines[0]).toContain(new URL("core/errors.js", dist).href);
-  expect(lines[1]).toContain(fileURLToPath(new URL("../core/errors.ts", dist)));
+  expect(lines[0]).toContain(new URL("lib/core/errors.js", dist).href);
+  expect(lines[1]).toContain(fileURLToPath(new URL("../lib/core/errors.ts", dist)));
   expect(lines[2]).toBe(lines[0]);
 });
 
@@ -27,7 +27,7 @@ test("the joined modules of a program name their source files", () => {
   for (const program of ["cli", "manager", "mux", "agent", "fabric"]) {
     const map = new URL(`bundle/${program}.js.map`, dist);
     const { sources } = JSON.parse(readFileSync(map, "utf8")) as { readonly sources: readonly string[] };
-    expect(sources).toContain(`../../${program}/main.ts`);
+    expect(sources).toContain(`../../${program === "fabric" ? "cli/start" : program}/main.ts`);
     for (const source of sources) expect(existsSync(new URL(source, map)), source).toBe(true);
   }
 });

@@ -12,8 +12,8 @@ import { LevelStorage } from "../../manager/raft/storage/level-storage.js";
 import { decodeBatch } from "../../manager/state/commands/command-codec.js";
 import { createStateMachine } from "../../manager/state/index.js";
 import { OBJECT_KINDS } from "../../manager/state/objects.js";
-import { createNodeDisk } from "../../runtime/node/disk.js";
-import { nodeClock } from "../../runtime/node/env.js";
+import { createNodeDisk } from "../../lib/runtime/node/disk.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
 
 interface Expected {
   readonly clusterId: string;

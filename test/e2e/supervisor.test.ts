@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
-import { bind, checked, close, MSG_DONTWAIT, recvfrom, socket } from "../../linux/system.js";
+import { bind, checked, close, MSG_DONTWAIT, recvfrom, socket } from "../../lib/linux/system.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const AF_UNIX = 1;

@@ -1,12 +1,12 @@
 import { beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress, Port } from "../../core/brands.js";
-import { decodeFrame, encodeAnnouncement, PacketFramer } from "../../dataplane/fabric-frame.js";
-import { readPacket, writeTcp, type Tuple } from "../../fabric/endpoints/packets.js";
-import { Fabric } from "../../fabric/fabric.js";
-import { FlowGenerator } from "../../fabric/flow-generator.js";
-import { BACKEND_PORT, DEMO_VIP, planSite } from "../../fabric/site.js";
-import { joinNetwork, type Visitor } from "../../fabric/visitor.js";
-import type { DatagramSocket } from "../../runtime/env.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import { decodeFrame, encodeAnnouncement, PacketFramer } from "../../lib/dataplane/fabric-frame.js";
+import { readPacket, writeTcp, type Tuple } from "../../cli/start/endpoints/packets.js";
+import { Fabric } from "../../cli/start/fabric.js";
+import { FlowGenerator } from "../../cli/start/flow-generator.js";
+import { BACKEND_PORT, DEMO_VIP, planSite } from "../../cli/start/site.js";
+import { joinNetwork, type Visitor } from "../../cli/start/visitor.js";
+import type { DatagramSocket } from "../../lib/runtime/env.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 
 const plan = planSite(7_400);

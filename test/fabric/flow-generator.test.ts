@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress, Port } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { Endpoint } from "../../fabric/endpoints/endpoint.js";
-import { IdentityServer } from "../../fabric/endpoints/identity-server.js";
-import { readPacket } from "../../fabric/endpoints/packets.js";
-import { FlowGenerator, type FlowPlan } from "../../fabric/flow-generator.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { Endpoint } from "../../cli/start/endpoints/endpoint.js";
+import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
+import { readPacket } from "../../cli/start/endpoints/packets.js";
+import { FlowGenerator, type FlowPlan } from "../../cli/start/flow-generator.js";
 
 const IPV4 = { vip: "203.0.113.10" as IpAddress, client: "198.51.100." };
 const IPV6 = { vip: "2001:db8:113::10" as IpAddress, client: "2001:db8:51::" };

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { parseOptions } from "../../lab/options.js";
+import { parseOptions } from "../lab/options.js";
 
 test("the lab refuses a number of MUXes for a site that is up already", () => {
   expect(parseOptions(["up", "--muxes", "4"])).toMatchObject({ verb: "up", muxes: 4 });

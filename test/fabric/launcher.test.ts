@@ -6,13 +6,13 @@ import { getPriority, tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
-import { parseArguments } from "../../fabric/arguments.js";
-import { DataFolder } from "../../fabric/launcher/data-folder.js";
-import { giveWay } from "../../fabric/launcher/priority.js";
-import { type ChildEvent, Supervisor } from "../../fabric/launcher/supervisor.js";
-import { firstPortInUse } from "../../fabric/launcher/ports.js";
-import { dataPathIn } from "../../fabric/data-path.js";
-import { childPlans, planSite, PORT_BASE_DEFAULT, PORT_SPAN, portsOf } from "../../fabric/site.js";
+import { parseArguments } from "../../cli/start/arguments.js";
+import { DataFolder } from "../../cli/start/launcher/data-folder.js";
+import { giveWay } from "../../cli/start/launcher/priority.js";
+import { type ChildEvent, Supervisor } from "../../cli/start/launcher/supervisor.js";
+import { firstPortInUse } from "../../cli/start/launcher/ports.js";
+import { dataPathIn } from "../../cli/start/data-path.js";
+import { childPlans, planSite, PORT_BASE_DEFAULT, PORT_SPAN, portsOf } from "../../cli/start/site.js";
 
 describe("data folder", () => {
   let path = "";
@@ -128,7 +128,7 @@ describe("arguments of npm start", () => {
   });
 
   it("are all in the text of --help, with the current defaults", () => {
-    const usage = readFileSync(new URL("../../fabric/usage.txt", import.meta.url), "utf8");
+    const usage = readFileSync(new URL("../../cli/start/usage.txt", import.meta.url), "utf8");
     for (const option of ["--demo", "--no-restart", "--port-base", "--data", "--ecmp", "--dns", "--flows", "--help"])
       expect(usage).toContain(`  ${option} `);
     expect(usage).toContain(`(default ${PORT_BASE_DEFAULT})`);

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import type { OwnedPorts, ReplicaView } from "../../fabric/control/manager-api.js";
-import type { FlowStatistics } from "../../fabric/flow-generator.js";
-import { renderView, Screen, summaryLine, type ViewModel } from "../../fabric/live-view.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { OwnedPorts, ReplicaView } from "../../cli/start/control/manager-api.js";
+import type { FlowStatistics } from "../../cli/start/flow-generator.js";
+import { renderView, Screen, summaryLine, type ViewModel } from "../../cli/start/live-view.js";
 
 const replica = (nodeId: number, role: string): ReplicaView => ({
   nodeId,

@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import { ManagerApi } from "../../fabric/control/manager-api.js";
-import { GrantWorkload } from "../../fabric/grant-workload.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { ManagerApi } from "../../cli/start/control/manager-api.js";
+import { GrantWorkload } from "../../cli/start/grant-workload.js";
 import * as methods from "../../manager/api/methods.js";
-import { unary, type Handler } from "../../runtime/env.js";
+import { unary, type Handler } from "../../lib/runtime/env.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 
 /** Three replicas that share one table of answers, like a replicated state machine. Each can be made to fail. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { createRandom, type Random } from "../../core/random.js";
-import * as tcp from "../../fabric/endpoints/mini-tcp.js";
-import type { TcpConnection, TcpEvent, TcpSegment } from "../../fabric/endpoints/mini-tcp.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
+import * as tcp from "../../cli/start/endpoints/mini-tcp.js";
+import type { TcpConnection, TcpEvent, TcpSegment } from "../../cli/start/endpoints/mini-tcp.js";
 
 interface Link {
   /** Probability of a loss, 0..1. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { OwnedPorts, PortBlock } from "../../fabric/control/manager-api.js";
-import { changedOwners, doublyOwned, GrantLedger, longestGapMs } from "../../fabric/ownership.js";
+import type { OwnedPorts, PortBlock } from "../../cli/start/control/manager-api.js";
+import { changedOwners, doublyOwned, GrantLedger, longestGapMs } from "../../cli/start/ownership.js";
 
 const block = (range: number, count = 1): PortBlock => ({ vip: "203.0.113.10", protocol: "tcp", range, count });
 const owned = (dip: string, range: number, count = 1, state: OwnedPorts["state"] = "owned"): OwnedPorts => ({

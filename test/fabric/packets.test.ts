@@ -1,7 +1,7 @@
 /** Checks by which machines accept a packet, tested with packets built by other code. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress, Port } from "../../core/brands.js";
-import { readPacket, writeTcp, writeUdp } from "../../fabric/endpoints/packets.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import { readPacket, writeTcp, writeUdp } from "../../cli/start/endpoints/packets.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 
 const FAMILIES = [

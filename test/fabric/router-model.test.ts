@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress, Port } from "../../core/brands.js";
-import { readPacket, writeUdp } from "../../fabric/endpoints/packets.js";
-import { RouterModel, type EcmpMode, type RouterPort } from "../../fabric/router-model.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import { readPacket, writeUdp } from "../../cli/start/endpoints/packets.js";
+import { RouterModel, type EcmpMode, type RouterPort } from "../../cli/start/router-model.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 
 const address = (text: string): IpAddress => text as IpAddress;

@@ -2,10 +2,10 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { createSiteCertificates } from "../../fabric/launcher/site-certificates.js";
-import { childPlans, planSite } from "../../fabric/site.js";
-import { parseCertificates } from "../../runtime/node/tls/certificates.js";
-import { certificatePaths, type TlsSettings } from "../../runtime/node/tls/settings.js";
+import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
+import { childPlans, planSite } from "../../cli/start/site.js";
+import { parseCertificates } from "../../lib/runtime/node/tls/certificates.js";
+import { certificatePaths, type TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 
 /** 2026-12-23T12:00Z */
 const NOW_MS = 1_798_027_200_000;

@@ -3,16 +3,16 @@
  * third-party client that gets ports, while a leader or a MUX dies.
  */
 import { afterEach, describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
+import type { Port } from "../../lib/core/brands.js";
 import { agentConfig } from "../../agent/config.js";
 import { createAgent, type Agent } from "../../agent/agent.js";
-import { given } from "../../core/present.js";
-import { BulkTransfer } from "../../fabric/bulk-transfer.js";
-import { ManagerApi } from "../../fabric/control/manager-api.js";
-import { Fabric } from "../../fabric/fabric.js";
-import { FlowGenerator, type FlowPlan } from "../../fabric/flow-generator.js";
-import { GrantWorkload } from "../../fabric/grant-workload.js";
-import { doublyOwned, longestGapMs } from "../../fabric/ownership.js";
+import { given } from "../../lib/core/present.js";
+import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
+import { ManagerApi } from "../../cli/start/control/manager-api.js";
+import { Fabric } from "../../cli/start/fabric.js";
+import { FlowGenerator, type FlowPlan } from "../../cli/start/flow-generator.js";
+import { GrantWorkload } from "../../cli/start/grant-workload.js";
+import { doublyOwned, longestGapMs } from "../../cli/start/ownership.js";
 import {
   BULK_PORT,
   BULK_VIP,
@@ -24,8 +24,8 @@ import {
   planSite,
   SERVER_PORT,
   type SitePlan,
-} from "../../fabric/site.js";
-import { PacketFramer } from "../../dataplane/fabric-frame.js";
+} from "../../cli/start/site.js";
+import { PacketFramer } from "../../lib/dataplane/fabric-frame.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux, type Mux } from "../../mux/mux.js";
 import { OPERATOR_DRAIN_MUX, OPERATOR_UNDRAIN_MUX } from "../../manager/api/methods.js";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { Turns } from "../../fabric/turns.js";
+import { Turns } from "../../cli/start/turns.js";
 
 describe("the schedule of a requester", () => {
   it("has a fixed period, whatever the duration of an answer", () => {

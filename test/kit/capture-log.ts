@@ -1,5 +1,5 @@
 /** Collects log lines with their virtual time: as data for assertions, printable as a trace. */
-import type { Log, LogFields } from "../../runtime/env.js";
+import type { Log, LogFields } from "../../lib/runtime/env.js";
 import type { VirtualProcess } from "./virtual-process.js";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";

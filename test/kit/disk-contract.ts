@@ -1,7 +1,7 @@
 /** Test suite for all implementations of `Disk`. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import type { Disk } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Disk } from "../../lib/runtime/env.js";
 
 export interface DiskFixture {
   readonly disk: Disk;

@@ -1,9 +1,9 @@
 /** Client side of the virtual network. */
-import { AnantaError } from "../../core/errors.js";
-import type { Random } from "../../core/random.js";
-import { BACKOFF } from "../../core/retry.js";
-import type { Channel, ConnectOptions, MessageStream, Method } from "../../runtime/env.js";
-import { decodeMessage, encodeMessage } from "../../runtime/serving.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Random } from "../../lib/core/random.js";
+import { BACKOFF } from "../../lib/core/retry.js";
+import type { Channel, ConnectOptions, MessageStream, Method } from "../../lib/runtime/env.js";
+import { decodeMessage, encodeMessage } from "../../lib/runtime/serving.js";
 import {
   CLIENT,
   type Connection,

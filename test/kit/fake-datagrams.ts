@@ -2,8 +2,8 @@
  * UDP between simulated processes. The seed decides whether a datagram is lost, delayed (and so reordered) or
  * duplicated. Across a cut everything is lost. A paused process has a socket buffer that overflows.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { DatagramNetwork, DatagramSocket } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { DatagramNetwork, DatagramSocket } from "../../lib/runtime/env.js";
 import type { Links } from "./links.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 

@@ -5,9 +5,9 @@
  * the rest nothing survives, or with `unsyncedWrites: "by-chance"` a random part: of a store the oldest writes, of a
  * file any writes, each complete, torn (a prefix) or not at all.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { Random } from "../../core/random.js";
-import type { Disk, DiskFile, Store } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Random } from "../../lib/core/random.js";
+import type { Disk, DiskFile, Store } from "../../lib/runtime/env.js";
 import { FakeStore, StoreImage, type StoreWrite } from "./fake-store.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 

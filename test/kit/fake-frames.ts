@@ -1,8 +1,8 @@
 /** Frames on connections of the virtual network, and the two ends of every stream. */
-import { AnantaError, type ErrorCode, type ErrorFacts } from "../../core/errors.js";
-import type { Identity } from "../../core/identity.js";
-import type { MessageStream, StreamListener } from "../../runtime/env.js";
-import { StreamInbox } from "../../runtime/stream-inbox.js";
+import { AnantaError, type ErrorCode, type ErrorFacts } from "../../lib/core/errors.js";
+import type { Identity } from "../../lib/core/identity.js";
+import type { MessageStream, StreamListener } from "../../lib/runtime/env.js";
+import { StreamInbox } from "../../lib/runtime/stream-inbox.js";
 import type { ScheduledEvent } from "./virtual-clock.js";
 import type { VirtualProcess } from "./virtual-process.js";
 

@@ -13,9 +13,9 @@
  *
  * Flow control: `send` returns false while the receiving process has not consumed 64 kB or more of a stream.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { Random } from "../../core/random.js";
-import type { Handler, Log, Network, Reach, Server } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Random } from "../../lib/core/random.js";
+import type { Handler, Log, Network, Reach, Server } from "../../lib/runtime/env.js";
 import { FakeChannel } from "./fake-channel.js";
 import { CLIENT, Connection, type End, type Endpoint, type Frame, SERVER, refused } from "./fake-frames.js";
 import { FakeServer } from "./fake-server.js";

@@ -1,7 +1,7 @@
 /** Server side of the virtual network. */
-import { AnantaError } from "../../core/errors.js";
-import type { Identity } from "../../core/identity.js";
-import type { Handler, Log, Server } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Identity } from "../../lib/core/identity.js";
+import type { Handler, Log, Server } from "../../lib/runtime/env.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -10,7 +10,7 @@ import {
   encodeMessage,
   handlerError,
   handlersByPath,
-} from "../../runtime/serving.js";
+} from "../../lib/runtime/serving.js";
 import {
   type Connection,
   type Endpoint,

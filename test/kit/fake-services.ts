@@ -2,9 +2,9 @@
  * Services outside of the site on virtual time, with names in a DNS of their own. An address without a service does not
  * answer.
  */
-import type { IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { ConnectionEvents, ServiceNetwork, ServiceTarget } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { ConnectionEvents, ServiceNetwork, ServiceTarget } from "../../lib/runtime/env.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 
 /** Answer to the text of a request; null: none. "refused": the port is closed. */

@@ -7,8 +7,8 @@
  * with the newest.
  */
 import { AbstractIterator, AbstractLevel, type AbstractIteratorOptions } from "abstract-level";
-import { assert } from "../../core/assert.js";
-import type { Random } from "../../core/random.js";
+import { assert } from "../../lib/core/assert.js";
+import type { Random } from "../../lib/core/random.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 
 export interface StoreWrite {

@@ -1,5 +1,5 @@
 /** Checks that a stopped component has left nothing open: no timer, server, channel, stream, socket, store or file. */
-import { InvariantError } from "../../core/assert.js";
+import { InvariantError } from "../../lib/core/assert.js";
 import type { VirtualWorld } from "./virtual-world.js";
 
 /** Open resources of each running process, as text; empty when all are closed. */

@@ -2,7 +2,7 @@
  * Links between simulated processes, by name: delay, loss, and cuts. A process that is in no partition group reaches
  * all others.
  */
-import type { Random } from "../../core/random.js";
+import type { Random } from "../../lib/core/random.js";
 
 export interface LinkOptions {
   /** Range [lo, hi] in ms of the uniform one-way delay. */

@@ -2,7 +2,7 @@
  * Test suite for all implementations of `Network`. The virtual one runs it on virtual time, the real one on loopback.
  */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import {
   type CallContext,
   type Channel,
@@ -15,7 +15,7 @@ import {
   bidi,
   serverStream,
   unary,
-} from "../../runtime/env.js";
+} from "../../lib/runtime/env.js";
 
 export interface NetworkFixture {
   readonly server: Env;

@@ -1,6 +1,6 @@
 /** An announcer for tests and benchmarks that records the announced VIPs. */
-import type { IpAddress } from "../../core/brands.js";
-import type { Clock } from "../../runtime/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus } from "../../mux/routing/route-announcer.js";
 
 export interface RecordedRoutes {

@@ -1,5 +1,5 @@
 /** A log that drops all lines. */
-import type { Log } from "../../runtime/env.js";
+import type { Log } from "../../lib/runtime/env.js";
 
 const nothing = (): void => undefined;
 

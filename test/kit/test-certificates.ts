@@ -1,9 +1,9 @@
 /** Certificates for tests: one authority, and folders as the setting `certificates` names them. */
 import { join } from "node:path";
-import { CERTIFICATE_FILES } from "../../runtime/node/tls/settings.js";
+import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
 import { writePrivate } from "../../cli/certs/files.js";
 import { issueCa, issueCertificate, type Issued } from "../../cli/certs/issue.js";
-import { parseIdentity } from "../../core/identity.js";
+import { parseIdentity } from "../../lib/core/identity.js";
 
 /** Valid at any time at which a test may run: from 2000 to 2099. */
 const ALWAYS = { nowMs: 946_684_800_000, days: 36_500 };

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
+import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "./virtual-world.js";
 import { VirtualClock } from "./virtual-clock.js";
 

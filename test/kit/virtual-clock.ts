@@ -7,7 +7,7 @@
  * real timers or real I/O.
  * (C3) An event that throws ends the run: an error that would have crashed the process fails the test.
  */
-import { InvariantError } from "../../core/assert.js";
+import { InvariantError } from "../../lib/core/assert.js";
 
 export interface ScheduledEvent {
   /** Cancels the event. Safe to call at any time. */

@@ -7,7 +7,7 @@
  *
  * All its open resources (except timers) are registered, so that a test can check that none is left.
  */
-import type { Identity } from "../../core/identity.js";
+import type { Identity } from "../../lib/core/identity.js";
 import type { ScheduledEvent, VirtualClock } from "./virtual-clock.js";
 
 export type ResourceKind = "server" | "channel" | "stream" | "call" | "datagram socket" | "store" | "file";

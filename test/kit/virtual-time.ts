@@ -1,5 +1,5 @@
 /** A `Clock` on virtual time, for tests of a component that needs no other part of an `Env`. */
-import type { Clock } from "../../runtime/env.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import { VirtualClock } from "./virtual-clock.js";
 
 export function virtualTime(): { readonly time: VirtualClock; readonly clock: Clock } {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import { type MessageStream, type Method, bidi, unary } from "../../runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { type MessageStream, type Method, bidi, unary } from "../../lib/runtime/env.js";
 import { leftovers } from "./finishes-cleanly.js";
 import { textCodec } from "./network-contract.js";
 import { VirtualWorld, testSeed } from "./virtual-world.js";

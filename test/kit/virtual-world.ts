@@ -13,10 +13,10 @@
  * A test must await only `world.*` methods, or promises through `world.run`. Otherwise time does not advance, and a
  * promise of an env settles only while time advances.
  */
-import { InvariantError, assert } from "../../core/assert.js";
-import type { Identity } from "../../core/identity.js";
-import { createRandom } from "../../core/random.js";
-import type { Env, Timer } from "../../runtime/env.js";
+import { InvariantError, assert } from "../../lib/core/assert.js";
+import type { Identity } from "../../lib/core/identity.js";
+import { createRandom } from "../../lib/core/random.js";
+import type { Env, Timer } from "../../lib/runtime/env.js";
 import { CaptureLog, type LogLevel } from "./capture-log.js";
 import { FakeDatagrams } from "./fake-datagrams.js";
 import { DEFAULT_DISK_OPTIONS, FakeDisk, type DiskOptions } from "./fake-disk.js";

@@ -1,7 +1,7 @@
 /** The search on a register: known histories, and a comparison with trying all orders on short random ones. */
 import { describe, expect, it } from "vitest";
 import { checkLinearizable, type Interval, type Model } from "./checker.js";
-import { createRandom } from "../../core/random.js";
+import { createRandom } from "../../lib/core/random.js";
 
 type Step = { readonly write: number } | { readonly read: number };
 const register: Model<number, Step> = {

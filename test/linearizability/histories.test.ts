@@ -3,7 +3,7 @@
  * to a file.
  */
 import { describe, expect, it } from "vitest";
-import { createRandom, type Random } from "../../core/random.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
 import { drawJudgement } from "./drawing.js";
 import type { Action, History, Operation, Outcome, RangeOwner } from "./history.js";
 import { decodeHistory, encodeHistory } from "./history-lines.js";

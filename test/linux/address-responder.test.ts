@@ -1,8 +1,8 @@
 /** Answers to the kernel's own questions, over a virtual cable. */
 import { execFileSync } from "node:child_process";
 import { afterEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { AddressResponder } from "../../linux/network/address-responder.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { enterNetwork, ip, isRoot, Network, needsRoot, showNetworkInSys } from "./namespace.js";
 
 const VIPS = ["203.0.113.10", "2001:db8:113::10"] as IpAddress[];

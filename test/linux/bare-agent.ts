@@ -3,12 +3,12 @@ import type { DipConfig, LinuxIoConfig } from "../../agent/config.js";
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
 import { Health } from "../../agent/health/health.js";
 import { LinuxIo } from "../../agent/io/linux-io.js";
-import type { IpAddress, LogIndex } from "../../core/brands.js";
-import type { HostItem } from "../../dataplane/host-items.js";
-import { HOST_LINK, PacketBatch } from "../../dataplane/packet-batch.js";
-import { type HookKind, hookKind } from "../../linux/bpf/tc-hook.js";
-import { createNodeEnv } from "../../runtime/node/env.js";
-import type { Log, Timer } from "../../runtime/env.js";
+import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { HOST_LINK, PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import type { Log, Timer } from "../../lib/runtime/env.js";
 
 const TICK_MS = 20;
 const env = createNodeEnv({ name: "bare", logLevel: "error", insecure: true });

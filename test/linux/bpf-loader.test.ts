@@ -1,7 +1,7 @@
 /** The loader gives the kernel only the programs that are asked for, and explains a refusal. */
 import { describe, expect, it } from "vitest";
-import { BpfObject, programFile } from "../../linux/bpf/bpf.js";
-import { loadRefusal } from "../../linux/bpf/load-refusal.js";
+import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { loadRefusal } from "../../lib/linux/bpf/load-refusal.js";
 import { isRoot } from "../kit/own-network.js";
 
 describe.runIf(isRoot)("an object (needs root)", () => {

@@ -1,10 +1,10 @@
 /**
- * All BPF programs in linux/bpf/: the committed objects are compiled from the current sources, and the kernel accepts
+ * All BPF programs in lib/linux/bpf/: the committed objects are compiled from the current sources, and the kernel accepts
  * them.
  */
 import { fileURLToPath } from "node:url";
 import { describe, expect, it } from "vitest";
-import { BpfObject } from "../../linux/bpf/bpf.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { readBpfObject } from "./bpf-object.js";
 import { programStacks } from "./bpf-stack.js";
 
@@ -14,7 +14,7 @@ interface BuildScript {
 }
 const buildScript = new URL("../../scripts/build-bpf.mjs", import.meta.url).href;
 const { programNames, sourceDigest } = (await import(buildScript)) as BuildScript;
-const objectOf = (name: string): string => fileURLToPath(new URL(`../../linux/bpf/${name}.bpf.o`, import.meta.url));
+const objectOf = (name: string): string => fileURLToPath(new URL(`../../lib/linux/bpf/${name}.bpf.o`, import.meta.url));
 
 it.each(programNames())("%s.bpf.o is compiled from the current sources", (name) => {
   expect(readBpfObject(objectOf(name)).digest, "run: npm run build:bpf").toBe(sourceDigest(name));

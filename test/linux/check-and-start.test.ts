@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { programFile } from "../../linux/bpf/bpf.js";
-import type { Finding } from "../../linux/check/finding.js";
+import { programFile } from "../../lib/linux/bpf/bpf.js";
+import type { Finding } from "../../lib/linux/check/finding.js";
 import { enterOwnNetwork, isRoot } from "../kit/own-network.js";
 
 type Role = "mux" | "agent";

@@ -13,17 +13,17 @@ import {
   routerFinding,
   tunFinding,
   xdpProgramFinding,
-} from "../../linux/check/checks.js";
-import { serverCommand } from "../../linux/check/command.js";
-import { formatFindings, obstacle, ok, problem, warning } from "../../linux/check/finding.js";
-import { refuseUnfit } from "../../linux/check/refuse.js";
-import { capabilitiesIn, type ServerFacts } from "../../linux/check/server-facts.js";
-import type { DriverFacts } from "../../linux/network/interface-driver.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import { removeAll } from "../../linux/removal.js";
+} from "../../lib/linux/check/checks.js";
+import { serverCommand } from "../../lib/linux/check/command.js";
+import { formatFindings, obstacle, ok, problem, warning } from "../../lib/linux/check/finding.js";
+import { refuseUnfit } from "../../lib/linux/check/refuse.js";
+import { capabilitiesIn, type ServerFacts } from "../../lib/linux/check/server-facts.js";
+import type { DriverFacts } from "../../lib/linux/network/interface-driver.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { removeAll } from "../../lib/linux/removal.js";
 import { planIo } from "../../mux/io/io-plan.js";
 import { hookFinding } from "../../mux/server-check.js";
-import type { Log, LogFields } from "../../runtime/env.js";
+import type { Log, LogFields } from "../../lib/runtime/env.js";
 
 const server = (sysctls: Readonly<Record<string, string>> = {}, changed: Partial<ServerFacts> = {}): ServerFacts => ({
   kernel: "6.1.0-18-amd64",

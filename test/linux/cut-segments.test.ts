@@ -1,7 +1,7 @@
 // Splitting of a super-packet, as network cards do it, for paths without such a card.
 import { describe, expect, it } from "vitest";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { cutSegments, isTunnelOfSegments } from "../../linux/ports/cut-segments.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";
 import { batchOf, encapsulate, inUdp, packetsOf, read, readEncapsulated, tcp } from "../packet/packet-kit.js";
 
 const FLOW = ["10.0.0.1:5000", "192.0.2.99:443"] as const;

@@ -2,7 +2,7 @@
  * Redirect messages that a MUX sends to the hosts at both ends of a flow between VIPs, so that they exchange packets
  * directly (FastPath).
  */
-import type { DipId, IpAddress } from "../../core/brands.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import {
   FASTPATH_ADDRESS,
   FASTPATH_MESSAGE_BYTES,
@@ -11,11 +11,11 @@ import {
   REDIRECT,
   RESPONDER,
   writeFastpathMessage,
-} from "../../dataplane/fastpath-message.js";
-import type { Ipv4 } from "../../core/brands.js";
-import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet, buildUdpPacket } from "../../packet/build.js";
-import type { AddressWords } from "../../packet/ipv6.js";
+} from "../../lib/dataplane/fastpath-message.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet, buildUdpPacket } from "../../lib/packet/build.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { encapsulate } from "../packet/packet-kit.js";
 
 /** One end of a flow, as described to the other end. */

@@ -3,17 +3,24 @@
  * pipeline. Both send the same bytes. `npm run fuzz` sends more of them.
  */
 import { expect, it } from "vitest";
-import type { DipId, VipId } from "../../core/brands.js";
-import { createRandom, type Random } from "../../core/random.js";
-import type { HostChange, HostItem } from "../../dataplane/host-items.js";
-import type { BpfObject } from "../../linux/bpf/bpf.js";
-import { addressKey, loadHostObject, LOCATOR, MACHINE, mapsOf, SHARED_MAPS } from "../../linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../linux/bpf/known-flows.js";
-import { NewConnections } from "../../linux/bpf/new-connections.js";
-import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import type { DipId, VipId } from "../../lib/core/brands.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
+import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
+import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import {
+  addressKey,
+  loadHostObject,
+  LOCATOR,
+  MACHINE,
+  mapsOf,
+  SHARED_MAPS,
+} from "../../lib/linux/bpf/host-programs.js";
+import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
+import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
+import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { TRACKED } from "../../agent/dataplane/pipeline.js";
-import { addressWords } from "../../packet/address-words.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import {
   AgentBench,
   DIP,

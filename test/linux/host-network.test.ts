@@ -1,10 +1,10 @@
 /** Notifications of the kernel, on real interfaces of a network namespace. */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { claimServer } from "../../linux/instance.js";
-import { Neighbour } from "../../linux/network/neighbour.js";
-import { nodeClock } from "../../runtime/node/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { claimServer } from "../../lib/linux/instance.js";
+import { Neighbour } from "../../lib/linux/network/neighbour.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 
 const ROUTER = "10.0.0.1" as IpAddress;

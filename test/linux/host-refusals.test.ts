@@ -2,11 +2,11 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import { LinuxIo } from "../../agent/io/linux-io.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
-import type { AnantaError } from "../../core/errors.js";
-import { HostPrograms } from "../../linux/bpf/host-programs.js";
-import { TcHook } from "../../linux/bpf/tc-hook.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { ifNameToIndex } from "../../linux/system.js";
+import type { AnantaError } from "../../lib/core/errors.js";
+import { HostPrograms } from "../../lib/linux/bpf/host-programs.js";
+import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
 import { silentLog } from "../kit/silent-log.js";
 import { virtualTime } from "../kit/virtual-time.js";
 import { CONFIG, DIPS, HostSite } from "./host-site.js";

@@ -1,13 +1,13 @@
 /** Known flows in the kernel's maps, when the way to their machine changes and when a new process takes them over. */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
-import { RECORD_WORDS } from "../../dataplane/known-flow.js";
-import { BpfObject, programFile } from "../../linux/bpf/bpf.js";
-import { readMap } from "../../linux/bpf/bpf-batch.js";
-import { loadHostObject } from "../../linux/bpf/host-programs.js";
-import { KnownFlows, type MachineInterfaces } from "../../linux/bpf/known-flows.js";
-import { NewConnections } from "../../linux/bpf/new-connections.js";
-import { addressWords } from "../../packet/address-words.js";
-import type { AddressWords } from "../../packet/ipv6.js";
+import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { readMap } from "../../lib/linux/bpf/bpf-batch.js";
+import { loadHostObject } from "../../lib/linux/bpf/host-programs.js";
+import { KnownFlows, type MachineInterfaces } from "../../lib/linux/bpf/known-flows.js";
+import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isRoot } from "./namespace.js";
 
 const words = (address: string): AddressWords => addressWords(address)!;

@@ -9,16 +9,16 @@ import {
   hostProbeAt,
   type HostProbeMessage,
   readHostProbe,
-} from "../../dataplane/host-probe.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import type { BpfObject } from "../../linux/bpf/bpf.js";
-import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../linux/bpf/known-flows.js";
-import { NewConnections } from "../../linux/bpf/new-connections.js";
-import { seenNow } from "../../linux/bpf/seen-clock.js";
-import { addressWords } from "../../packet/address-words.js";
-import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../packet/tunnel.js";
+} from "../../lib/dataplane/host-probe.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
+import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
+import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
+import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { seenNow } from "../../lib/linux/bpf/seen-clock.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../lib/packet/tunnel.js";
 import { DIP, MUX, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, tcp } from "../packet/packet-kit.js";
 import { isRoot, needsRoot } from "./namespace.js";

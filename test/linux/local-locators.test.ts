@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer, type Socket } from "node:net";
 import { beforeAll, describe, expect, it, vi } from "vitest";
-import { followLocators } from "../../linux/local-locators.js";
+import { followLocators } from "../../lib/linux/local-locators.js";
 import { enterNetwork, isRoot, needsRoot } from "./namespace.js";
 
 const NOBODY = 65_534;

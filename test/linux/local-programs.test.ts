@@ -1,18 +1,18 @@
 /**
- * Decisions about a server's own packets by the programs of `linux/bpf/local.bpf.c`, packet by packet. The server is
+ * Decisions about a server's own packets by the programs of `lib/linux/bpf/local.bpf.c`, packet by packet. The server is
  * 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";
-import type { IpAddress } from "../../core/brands.js";
-import { BpfObject } from "../../linux/bpf/bpf.js";
-import { addressKey, loadHostObject, SERVER } from "../../linux/bpf/host-programs.js";
-import { LOCAL_OBJECT } from "../../linux/ports/local-port.js";
-import { LocalMaps } from "../../linux/bpf/host-ways.js";
-import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
-import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../packet/ipv4.js";
-import { TCP_ACK, TCP_RST, TCP_SYN } from "../../packet/tcp.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { addressKey, loadHostObject, SERVER } from "../../lib/linux/bpf/host-programs.js";
+import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
+import { LocalMaps } from "../../lib/linux/bpf/host-ways.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
+import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../lib/packet/ipv4.js";
+import { TCP_ACK, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { runTc } from "./run-program.js";
 

@@ -3,8 +3,8 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { expect, it, onTestFinished, vi } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { socketsOf } from "../../linux/machine-sockets.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { socketsOf } from "../../lib/linux/machine-sockets.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
 
 async function end(child: ChildProcess): Promise<void> {

@@ -3,15 +3,15 @@
  * pipeline. Both send the same bytes. `npm run fuzz` sends more of them.
  */
 import { expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { createRandom, type Random } from "../../core/random.js";
-import type { Distribution } from "../../dataplane/flow-hash.js";
-import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
-import { bareHop, WAY } from "../../linux/bpf/hop-table.js";
-import { MuxProgram } from "../../linux/bpf/mux-program.js";
-import { processorCount } from "../../linux/processors.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
+import type { Distribution } from "../../lib/dataplane/flow-hash.js";
+import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
+import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
+import { MuxProgram } from "../../lib/linux/bpf/mux-program.js";
+import { processorCount } from "../../lib/linux/processors.js";
 import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
-import type { TunnelFormat, TunnelFormats } from "../../packet/tunnel.js";
+import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
 import {
   dip,
   dipItem,
@@ -48,7 +48,7 @@ const ITEMS: readonly MuxItem[] = [...SITE, vipItem(2, VIP6), ruleItem(2, 80), r
 
 type Hook = "xdp" | "tc";
 
-/** A MUX whose known flows are forwarded by a program, as `linux/` does it. */
+/** A MUX whose known flows are forwarded by a program, as `lib/linux/` does it. */
 class KernelMux extends MuxBench {
   readonly #program: MuxProgram;
   readonly #hook: Hook;

@@ -2,9 +2,9 @@
 import { execFileSync } from "node:child_process";
 import { setTimeout } from "node:timers/promises";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
-import type { HookKind } from "../../linux/bpf/tc-hook.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { dipItem, SITE, VIP } from "../mux/dataplane/mux-kit.js";

@@ -6,12 +6,12 @@
  *     test --frames-- far ======== eth0, 10.9.0.2 -- MUX
  */
 import { openSync } from "node:fs";
-import type { IpAddress, LogIndex } from "../../core/brands.js";
-import { MUX_LAYOUT } from "../../dataplane/layouts.js";
-import type { MuxChange, MuxItem } from "../../dataplane/mux-items.js";
-import { attachXdp, BpfObject, programFile } from "../../linux/bpf/bpf.js";
-import { hookKind } from "../../linux/bpf/tc-hook.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
+import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
+import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
+import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
+import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import {
   bind,
   checked,
@@ -22,12 +22,12 @@ import {
   recvfrom,
   sendto,
   socket,
-} from "../../linux/system.js";
+} from "../../lib/linux/system.js";
 import { XdpIo } from "../../mux/io/xdp-io.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
-import type { Log, LogFields } from "../../runtime/env.js";
-import { nodeClock } from "../../runtime/node/clock.js";
+import type { Log, LogFields } from "../../lib/runtime/env.js";
+import { nodeClock } from "../../lib/runtime/node/clock.js";
 import { ip } from "../kit/own-network.js";
 import { SMALL_LAYOUT } from "../mux/dataplane/mux-kit.js";
 

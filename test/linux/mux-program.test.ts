@@ -4,12 +4,12 @@
  */
 import { fileURLToPath } from "node:url";
 import { afterEach, describe, expect, it } from "vitest";
-import type { IpAddress, VipId } from "../../core/brands.js";
-import { MUX_LAYOUT } from "../../dataplane/layouts.js";
-import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../dataplane/mux-items.js";
-import { runXdp, type TestRun } from "../../linux/bpf/bpf.js";
-import { bareHop, HOP_LAYOUT, WAY } from "../../linux/bpf/hop-table.js";
-import { flowsFor, MuxProgram, SHARED_LAYOUT } from "../../linux/bpf/mux-program.js";
+import type { IpAddress, VipId } from "../../lib/core/brands.js";
+import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
+import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { runXdp, type TestRun } from "../../lib/linux/bpf/bpf.js";
+import { bareHop, HOP_LAYOUT, WAY } from "../../lib/linux/bpf/hop-table.js";
+import { flowsFor, MuxProgram, SHARED_LAYOUT } from "../../lib/linux/bpf/mux-program.js";
 import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import { FLOW_BYTES, KEY_BYTES, KEY_IPV6_BYTES } from "../../mux/dataplane/known-flows.js";
 import {
@@ -31,7 +31,7 @@ import { tcp, udp } from "../packet/packet-kit.js";
 import { readBpfObject } from "./bpf-object.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
 
-const OBJECT = fileURLToPath(new URL("../../linux/bpf/mux.bpf.o", import.meta.url));
+const OBJECT = fileURLToPath(new URL("../../lib/linux/bpf/mux.bpf.o", import.meta.url));
 
 describe("the layouts shared by the pipeline and the XDP program", () => {
   const { structs, constants } = readBpfObject(OBJECT);

@@ -1,6 +1,6 @@
 /** Messages of the kernel about interfaces, and what MUX and Host Agent derive from them. */
 import { beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import {
   AF_INET,
   AF_INET6,
@@ -9,9 +9,9 @@ import {
   neighbourRequest,
   netlinkMessages,
   routeMessage,
-} from "../../linux/network/netlink-messages.js";
-import { NetworkView } from "../../linux/network/network-view.js";
-import { uplinkOf } from "../../linux/network/uplink.js";
+} from "../../lib/linux/network/netlink-messages.js";
+import { NetworkView } from "../../lib/linux/network/network-view.js";
+import { uplinkOf } from "../../lib/linux/network/uplink.js";
 
 const NEW = { link: 16, address: 20, neighbour: 28 } as const;
 const UP = 0x10043;

@@ -1,6 +1,6 @@
-import type { AddressWords } from "../../packet/ipv6.js";
-import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
 
 export const VIP6 = "2001:db8:113::10";
 

@@ -1,13 +1,13 @@
 /** Packets of a machine and their copies, on a real interface of a network namespace. */
 import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { FrameBatch, FrameMemory } from "../../linux/ports/frame-memory.js";
-import { NOT_CUT, PacketSocket } from "../../linux/ports/packet-socket.js";
-import { PacketTap } from "../../linux/ports/packet-tap.js";
-import { DATAGRAMS, type Segmentation } from "../../linux/ports/port.js";
-import { ifNameToIndex } from "../../linux/system.js";
-import { XdpSocket } from "../../linux/ports/xdp-socket.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { FrameBatch, FrameMemory } from "../../lib/linux/ports/frame-memory.js";
+import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
+import { PacketTap } from "../../lib/linux/ports/packet-tap.js";
+import { DATAGRAMS, type Segmentation } from "../../lib/linux/ports/port.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
+import { XdpSocket } from "../../lib/linux/ports/xdp-socket.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { batchOf, packetsOf, read, udp } from "../packet/packet-kit.js";
 

@@ -1,11 +1,11 @@
 /** Next hops to a destination, on a server with two cables to two routers, while its network changes. */
 import { execFileSync } from "node:child_process";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { HostNetwork } from "../../linux/network/host-network.js";
-import { ELSEWHERE } from "../../linux/network/network-view.js";
-import type { Path, PathQuery } from "../../linux/network/path.js";
-import { nodeClock } from "../../runtime/node/env.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
+import type { Path, PathQuery } from "../../lib/linux/network/path.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
 import { enterNetwork, isRoot, Network } from "./namespace.js";
 
 const ip = (...lines: readonly string[]): void => void execFileSync("ip", ["-batch", "-"], { input: lines.join("\n") });

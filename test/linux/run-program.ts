@@ -1,6 +1,6 @@
 /** Runs BPF programs of the kernel on single packets, without an interface (BPF_PROG_TEST_RUN). */
 import koffi from "koffi";
-import { checked, mapMemory } from "../../linux/system.js";
+import { checked, mapMemory } from "../../lib/linux/system.js";
 
 const run = koffi.load("libbpf.so.1").func("int bpf_prog_test_run_opts(int, void*)") as (
   program: number,

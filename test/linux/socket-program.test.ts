@@ -2,13 +2,13 @@
 import { existsSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { BpfObject, programFile } from "../../linux/bpf/bpf.js";
-import { addressKey } from "../../linux/bpf/host-programs.js";
-import { NOT_CUT, PacketSocket } from "../../linux/ports/packet-socket.js";
-import { ifNameToIndex } from "../../linux/system.js";
-import { addressWords } from "../../packet/address-words.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { addressKey } from "../../lib/linux/bpf/host-programs.js";
+import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { batchOf, packetsOf, udp } from "../packet/packet-kit.js";
 

@@ -3,7 +3,7 @@
  * header (IFF_VNET_HDR), so that 64 KiB segments pass complete.
  */
 import { constants, openSync } from "node:fs";
-import { checked, close, ioctl, onReadable, read, write } from "../../linux/system.js";
+import { checked, close, ioctl, onReadable, read, write } from "../../lib/linux/system.js";
 
 const TUNSETIFF = 0x400454ca;
 const TUNSETOFFLOAD = 0x400454d0;

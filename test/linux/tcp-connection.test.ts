@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { connectTcp } from "../../linux/tcp-md5.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { connectTcp } from "../../lib/linux/tcp-md5.js";
 
 it("a connection ends when the other end keeps answering, but reads nothing for the send timeout", async () => {
   const loopback = "127.0.0.1" as IpAddress;

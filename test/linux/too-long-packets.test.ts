@@ -1,8 +1,8 @@
 import { expect, it } from "vitest";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { TooLongPackets } from "../../linux/ports/too-long-packets.js";
-import { addressWords } from "../../packet/address-words.js";
-import { FLAG_DONT_FRAGMENT, IPV4_FRAGMENT, writeIpv4Checksum } from "../../packet/ipv4.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { TooLongPackets } from "../../lib/linux/ports/too-long-packets.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { FLAG_DONT_FRAGMENT, IPV4_FRAGMENT, writeIpv4Checksum } from "../../lib/packet/ipv4.js";
 import { packetsOf, udp } from "../packet/packet-kit.js";
 
 const SOURCES = { ipv4: addressWords("10.9.0.2"), ipv6: null };

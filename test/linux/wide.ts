@@ -1,8 +1,8 @@
 /** Every IPv4 address of a test as an IPv6 address, 2001:db8::/96. */
-import type { IpAddress } from "../../core/brands.js";
-import { addressWords, formatWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
-import type { AddressWords } from "../../packet/ipv6.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
 
 const PREFIX = 0x2001_0db8;
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { HostId, LogIndex, Term } from "../../core/brands.js";
+import type { HostId, LogIndex, Term } from "../../lib/core/brands.js";
 import { AppliedLog } from "../../manager/applied-log.js";
 import { StateDigests } from "../../manager/state-digests.js";
 import { EffectLog } from "../../manager/projection/effect-log.js";

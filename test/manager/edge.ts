@@ -2,9 +2,9 @@
  * API and streams of one replica over a state machine that the test controls. Submitted commands are applied at once,
  * after encoding and decoding as in the real log.
  */
-import { nodeId, type LogIndex } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { CallContext, MessageStream, StreamListener } from "../../runtime/env.js";
+import { nodeId, type LogIndex } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { CallContext, MessageStream, StreamListener } from "../../lib/runtime/env.js";
 import { managerConfig } from "../../manager/config.js";
 import type { Leader } from "../../manager/leader.js";
 import { Acknowledgements } from "../../manager/projection/acknowledgements.js";

@@ -1,6 +1,6 @@
 /** Replicas compare the digests of their states at the same log indexes. */
 import { expect, test } from "vitest";
-import type { LogIndex } from "../../core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import { CHECKPOINT_ENTRIES, StateCheckpoints } from "../../manager/state-checkpoints.js";
 import { silentLog } from "../kit/silent-log.js";
 import { virtualTime } from "../kit/virtual-time.js";

@@ -193,7 +193,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   // ---- MUX ----
   {
     name: "mux-serves-a-stale-map",
-    file: "dataplane/projection-receiver.ts",
+    file: "lib/dataplane/projection-receiver.ts",
     find: `if (position.index <= this.handedOut.index) return { kind: "older" }; // (P1)`,
     replace: "",
     breaks: "an update older than the state in force is never applied",

@@ -1,7 +1,7 @@
 /** Large tables of a MUX. */
 import { expect, it, vi } from "vitest";
-import type { DipId, IpAddress, LogIndex, VipId } from "../../core/brands.js";
-import type { MuxItem } from "../../dataplane/mux-items.js";
+import type { DipId, IpAddress, LogIndex, VipId } from "../../lib/core/brands.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { muxConfig } from "../../mux/config.js";
 import { muxMetrics } from "../../mux/metrics.js";
 import { createMux, type Mux } from "../../mux/mux.js";

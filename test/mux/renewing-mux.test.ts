@@ -1,9 +1,9 @@
 /** When a MUX begins again because the addresses of its server or its default router have changed. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import type { Link } from "../../linux/network/netlink-messages.js";
-import { NetworkView } from "../../linux/network/network-view.js";
-import { uplinkOf } from "../../linux/network/uplink.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { NetworkView } from "../../lib/linux/network/network-view.js";
+import { uplinkOf } from "../../lib/linux/network/uplink.js";
 import type { MuxConfig } from "../../mux/config.js";
 import type { ReplaceableMux } from "../../mux/mux.js";
 import { RenewingMux } from "../../mux/renewing-mux.js";

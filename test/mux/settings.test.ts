@@ -1,11 +1,11 @@
 /** Settings of a MUX as operators write them, and the resulting configuration. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { Uplink } from "../../linux/network/uplink.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Uplink } from "../../lib/linux/network/uplink.js";
 import type { MuxConfig } from "../../mux/config.js";
 import { configOf, muxSettings } from "../../mux/settings.js";
-import { readSettings } from "../../runtime/settings.js";
+import { readSettings } from "../../lib/runtime/settings.js";
 
 const uplink: Uplink = {
   interface: "eth0",

@@ -4,10 +4,10 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
-import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
-import { pcapFileHeader, pcapRecord, readPcap } from "../../packet/pcap.js";
-import { pcapngFileHeader, pcapngPacket } from "../../packet/pcapng.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
+import { pcapFileHeader, pcapRecord, readPcap } from "../../lib/packet/pcap.js";
+import { pcapngFileHeader, pcapngPacket } from "../../lib/packet/pcapng.js";
 import { encapsulate, tcp, udp } from "./packet-kit.js";
 
 const inner = tcp("198.51.100.7:40000", "203.0.113.10:80", "S", { mss: 1_440 });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { checksum, foldSum, sumWords, updateDoubleWord, updateWord } from "../../packet/checksum.js";
+import { createRandom } from "../../lib/core/random.js";
+import { checksum, foldSum, sumWords, updateDoubleWord, updateWord } from "../../lib/packet/checksum.js";
 import { SEED } from "./packet-kit.js";
 
 const viewOf = (...bytes: number[]): DataView => new DataView(Uint8Array.from(bytes).buffer);

@@ -4,13 +4,13 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it, test } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import { addressWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
-import { parseFilter } from "../../packet/filter/parse-filter.js";
-import { clearTransport, createPacketHeader } from "../../packet/header.js";
-import { parseIpHeader, parsePorts } from "../../packet/parse.js";
-import { pcapFileHeader, pcapRecord } from "../../packet/pcap.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
+import { parseFilter } from "../../lib/packet/filter/parse-filter.js";
+import { clearTransport, createPacketHeader } from "../../lib/packet/header.js";
+import { parseIpHeader, parsePorts } from "../../lib/packet/parse.js";
+import { pcapFileHeader, pcapRecord } from "../../lib/packet/pcap.js";
 import { tcp, udp } from "./packet-kit.js";
 
 const ipv6 = (from: string, to: string, protocol: number, ipv4Packet: Uint8Array): Uint8Array =>

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { unreachableBytes, writeUnreachable } from "../../packet/icmp.js";
-import { decapsulatedEcn, writeEcn, writeOuterHeader } from "../../packet/ip-in-ip.js";
-import { translateDestination, translateSource } from "../../packet/translate.js";
+import { unreachableBytes, writeUnreachable } from "../../lib/packet/icmp.js";
+import { decapsulatedEcn, writeEcn, writeOuterHeader } from "../../lib/packet/ip-in-ip.js";
+import { translateDestination, translateSource } from "../../lib/packet/translate.js";
 import { address, read, readEncapsulated, tcp, udp } from "./packet-kit.js";
 
 describe("encapsulation", () => {

@@ -1,22 +1,22 @@
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { addressWords, formatWords } from "../../packet/address-words.js";
-import { buildIpv6Packet } from "../../packet/build.js";
-import { FAULT, NO_FAULT, PACKET_FAULTS } from "../../packet/fault.js";
-import { fragmentCount, writeFragment } from "../../packet/fragment.js";
-import { createPacketHeader } from "../../packet/header.js";
+import { createRandom } from "../../lib/core/random.js";
+import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../lib/packet/build.js";
+import { FAULT, NO_FAULT, PACKET_FAULTS } from "../../lib/packet/fault.js";
+import { fragmentCount, writeFragment } from "../../lib/packet/fragment.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
 import {
   icmpv6ErrorBytes,
   isIcmpError,
   writeIcmpv6Error,
   writeUnreachable,
   unreachableBytes,
-} from "../../packet/icmp.js";
-import { writeOuterHeader, writeOuterIpv6Header, innerFamily } from "../../packet/ip-in-ip.js";
-import { parseFirstFragment, parseIpHeader, parseIpPacket } from "../../packet/parse.js";
-import { parseQuoted } from "../../packet/quoted.js";
-import { translateDestinationIpv6, translateSourceIpv6 } from "../../packet/translate.js";
-import { ipv6TransportChecksum } from "../../packet/ipv6.js";
+} from "../../lib/packet/icmp.js";
+import { writeOuterHeader, writeOuterIpv6Header, innerFamily } from "../../lib/packet/ip-in-ip.js";
+import { parseFirstFragment, parseIpHeader, parseIpPacket } from "../../lib/packet/parse.js";
+import { parseQuoted } from "../../lib/packet/quoted.js";
+import { translateDestinationIpv6, translateSourceIpv6 } from "../../lib/packet/translate.js";
+import { ipv6TransportChecksum } from "../../lib/packet/ipv6.js";
 import { SEED, tcp, udp } from "./packet-kit.js";
 
 const CLIENT = addressWords("2001:db8::7")!;

@@ -1,13 +1,13 @@
 /** ARP and neighbour discovery, byte by byte and in both directions. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import {
   neighbourAnnouncement,
   neighbourAnswer,
   readNeighbourQuestion,
   solicitedNodeGroup,
-} from "../../packet/neighbour-messages.js";
-import { createRandom } from "../../core/random.js";
+} from "../../lib/packet/neighbour-messages.js";
+import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;

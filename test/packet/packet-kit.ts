@@ -2,11 +2,11 @@
  * Packets for tests: builders with addresses as text, and an independent reader that verifies lengths and checksums.
  */
 import { expect } from "vitest";
-import { formatIpv4, formatIpv6, parseIpv4 } from "../../core/address.js";
-import type { Ipv4 } from "../../core/brands.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { buildTcpPacket, buildUdpPacket } from "../../packet/build.js";
-import { TCP_ACK, TCP_FIN, TCP_PSH, TCP_RST, TCP_SYN } from "../../packet/tcp.js";
+import { formatIpv4, formatIpv6, parseIpv4 } from "../../lib/core/address.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { buildTcpPacket, buildUdpPacket } from "../../lib/packet/build.js";
+import { TCP_ACK, TCP_FIN, TCP_PSH, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 
 export const SEED = Number(process.env["ANANTA_TEST_SEED"] ?? "1");
 

@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest";
-import { NO_FAULT, PACKET_FAULTS } from "../../packet/fault.js";
-import { createPacketHeader } from "../../packet/ipv4.js";
-import { parsePacket } from "../../packet/parse.js";
-import { clampMss, readTimestamp } from "../../packet/tcp.js";
-import { pcapFileHeader, pcapRecord } from "../../packet/pcap.js";
+import { NO_FAULT, PACKET_FAULTS } from "../../lib/packet/fault.js";
+import { createPacketHeader } from "../../lib/packet/ipv4.js";
+import { parsePacket } from "../../lib/packet/parse.js";
+import { clampMss, readTimestamp } from "../../lib/packet/tcp.js";
+import { pcapFileHeader, pcapRecord } from "../../lib/packet/pcap.js";
 import { read, tcp, udp } from "./packet-kit.js";
 
 const SYN = tcp("198.51.100.7:40000", "203.0.113.10:80", "S", { mss: 1460 });

@@ -3,7 +3,7 @@
  * would not help.
  */
 import { describe, expect, test } from "vitest";
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { append, One, OTHER } from "./one-core.js";
 
 const MIN_TICKS = 15;

@@ -4,7 +4,7 @@
  * exist once, in the same order on all replicas. RAFT_CHAOS_SEEDS sets the number of worlds.
  */
 import { describe, expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
+import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { bytes, RaftCluster } from "./raft-cluster.js";
 

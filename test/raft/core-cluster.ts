@@ -4,8 +4,8 @@
  *
  * After every event the invariants of Raft Figure 3 are checked over all nodes that ever ran.
  */
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import { simpleMembership, type MembershipChange } from "../../manager/raft/core/membership.js";
 import { RaftCore } from "../../manager/raft/core/raft.js";

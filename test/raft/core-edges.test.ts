@@ -3,7 +3,7 @@
  * too late, repeated, or about something else. The tests pass each of them to one core directly.
  */
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import type { SnapshotMeta } from "../../manager/raft/core/types.js";
 import { CoreCluster } from "./core-cluster.js";

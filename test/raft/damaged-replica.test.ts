@@ -3,7 +3,7 @@
  * new term. The test acts as the leader.
  */
 import { expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import { createRaftNode } from "../../manager/raft/index.js";
 import { LevelStorage } from "../../manager/raft/storage/level-storage.js";
 import type { OpenedStorage } from "../../manager/raft/storage/storage.js";

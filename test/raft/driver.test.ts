@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { bytes, RaftCluster } from "./raft-cluster.js";

@@ -12,7 +12,7 @@
  * `powerLoss` drops everything that was not synced.
  */
 import { MemoryLevel } from "memory-level";
-import type { Clock, Disk, DiskFile, Store, Timer } from "../../runtime/env.js";
+import type { Clock, Disk, DiskFile, Store, Timer } from "../../lib/runtime/env.js";
 
 export type FaultKind = "before" | "after" | "never" | "torn" | "error" | "full";
 

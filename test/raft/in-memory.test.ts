@@ -1,6 +1,6 @@
 /** The driver with storage in memory and messages through a hub. */
 import { expect, test } from "vitest";
-import { nodeId, type NodeId } from "../../core/brands.js";
+import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import { createRaftNode, type RaftNode } from "../../manager/raft/index.js";
 import { MemoryStorage } from "./memory-storage.js";
 import { LoopbackHub } from "./loopback-transport.js";

@@ -3,8 +3,8 @@
  * its own quorum, its snapshots, and a simulated follower.
  */
 import { expect, test } from "vitest";
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
 import { simpleMembership } from "../../manager/raft/core/membership.js";
 import { RaftCore } from "../../manager/raft/core/raft.js";
 import { APPLIED_BYTES_MAX, SNAPSHOT_EVERY_BYTES, Snapshots } from "../../manager/raft/snapshots.js";

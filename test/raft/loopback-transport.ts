@@ -2,9 +2,9 @@
  * Transport between replicas in one process, for tests of the driver without a network. A hub delivers messages after a
  * delay, through the real codec, unless the link is cut.
  */
-import type { NodeId } from "../../core/brands.js";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
-import type { Clock } from "../../runtime/env.js";
+import type { NodeId } from "../../lib/core/brands.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { SendNow } from "../../manager/raft/core/ready.js";
 import { encodeMessage, messageFromWire } from "../../manager/raft/transport/codec.js";

@@ -1,8 +1,8 @@
 /** Compares memberships with a simple model: sets of ids that change in any order. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { nodeId, type NodeId } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
+import { nodeId, type NodeId } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
 import {
   changedMembership,
   isJoint,

@@ -1,7 +1,7 @@
 /** Membership as a value: results of each change, refusals with their reasons, and its encoding. */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import {
   changedMembership,
   isJoint,

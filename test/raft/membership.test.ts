@@ -1,7 +1,7 @@
 /** Membership changes with driver, storage and transport on virtual time, while writes continue. */
 import { expect, test } from "vitest";
-import { nodeId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
+import { nodeId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { RaftCluster } from "./raft-cluster.js";

@@ -2,8 +2,8 @@
  * Storage in memory, for tests and as the simplest implementation of `RaftStorage`. Opening it again returns what was
  * persisted. With `afterEachWrite` a test decides when a write is durable.
  */
-import { assert } from "../../core/assert.js";
-import type { LogIndex, Term } from "../../core/brands.js";
+import { assert } from "../../lib/core/assert.js";
+import type { LogIndex, Term } from "../../lib/core/brands.js";
 import type { Entry, HardState, SnapshotMeta, VotingRight } from "../../manager/raft/core/types.js";
 import { SnapshotDigest } from "../../manager/raft/snapshot-digest.js";
 import type { OpenedStorage, RaftStorage, StorageBatch, StoredSnapshot } from "../../manager/raft/storage/storage.js";

@@ -1,7 +1,7 @@
 /** One core that gets messages from the test. Its disk completes writes only when the test says so. */
 import { expect } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import { simpleMembership } from "../../manager/raft/core/membership.js";
 import { RaftCore } from "../../manager/raft/core/raft.js";

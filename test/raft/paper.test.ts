@@ -3,7 +3,7 @@
  * claim, on a single core that gets messages from the test. Each title ends with the section.
  */
 import { describe, expect, test } from "vitest";
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { append, entry, index, ME, One, OTHER, term, THIRD, voteRequest } from "./one-core.js";
 
 describe("terms", () => {

@@ -3,7 +3,7 @@
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import { Inflights } from "../../manager/raft/core/inflights.js";
 import { RaftLog } from "../../manager/raft/core/log.js";
 import type { Message } from "../../manager/raft/core/messages.js";

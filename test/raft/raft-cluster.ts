@@ -3,7 +3,7 @@
  * network. The replicated state is a list of texts, which "clear" empties. Every node's list must be a prefix of the
  * longest one (`assertAgreement`).
  */
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import {
   createRaftNode,
   type CommittedEntry,

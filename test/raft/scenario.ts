@@ -32,7 +32,7 @@
  *   stall 1 300ms                 node 1 is paused for this time and then learns of it; others continue
  *   status                        one line per node
  */
-import { nodeId, type NodeId } from "../../core/brands.js";
+import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import { CoreCluster, TICK_MS } from "./core-cluster.js";
 

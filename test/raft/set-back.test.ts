@@ -1,6 +1,6 @@
 /** Replicas whose disk goes back in time, and replicas that move. */
 import { describe, expect, test } from "vitest";
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { RaftCluster } from "./raft-cluster.js";
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import {
   readSnapshotFile,
   restoreDataFolder,

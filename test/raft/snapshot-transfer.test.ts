@@ -3,7 +3,7 @@
  * replicas while connections break, processes end, and the leader changes.
  */
 import { describe, expect, test } from "vitest";
-import { nodeId, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type NodeId, type Term } from "../../lib/core/brands.js";
 import type { InstallSnapshot } from "../../manager/raft/core/messages.js";
 import { SnapshotReceiver } from "../../manager/raft/snapshot-receiver.js";
 import { CHUNKS_UNDER_WAY_MAX, SnapshotSender } from "../../manager/raft/snapshot-sender.js";

@@ -1,7 +1,7 @@
 /** Behaviour that every `RaftStorage` must have. `storage.test.ts` runs it on all of them. */
 import { expect, test } from "vitest";
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
 import { simpleMembership } from "../../manager/raft/core/membership.js";
 import type { Entry, SnapshotMeta } from "../../manager/raft/core/types.js";
 import { SnapshotDigest } from "../../manager/raft/snapshot-digest.js";

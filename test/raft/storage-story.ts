@@ -1,5 +1,5 @@
 /** A short scenario with every call of a storage, and the contents that a reader must find after each step. */
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
 import type { OpenedStorage, RaftStorage } from "../../manager/raft/storage/storage.js";
 import { batch, entries, meta, stored, texts } from "./storage-contract.js";
 

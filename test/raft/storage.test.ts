@@ -1,10 +1,10 @@
 import { MemoryLevel } from "memory-level";
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
 import { LevelStorage, type LevelStorageOptions } from "../../manager/raft/storage/level-storage.js";
 import { MemoryStorage } from "./memory-storage.js";
 import type { OpenedStorage } from "../../manager/raft/storage/storage.js";
-import type { Clock, Disk, DiskFile, Store } from "../../runtime/env.js";
+import type { Clock, Disk, DiskFile, Store } from "../../lib/runtime/env.js";
 import { VirtualWorld, testSeed } from "../kit/virtual-world.js";
 import { batch, entries, meta, storageContract, stored, type StorageUnderTest } from "./storage-contract.js";
 

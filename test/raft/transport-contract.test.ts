@@ -1,5 +1,5 @@
 /** The transport contract on both implementations. */
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { GrpcTransport } from "../../manager/raft/transport/grpc-transport.js";
 import { LoopbackHub } from "./loopback-transport.js";
 import { VirtualWorld, testSeed } from "../kit/virtual-world.js";

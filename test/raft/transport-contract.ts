@@ -1,6 +1,6 @@
 /** Behaviour that every `RaftTransport` must have. `transport-contract.test.ts` runs it on all of them. */
 import { expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import { simpleMembership } from "../../manager/raft/core/membership.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import type { PeerMessage, RaftTransport, TransferMessage } from "../../manager/raft/transport/transport.js";

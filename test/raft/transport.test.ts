@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { nodeId, type LogIndex, type NodeId, type Term } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import { bidi, type Env, type Handler, type MessageStream, type Method, type Network } from "../../runtime/env.js";
+import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { bidi, type Env, type Handler, type MessageStream, type Method, type Network } from "../../lib/runtime/env.js";
 import type { Heartbeat } from "../../manager/raft/core/messages.js";
 import { GrpcTransport } from "../../manager/raft/transport/grpc-transport.js";
 import { METHODS, type RaftFrame, type WireWelcome } from "../../manager/raft/transport/methods.js";

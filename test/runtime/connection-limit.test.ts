@@ -1,8 +1,8 @@
 /** Which connection is closed when a process has as many as it may. */
 import { EventEmitter } from "node:events";
 import { expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { ConnectionLimit } from "../../runtime/node/connection-limit.js";
+import { createRandom } from "../../lib/core/random.js";
+import { ConnectionLimit } from "../../lib/runtime/node/connection-limit.js";
 import { testSeed } from "../kit/virtual-world.js";
 
 /** Room for 4 strangers and 16 callers. */

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 
 test("an expected refusal has no stack, a defect has one, and foreign errors are unchanged", () => {
   const frames = (error: Error): number =>

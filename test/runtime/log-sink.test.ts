@@ -1,6 +1,6 @@
 /** A log that cannot be written loses lines, without any other effect. */
 import { describe, expect, it } from "vitest";
-import { LogSink } from "../../runtime/node/log-sink.js";
+import { LogSink } from "../../lib/runtime/node/log-sink.js";
 
 type Done = (error: Error | null, written: number) => void;
 

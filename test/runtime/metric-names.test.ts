@@ -10,8 +10,8 @@ import { managerMetrics } from "../../manager/metrics.js";
 import { regionMetrics } from "../../manager/regions/region-metrics.js";
 import { muxMetrics } from "../../mux/metrics.js";
 import type { Mux } from "../../mux/mux.js";
-import { serverTlsMetrics, tlsMetrics, type TlsState } from "../../runtime/node/tls/metrics.js";
-import { Metrics, type Metric } from "../../runtime/metrics.js";
+import { serverTlsMetrics, tlsMetrics, type TlsState } from "../../lib/runtime/node/tls/metrics.js";
+import { Metrics, type Metric } from "../../lib/runtime/metrics.js";
 
 // Names and labels are declared before any value is read, so no process is needed.
 const tls = {} as TlsState;

@@ -4,7 +4,7 @@ import { mkdtemp, readdir, rm, unlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe } from "vitest";
-import { createNodeEnv, nodeClock } from "../../runtime/node/env.js";
+import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { diskContract } from "../kit/disk-contract.js";
 import { networkContract } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";

@@ -3,9 +3,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Client, credentials, status as Status, type ServiceError } from "@grpc/grpc-js";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
-import { type Method, bidi, unary } from "../../runtime/env.js";
-import { type NodeEnv, createNodeEnv, nodeClock } from "../../runtime/node/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { type Method, bidi, unary } from "../../lib/runtime/env.js";
+import { type NodeEnv, createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { textCodec } from "../kit/network-contract.js";
 
 const ECHO: Method<{ text: string }, { text: string }> = {

@@ -7,9 +7,9 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, describe, expect, it } from "vitest";
-import type { AnantaError } from "../../core/errors.js";
-import { type MessageStream, type Method, type Server, bidi } from "../../runtime/env.js";
-import { createNodeEnv, nodeClock } from "../../runtime/node/env.js";
+import type { AnantaError } from "../../lib/core/errors.js";
+import { type MessageStream, type Method, type Server, bidi } from "../../lib/runtime/env.js";
+import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { textCodec } from "../kit/network-contract.js";
 
 type Text = { readonly text: string };

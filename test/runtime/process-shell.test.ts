@@ -5,11 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { z } from "zod";
-import { AnantaError } from "../../core/errors.js";
-import { Metrics } from "../../runtime/metrics.js";
-import { type Check, OpsServer } from "../../runtime/ops-http.js";
-import { settingsHelp } from "../../runtime/settings-help.js";
-import { hostPort, ipPort, readSettings } from "../../runtime/settings.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { Metrics } from "../../lib/runtime/metrics.js";
+import { type Check, OpsServer } from "../../lib/runtime/ops-http.js";
+import { settingsHelp } from "../../lib/runtime/settings-help.js";
+import { hostPort, ipPort, readSettings } from "../../lib/runtime/settings.js";
 
 const schema = z.object({
   name: z.string().min(1),

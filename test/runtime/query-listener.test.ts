@@ -7,7 +7,7 @@ import { type Socket, connect } from "node:net";
 // eslint-disable-next-line no-restricted-imports -- sockets need the event loop of Node.js
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test } from "vitest";
-import { type QueryListener, listenForQueries } from "../../runtime/node/query-listener.js";
+import { type QueryListener, listenForQueries } from "../../lib/runtime/node/query-listener.js";
 import { silentLog } from "../kit/silent-log.js";
 
 /** Limit of queries in one turn: 32 when data is read, and 32 of connections that wait. */

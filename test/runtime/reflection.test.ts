@@ -12,8 +12,8 @@ import { ReflectionService } from "@grpc/reflection";
 import { protoPath as healthProto } from "grpc-health-check";
 import { FileDescriptorProto } from "protobufjs/ext/descriptor.js";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { type NodeEnv, createNodeEnv } from "../../runtime/node/env.js";
-import type { Server } from "../../runtime/env.js";
+import { type NodeEnv, createNodeEnv } from "../../lib/runtime/node/env.js";
+import type { Server } from "../../lib/runtime/env.js";
 import { FILES } from "../../proto/gen/descriptors.js";
 
 type Answer = Readonly<Record<string, unknown>> & { readonly original_request?: unknown };

@@ -1,8 +1,8 @@
 /** A process whose files have been replaced by an upgrade, before it is restarted. */
 import { expect, test, vi } from "vitest";
-import type { AnantaError } from "../../core/errors.js";
-import type { MessageStream } from "../../runtime/env.js";
-import { reflectionHandlers } from "../../runtime/node/reflection.js";
+import type { AnantaError } from "../../lib/core/errors.js";
+import type { MessageStream } from "../../lib/runtime/env.js";
+import { reflectionHandlers } from "../../lib/runtime/node/reflection.js";
 
 vi.mock("../../proto/gen/descriptors.js", () => {
   throw new Error("Cannot find module");

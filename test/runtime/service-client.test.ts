@@ -1,7 +1,7 @@
 /** Test connections of `ananta scope` with real sockets, on the loopback interface. */
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { nodeServiceClient } from "../../runtime/node/service-client.js";
+import { nodeServiceClient } from "../../lib/runtime/node/service-client.js";
 
 const LOCAL = "127.0.0.1";
 const TIMEOUT_MS = 5_000;

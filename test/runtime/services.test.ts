@@ -2,7 +2,7 @@
 import { type Socket, createSocket } from "node:dgram";
 import { type Answer, decode, encode } from "dns-packet";
 import { afterEach, expect, test } from "vitest";
-import { createNodeServices } from "../../runtime/node/services.js";
+import { createNodeServices } from "../../lib/runtime/node/services.js";
 
 type RecordType = "A" | "AAAA";
 /** Data of the answer to each type; []: the name has none; null: the query is dropped. */

@@ -6,11 +6,11 @@
  * overwritten by an acknowledged one when the read began, and that was sent before the read ended. This is
  * linearizability of a register with one writer, without a search.
  */
-import { AnantaError, type ErrorCode } from "../../core/errors.js";
-import type { Random } from "../../core/random.js";
-import { hex } from "../../core/hex.js";
-import { isTransient } from "../../core/retry.js";
-import { ManagerApi, type PortBlock } from "../../fabric/control/manager-api.js";
+import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
+import type { Random } from "../../lib/core/random.js";
+import { hex } from "../../lib/core/hex.js";
+import { isTransient } from "../../lib/core/retry.js";
+import { ManagerApi, type PortBlock } from "../../cli/start/control/manager-api.js";
 import {
   OPERATOR_APPLY,
   OPERATOR_DELETE,
@@ -18,7 +18,7 @@ import {
   SNAT_ALLOCATE,
   SNAT_RELEASE,
 } from "../../manager/api/methods.js";
-import type { Channel, Env } from "../../runtime/env.js";
+import type { Channel, Env } from "../../lib/runtime/env.js";
 import type { SimSite } from "./site.js";
 import { Violation } from "./violation.js";
 

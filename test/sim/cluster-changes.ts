@@ -3,15 +3,15 @@
  * and leadership is transferred. Each change is a small task that asks one replica after another until it succeeds, is
  * finally refused, or the faults have ended.
  */
-import { AnantaError } from "../../core/errors.js";
-import type { Random } from "../../core/random.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Random } from "../../lib/core/random.js";
 import {
   CLUSTER_ADD_REPLICA,
   CLUSTER_PROMOTE_REPLICA,
   CLUSTER_REMOVE_REPLICA,
   CLUSTER_TRANSFER_LEADERSHIP,
 } from "../../manager/api/methods.js";
-import type { Env, Method } from "../../runtime/env.js";
+import type { Env, Method } from "../../lib/runtime/env.js";
 import { addressesOf, type ManagerProcess, type SimSite } from "./site.js";
 
 const CALL_MS = 1_000;

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { createRandom } from "../../core/random.js";
+import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { FAULT_KINDS, drawScript } from "./fault-script.js";
 import { runWorld } from "./run-world.js";

@@ -2,7 +2,7 @@
  * Faults of a world as data: time, kind, duration, and a seed for the details. The target is chosen when the fault
  * occurs, among the possible ones. Leaving out one fault does not change the others.
  */
-import type { Random } from "../../core/random.js";
+import type { Random } from "../../lib/core/random.js";
 
 export const FAULT_KINDS = [
   // the wires

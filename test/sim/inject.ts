@@ -3,7 +3,7 @@
  * affected at that time. A fault without a possible target (no process left to crash, or the budget is used up) is
  * skipped and not counted.
  */
-import { createRandom, type Random } from "../../core/random.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
 import type { FakeDisk } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
 import type { CrashOptions } from "../kit/virtual-world.js";

@@ -4,7 +4,7 @@
  *
  *   free ── granted ──> owned ── released, orphaned ──> quarantined ── 120 s of cluster time ──> free
  */
-import type { DipId } from "../../core/brands.js";
+import type { DipId } from "../../lib/core/brands.js";
 import type { CommandBatch, RangeBlock } from "../../manager/state/commands/commands.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";

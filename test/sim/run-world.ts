@@ -4,9 +4,9 @@
  */
 import { formatLine } from "../kit/capture-log.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
-import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../fabric/site.js";
-import { FlowGenerator } from "../../fabric/flow-generator.js";
-import { ManagerApi } from "../../fabric/control/manager-api.js";
+import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../cli/start/site.js";
+import { FlowGenerator } from "../../cli/start/flow-generator.js";
+import { ManagerApi } from "../../cli/start/control/manager-api.js";
 import { Operators, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
 import type { FaultKind } from "./fault-script.js";
 import { Injector } from "./inject.js";

@@ -4,17 +4,17 @@
  */
 import { createAgent, type Agent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
-import { InvariantError } from "../../core/assert.js";
-import { type IpAddress, nodeId } from "../../core/brands.js";
-import { AnantaError } from "../../core/errors.js";
-import type { HostLayout, MuxLayout } from "../../dataplane/layouts.js";
-import { Fabric } from "../../fabric/fabric.js";
-import { planSite, type SitePlan } from "../../fabric/site.js";
+import { InvariantError } from "../../lib/core/assert.js";
+import { type IpAddress, nodeId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
+import { Fabric } from "../../cli/start/fabric.js";
+import { planSite, type SitePlan } from "../../cli/start/site.js";
 import { managerConfig, type ReplicaAddresses } from "../../manager/config.js";
 import { createManager, type Manager } from "../../manager/manager.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux, type Mux } from "../../mux/mux.js";
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 import type { CrashOptions, VirtualWorld } from "../kit/virtual-world.js";
 import { Violation } from "./violation.js";
 import type { WorldPlan } from "./world-plan.js";

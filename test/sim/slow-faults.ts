@@ -1,6 +1,6 @@
 /** Faults of `--mix slow`: a control plane that is slow, away or misused, for many seconds. */
-import { assertNever } from "../../core/assert.js";
-import type { Random } from "../../core/random.js";
+import { assertNever } from "../../lib/core/assert.js";
+import type { Random } from "../../lib/core/random.js";
 import type { Fault, SlowKind } from "./fault-script.js";
 import type { ManagerProcess, Process, SimSite } from "./site.js";
 

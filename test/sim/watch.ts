@@ -4,10 +4,10 @@
  * host, and the packets that leave a host.
  */
 import type { Agent } from "../../agent/agent.js";
-import { formatIpv4 } from "../../core/address.js";
-import { decodeFrame } from "../../dataplane/fabric-frame.js";
-import type { PortBlock } from "../../fabric/control/manager-api.js";
-import { rangesOf } from "../../fabric/ownership.js";
+import { formatIpv4 } from "../../lib/core/address.js";
+import { decodeFrame } from "../../lib/dataplane/fabric-frame.js";
+import type { PortBlock } from "../../cli/start/control/manager-api.js";
+import { rangesOf } from "../../cli/start/ownership.js";
 import type { Manager } from "../../manager/manager.js";
 import type { CommandBatch } from "../../manager/state/commands/commands.js";
 import type { InspectableStateMachine } from "../../manager/state/create-state-machine.js";

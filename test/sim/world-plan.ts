@@ -3,7 +3,7 @@
  * the script of faults. A plan is plain data. The same plan gives the same world, event for event. The shrinker tries
  * the same plan with a shorter script.
  */
-import { createRandom, type Random } from "../../core/random.js";
+import { createRandom, type Random } from "../../lib/core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";

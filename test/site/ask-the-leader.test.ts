@@ -4,7 +4,7 @@
  * each leader in turn.
  */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../fabric/site.js";
+import { SERVER_PORT } from "../../cli/start/site.js";
 import { Call } from "./call.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 

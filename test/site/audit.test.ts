@@ -1,9 +1,9 @@
 /** The history of changes in a cluster: who made them, at every replica, and after replicas were replaced. */
 import { afterEach, describe, expect, test } from "vitest";
-import { parseIdentity } from "../../core/identity.js";
+import { parseIdentity } from "../../lib/core/identity.js";
 import * as methods from "../../manager/api/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Method } from "../../runtime/env.js";
+import type { Method } from "../../lib/runtime/env.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { replicaName, VirtualManagers } from "./virtual-managers.js";
 import { poolObject, vipObject } from "./whole-site.js";

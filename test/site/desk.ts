@@ -1,8 +1,8 @@
 /** The `ananta` command on a machine of the site, which can send packets to VIPs. */
 import { runCli } from "../../cli/program.js";
 import { allCommands } from "../kit/all-commands.js";
-import type { Endpoint } from "../../fabric/endpoints/endpoint.js";
-import { endpointServices } from "../../fabric/endpoints/service-client.js";
+import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
+import { endpointServices } from "../../cli/start/endpoints/service-client.js";
 import type { WholeSite } from "./whole-site.js";
 
 export interface Run {

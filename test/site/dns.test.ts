@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { decode } from "dns-packet";
 import { describe, expect, it } from "vitest";
-import { operator } from "../../client/methods.js";
+import { operator } from "../../lib/client/methods.js";
 import { dnsConfigOf, dnsSettings } from "../../manager/dns/settings.js";
 import { SETTINGS, queryFor } from "../manager/dns/questions.js";
 import { VirtualWorld, testSeed } from "../kit/virtual-world.js";

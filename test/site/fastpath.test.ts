@@ -4,10 +4,10 @@
  * when the pool has changed and MUXes have died since they began.
  */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { BulkTransfer } from "../../fabric/bulk-transfer.js";
-import type { ApiObject } from "../../fabric/control/manager-api.js";
-import { BACKEND_PORT, BULK_PORT } from "../../fabric/site.js";
+import { createRandom } from "../../lib/core/random.js";
+import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
+import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import { BACKEND_PORT, BULK_PORT } from "../../cli/start/site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const CALLER_VIP = "203.0.113.20";

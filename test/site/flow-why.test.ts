@@ -3,8 +3,8 @@
  * who or what ended it. The machines answer on port 9100, and do what the test wants.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
-import type { Endpoint, TcpApplication, TcpHandle } from "../../fabric/endpoints/endpoint.js";
+import type { Port } from "../../lib/core/brands.js";
+import type { Endpoint, TcpApplication, TcpHandle } from "../../cli/start/endpoints/endpoint.js";
 import { ananta } from "./desk.js";
 import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

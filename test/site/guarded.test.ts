@@ -3,10 +3,10 @@
  * leads back to the machine that called it. Refusals are counted where packets are dropped.
  */
 import { describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
-import type { ApiObject } from "../../fabric/control/manager-api.js";
-import type { Endpoint } from "../../fabric/endpoints/endpoint.js";
-import { BACKEND_PORT } from "../../fabric/site.js";
+import type { Port } from "../../lib/core/brands.js";
+import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
+import { BACKEND_PORT } from "../../cli/start/site.js";
 import { Call } from "./call.js";
 import { destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

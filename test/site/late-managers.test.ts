@@ -1,6 +1,6 @@
 /** Managers that work, but late. The VIP must have a route at every moment. */
 import { afterEach, describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
+import type { Port } from "../../lib/core/brands.js";
 import type { Mux } from "../../manager/state/hosts-and-muxes.js";
 import { STATUS_MS } from "../../mux/peers/staleness.js";
 import { address, WholeSite } from "./whole-site.js";

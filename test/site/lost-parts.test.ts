@@ -3,9 +3,9 @@
  * one second for an answer, as a monitoring system does.
  */
 import { expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
-import { SERVER_PORT } from "../../fabric/site.js";
-import { line } from "../../fabric/endpoints/identity-server.js";
+import type { Port } from "../../lib/core/brands.js";
+import { SERVER_PORT } from "../../cli/start/site.js";
+import { line } from "../../cli/start/endpoints/identity-server.js";
 import { OPERATOR_APPLY } from "../../manager/api/methods.js";
 import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

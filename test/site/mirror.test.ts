@@ -1,9 +1,9 @@
 /** A machine of a running site gets the packets of another one (virtual time). */
 import { afterEach, expect, test } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
-import { parseIdentity } from "../../core/identity.js";
-import type { Port } from "../../core/brands.js";
-import { BACKEND_PORT } from "../../fabric/site.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { parseIdentity } from "../../lib/core/identity.js";
+import type { Port } from "../../lib/core/brands.js";
+import { BACKEND_PORT } from "../../cli/start/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { read } from "../packet/packet-kit.js";
 import { Call } from "./call.js";

@@ -1,10 +1,10 @@
 /** Any MUX may get any packet of a flow. All of them send it to the same machine, without communicating. */
 import { expect, it } from "vitest";
-import { formatIpv4 } from "../../core/address.js";
-import type { Ipv4 } from "../../core/brands.js";
-import { createRandom } from "../../core/random.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { IPV4_DESTINATION } from "../../packet/ipv4.js";
+import { formatIpv4 } from "../../lib/core/address.js";
+import type { Ipv4 } from "../../lib/core/brands.js";
+import { createRandom } from "../../lib/core/random.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { IPV4_DESTINATION } from "../../lib/packet/ipv4.js";
 import { batchOf, tcp } from "../packet/packet-kit.js";
 import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

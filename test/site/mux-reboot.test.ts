@@ -1,6 +1,6 @@
 /** A MUX starts again while the Managers cannot let it join. */
 import { afterEach, describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
+import type { Port } from "../../lib/core/brands.js";
 import { address, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

@@ -1,5 +1,5 @@
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 
 /** Environment in which hellos have a boot id without the mark of agents that answer probes. */
 export function withOldBootId(env: Env): Env {

@@ -4,11 +4,11 @@
  * read the tables of real MUXes and agents, item by item, in the order in which they came into force.
  */
 import { afterEach, describe, expect, it } from "vitest";
-import type { TableDelta } from "../../dataplane/contract.js";
-import { type HostChange, type HostItem, hostItemKey } from "../../dataplane/host-items.js";
-import { MEMBER_DOWN, type MuxChange, type MuxItem, muxItemKey } from "../../dataplane/mux-items.js";
-import type { ApiObject } from "../../fabric/control/manager-api.js";
-import { BACKEND_PORT } from "../../fabric/site.js";
+import type { TableDelta } from "../../lib/dataplane/contract.js";
+import { type HostChange, type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
+import { MEMBER_DOWN, type MuxChange, type MuxItem, muxItemKey } from "../../lib/dataplane/mux-items.js";
+import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import { BACKEND_PORT } from "../../cli/start/site.js";
 import { MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

@@ -4,11 +4,11 @@
  * machine answers, if it is reset, or if it makes no progress.
  */
 import { describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
-import type { Endpoint } from "../../fabric/endpoints/endpoint.js";
-import { identityEcho } from "../../fabric/endpoints/identity-server.js";
-import type { FlowGenerator } from "../../fabric/flow-generator.js";
-import { BACKEND_PORT } from "../../fabric/site.js";
+import type { Port } from "../../lib/core/brands.js";
+import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
+import { identityEcho } from "../../cli/start/endpoints/identity-server.js";
+import type { FlowGenerator } from "../../cli/start/flow-generator.js";
+import { BACKEND_PORT } from "../../cli/start/site.js";
 import { address, destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

@@ -3,7 +3,7 @@
  * configured with the first five only, and still follow when none of those is left.
  */
 import { expect, it } from "vitest";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import {
   CLUSTER_ADD_REPLICA,
   CLUSTER_MEMBERS,
@@ -13,8 +13,8 @@ import {
 } from "../../manager/api/methods.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux } from "../../mux/mux.js";
-import { planSite } from "../../fabric/site.js";
-import { Fabric } from "../../fabric/fabric.js";
+import { planSite } from "../../cli/start/site.js";
+import { Fabric } from "../../cli/start/fabric.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";

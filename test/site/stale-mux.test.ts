@@ -3,7 +3,7 @@
  * a failure of all Managers, until its peers report a newer state.
  */
 import { afterEach, describe, expect, it } from "vitest";
-import type { Port } from "../../core/brands.js";
+import type { Port } from "../../lib/core/brands.js";
 import { STALE_MS, STATUS_MS } from "../../mux/peers/staleness.js";
 import { address, MUXES, WholeSite } from "./whole-site.js";
 

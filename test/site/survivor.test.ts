@@ -1,6 +1,6 @@
 /** The majority of the replicas is gone for good, and a new cluster begins from what a survivor has. */
 import { describe, expect, it } from "vitest";
-import { nodeId } from "../../core/brands.js";
+import { nodeId } from "../../lib/core/brands.js";
 import { CLUSTER_SAVE_SNAPSHOT, OPERATOR_APPLY, OPERATOR_HISTORY } from "../../manager/api/methods.js";
 import { managerConfig } from "../../manager/config.js";
 import { restoreHistories } from "../../manager/history/history-backup.js";

@@ -9,10 +9,10 @@
 import { describe, expect, it } from "vitest";
 import { createAgent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
-import type { IpAddress, VipId } from "../../core/brands.js";
-import { PacketBatch } from "../../dataplane/packet-batch.js";
-import { ManagerApi } from "../../fabric/control/manager-api.js";
-import { RouterModel } from "../../fabric/router-model.js";
+import type { IpAddress, VipId } from "../../lib/core/brands.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { ManagerApi } from "../../cli/start/control/manager-api.js";
+import { RouterModel } from "../../cli/start/router-model.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux, type Mux } from "../../mux/mux.js";
 import { RecordingAnnouncer } from "../kit/recording-announcer.js";

@@ -3,10 +3,10 @@
  * open connections go on when the format changes.
  */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../core/random.js";
-import { BulkTransfer } from "../../fabric/bulk-transfer.js";
-import type { ApiObject } from "../../fabric/control/manager-api.js";
-import { BACKEND_PORT, BULK_PORT } from "../../fabric/site.js";
+import { createRandom } from "../../lib/core/random.js";
+import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
+import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import { BACKEND_PORT, BULK_PORT } from "../../cli/start/site.js";
 import type { TunnelSetting } from "../../mux/hosts/tunnel-plan.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 

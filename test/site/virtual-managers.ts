@@ -1,9 +1,9 @@
 /** Five Manager replicas in a virtual world, with a client for their API. */
-import { nodeId, type NodeId } from "../../core/brands.js";
-import type { AnantaError } from "../../core/errors.js";
+import { nodeId, type NodeId } from "../../lib/core/brands.js";
+import type { AnantaError } from "../../lib/core/errors.js";
 import { managerConfig, type ManagerOptions, type ReplicaAddresses } from "../../manager/config.js";
 import { createManager, type Manager } from "../../manager/manager.js";
-import type { Method } from "../../runtime/env.js";
+import type { Method } from "../../lib/runtime/env.js";
 import type { VirtualWorld } from "../kit/virtual-world.js";
 
 export const CLUSTER_ID = "c1".padEnd(32, "0");

@@ -2,8 +2,8 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { expect, it } from "vitest";
-import { DROP_REASONS } from "../../dataplane/drop-reasons.js";
-import { PACKET_FAULTS } from "../../packet/fault.js";
+import { DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
+import { PACKET_FAULTS } from "../../lib/packet/fault.js";
 import { AGENT_CHANCE_ROWS } from "../packet/fixtures/agent-rows-second-chance.js";
 import { AGENT_FIXTURES, AGENT_FIXTURES_IPV6, MUX_FIXTURES } from "../packet/fixtures/rows.js";
 
@@ -24,8 +24,8 @@ it("every drop reason is the verdict of a fixture, or is counted by name in a te
 });
 
 it("every drop reason is used by a data plane", () => {
-  const sources = ["dataplane", "mux", "agent"].map((folder) => textsUnder(folder, ".ts")).join("\n");
-  const packets = textsUnder("packet", ".ts");
+  const sources = ["lib/dataplane", "mux", "agent"].map((folder) => textsUnder(folder, ".ts")).join("\n");
+  const packets = textsUnder("lib/packet", ".ts");
   const isGiven = (reason: string): boolean =>
     new RegExp(`\\bDROP\\.${reason}\\b`).test(sources) || new RegExp(`\\bFAULT\\.${reason}\\b`).test(packets);
   expect(PACKET_FAULTS.length).toBeGreaterThan(5);

@@ -1,7 +1,7 @@
 /** docs/operations.md names the formats of each feature level, and the first commit that writes them. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { commandFormatOf } from "../../manager/state/commands/commands.js";
 import { snapshotFormatOf } from "../../manager/state/snapshot/snapshot-lines.js";
 

@@ -13,9 +13,9 @@ const root = join(dirname(fileURLToPath(import.meta.url)), "..", "..");
 
 /** Folders (ending in /) and single files that must be pure. */
 const purePlaces = [
-  "core/",
-  "packet/",
-  "dataplane/",
+  "lib/core/",
+  "lib/packet/",
+  "lib/dataplane/",
   "manager/raft/core/",
   "manager/state/",
   "mux/dataplane/",
@@ -29,10 +29,10 @@ const purePlaces = [
 
 /** Stricter rules: the folders on the left may import only the folders on the right. */
 const narrower: readonly (readonly [string, readonly string[]])[] = [
-  ["core/", ["core/"]],
-  ["packet/", ["core/", "packet/"]],
-  ["dataplane/", ["core/", "packet/", "dataplane/"]],
-  ["manager/raft/core/", ["core/", "manager/raft/core/"]],
+  ["lib/core/", ["lib/core/"]],
+  ["lib/packet/", ["lib/core/", "lib/packet/"]],
+  ["lib/dataplane/", ["lib/core/", "lib/packet/", "lib/dataplane/"]],
+  ["manager/raft/core/", ["lib/core/", "manager/raft/core/"]],
 ];
 
 const forbidden: readonly (readonly [string, RegExp])[] = [
@@ -138,7 +138,7 @@ describe("pure folders", () => {
 });
 
 /** Folders with sources that may contain files marked as pure. */
-const marking = ["agent/", "bench/", "cli/", "fabric/", "lab/", "linux/", "manager/", "mux/", "test/"];
+const marking = ["agent/", "cli/", "lib/linux/", "manager/", "mux/", "test/"];
 
 test("files elsewhere that begin with [pure] use no clock, timer, chance, process or promise", () => {
   const files = marking
@@ -153,11 +153,15 @@ describe("the purity check itself", () => {
   it.each([
     ["a node module", `import { readFileSync } from "node:fs";`, "imports node:fs"],
     ["a package, type only", `import type { Level } from "level";`, "imports level"],
-    ["a shell folder", `export * from "../../runtime/env.js";`, "imports ../../runtime/env.js"],
+    ["a shell folder", `export * from "../../lib/runtime/env.js";`, "imports ../../lib/runtime/env.js"],
     ["an import over several lines", `import {\n  a,\n  b,\n} from "../stages/x.js";`, "imports ../stages/x.js"],
     ["a dynamic import", `const m = import("node:net");`, "imports node:net"],
     ["an import for its effect", `import "node:http";`, "imports node:http"],
-    ["a type imported in place", `type E = import("../../runtime/env.js").Env;`, "imports ../../runtime/env.js"],
+    [
+      "a type imported in place",
+      `type E = import("../../lib/runtime/env.js").Env;`,
+      "imports ../../lib/runtime/env.js",
+    ],
     ["the wall clock", `const t = Date.now();`, "uses Date"],
     ["a new Date", `const t = new Date();`, "uses Date"],
     ["the monotonic clock", `const t = performance.now();`, "uses performance"],
@@ -194,14 +198,14 @@ describe("the purity check itself", () => {
     ["words in strings", `const message = "await the Promise of Date.now()";`],
     ["a pipeline's own process method", `pipeline.process(batch, nowMs, out);`],
     ["a method named process", `process(batch: Batch, nowMs: number): void {}`],
-    ["a pure neighbour", `import { assert } from "../../core/assert.js";`],
+    ["a pure neighbour", `import { assert } from "../../lib/core/assert.js";`],
   ])("lets %s pass", (_title, source) => {
     expect(breachesOf("manager/state/sample.ts", source)).toEqual([]);
   });
 
   it("separates packet from dataplane, and the Raft core from the state machine", () => {
-    expect(breachesOf("packet/sample.ts", `import { x } from "../dataplane/contract.js";`)).toHaveLength(1);
+    expect(breachesOf("lib/packet/sample.ts", `import { x } from "../dataplane/contract.js";`)).toHaveLength(1);
     expect(breachesOf("manager/raft/core/sample.ts", `import { x } from "../../state/commands.js";`)).toHaveLength(1);
-    expect(breachesOf("dataplane/sample.ts", `import { x } from "../packet/ipv4.js";`)).toEqual([]);
+    expect(breachesOf("lib/dataplane/sample.ts", `import { x } from "../packet/ipv4.js";`)).toEqual([]);
   });
 });

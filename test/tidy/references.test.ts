@@ -53,9 +53,9 @@ test("links between pages lead to an existing file and heading", () => {
 
 test("sources that pages name exist", () => {
   const named = pages.flatMap((page) =>
-    [...textOf(page).matchAll(/`((?:agent|cli|core|dataplane|linux|manager|mux|packet|runtime|test)\/[\w/.-]+)`/g)].map(
-      ([, path = ""]) => ({ page, path: path.replace(/\/$/, "") }),
-    ),
+    [
+      ...textOf(page).matchAll(/`((?:agent|cli|core|dataplane|lib|linux|manager|mux|packet|runtime|test)\/[\w/.-]+)`/g),
+    ].map(([, path = ""]) => ({ page, path: path.replace(/\/$/, "") })),
   );
   expect(named.length).toBeGreaterThan(50);
   expect(named.filter(({ path }) => !paths.has(path) && !paths.has(`${path}.ts`))).toEqual([]);

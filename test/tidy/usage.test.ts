@@ -11,11 +11,11 @@ const help = (...words: readonly string[]): string =>
 
 describe("--help", () => {
   test.each([
-    ["start", "fabric"],
+    ["start", "cli/start"],
     ["sim", "test/sim"],
     ["chaos", "test/chaos"],
-    ["lab", "lab"],
-    ["diagnosis", "lab/diagnosis"],
+    ["lab", "test/lab"],
+    ["diagnosis", "test/lab/diagnosis"],
     ["upgrade-test", "test/upgrade"],
   ])("npm run %s shows %s/usage.txt", (script, folder) => {
     expect(help(`scripts/${script}.mjs`, "--help")).toBe(text(`${folder}/usage.txt`));

@@ -3,13 +3,13 @@
  * Exit codes: 0 nothing was lost, 1 something was lost or the run failed, 2 wrong arguments.
  */
 import { randomInt } from "node:crypto";
-import { AnantaError } from "../../core/errors.js";
-import { FEATURE_LEVEL_FIRST } from "../../core/feature-level.js";
-import { GrantWorkload } from "../../fabric/grant-workload.js";
-import { changedOwners, doublyOwned, longestGapMs } from "../../fabric/ownership.js";
-import { exampleObjects } from "../../fabric/site.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { GrantWorkload } from "../../cli/start/grant-workload.js";
+import { changedOwners, doublyOwned, longestGapMs } from "../../cli/start/ownership.js";
+import { exampleObjects } from "../../cli/start/site.js";
 import * as methods from "../../manager/api/methods.js";
-import { mapStacksOnDemand, stackOf } from "../../runtime/stacks.js";
+import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { MixedSite, OLD } from "./mixed-site.js";
 import { planMoves } from "./moves.js";
 import { ObjectsLoad, specsOf } from "./objects-load.js";

@@ -6,15 +6,15 @@ import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { atExit, temporaryFolder } from "../../bench/measure/cleanup.js";
-import { freePortBlock } from "../../bench/measure/ports.js";
-import { ManagerApi } from "../../fabric/control/manager-api.js";
-import { EmbeddedSite } from "../../fabric/embedded-site.js";
-import { DataFolder } from "../../fabric/launcher/data-folder.js";
-import { createSiteCertificates } from "../../fabric/launcher/site-certificates.js";
-import { type childPlans, planSite, PORT_SPAN } from "../../fabric/site.js";
-import { createNodeEnv, type NodeEnv, nodeClock } from "../../runtime/node/env.js";
-import type { TlsMode } from "../../runtime/node/tls/settings.js";
+import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
+import { freePortBlock } from "../bench/measure/ports.js";
+import { ManagerApi } from "../../cli/start/control/manager-api.js";
+import { EmbeddedSite } from "../../cli/start/embedded-site.js";
+import { DataFolder } from "../../cli/start/launcher/data-folder.js";
+import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
+import { type childPlans, planSite, PORT_SPAN } from "../../cli/start/site.js";
+import { createNodeEnv, type NodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
+import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 
 /** How a process runs. The old build has no TLS. */
 export type Form = { readonly build: "old"; readonly tls: "off" } | { readonly build: "new"; readonly tls: TlsMode };

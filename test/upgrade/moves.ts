@@ -2,7 +2,7 @@
  * [pure] The order in which the processes of a site are replaced: to this build, to TLS as docs/security.md describes,
  * back to the old build in plain text, and forward again. The feature level can then be raised.
  */
-import type { Random } from "../../core/random.js";
+import type { Random } from "../../lib/core/random.js";
 import type { Form, Role } from "./mixed-site.js";
 
 /** Replacement of every process, one at a time. */

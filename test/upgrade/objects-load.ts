@@ -1,8 +1,8 @@
 /** An operator that changes objects continuously, and knows the expected content of each. */
-import { AnantaError } from "../../core/errors.js";
-import { type ApiObject, type ManagerApi } from "../../fabric/control/manager-api.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { type ApiObject, type ManagerApi } from "../../cli/start/control/manager-api.js";
 import * as methods from "../../manager/api/methods.js";
-import type { Env } from "../../runtime/env.js";
+import type { Env } from "../../lib/runtime/env.js";
 
 const OBJECTS = 12;
 const PAUSE_MS = 200;

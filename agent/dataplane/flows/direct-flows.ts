@@ -18,10 +18,10 @@
  *
  * An entry takes 41 bytes. Packets allocate nothing.
  */
-import type { IpAddress } from "../../../core/brands.js";
-import { formatWords } from "../../../packet/address-words.js";
-import type { PacketHeader } from "../../../packet/header.js";
-import type { AddressWords } from "../../../packet/ipv6.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { formatWords } from "../../../lib/packet/address-words.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
 const BY_VIP = 0;
 const UNCONFIRMED = 1;

@@ -1,5 +1,5 @@
 /**
- * Tells the MUXes which flows of datagrams a machine does not serve any more (`dataplane/stray-flows.ts`). A former
+ * Tells the MUXes which flows of datagrams a machine does not serve any more (`lib/dataplane/stray-flows.ts`). A former
  * member keeps its flows, and a client that keeps its port would otherwise stay with it for ever.
  *
  *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
@@ -8,9 +8,9 @@
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
  */
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../packet/ipv4.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { PacketSender } from "../packet-sender.js";

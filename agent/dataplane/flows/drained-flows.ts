@@ -1,5 +1,5 @@
 /** Finds the flows that end with a drain: inbound flows of endpoints whose items are marked as ended. */
-import type { HostEndpointItem } from "../../../dataplane/host-items.js";
+import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import type { HostParts } from "../host-parts.js";
 import { INBOUND } from "./nat-state.js";
 

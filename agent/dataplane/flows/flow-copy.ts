@@ -13,9 +13,9 @@
  *      flow show them again.
  * (O4) The copy is not updated before all flows of the former process have entries or are given up.
  */
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { MAPPED_WORD } from "../../../packet/header.js";
-import { PROTOCOL_ICMP, PROTOCOL_ICMPV6 } from "../../../packet/ipv4.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { MAPPED_WORD } from "../../../lib/packet/header.js";
+import { PROTOCOL_ICMP, PROTOCOL_ICMPV6 } from "../../../lib/packet/ipv4.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { NatFlow } from "./nat-flow.js";
 import { CLOSING, KEEPALIVE, type NatState, UDP_UNANSWERED } from "./nat-state.js";

@@ -15,14 +15,14 @@
  * acknowledges this data, which shows the number that it accepts. A host that knows no numbers, after a restart, sends
  * a keepalive first.
  */
-import { DROP } from "../../../dataplane/drop-reasons.js";
-import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../dataplane/event-ring.js";
-import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
-import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../../packet/tcp.js";
-import { startsTcpFlow } from "../../../packet/parse.js";
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
+import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
+import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
+import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";

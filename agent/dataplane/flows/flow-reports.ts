@@ -1,17 +1,17 @@
-/** Sends messages about flows to every MUX (`dataplane/stray-flows.ts`). */
-import type { Ipv4 } from "../../../core/brands.js";
-import { FASTPATH_ADDRESS } from "../../../dataplane/fastpath-message.js";
-import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
+/** Sends messages about flows to every MUX (`lib/dataplane/stray-flows.ts`). */
+import type { Ipv4 } from "../../../lib/core/brands.js";
+import { FASTPATH_ADDRESS } from "../../../lib/dataplane/fastpath-message.js";
+import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import {
   type FourWords,
   STRAY_FLOWS_MAX,
   STRAY_FLOWS_PORT,
   type StrayFlow,
   writeStrayFlows,
-} from "../../../dataplane/stray-flows.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { buildUdpPacket } from "../../../packet/build.js";
-import { TunnelWriter } from "../../../packet/tunnel.js";
+} from "../../../lib/dataplane/stray-flows.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { buildUdpPacket } from "../../../lib/packet/build.js";
+import { TunnelWriter } from "../../../lib/packet/tunnel.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { PacketSender } from "../packet-sender.js";

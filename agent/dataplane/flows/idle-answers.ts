@@ -3,8 +3,8 @@
  * 5961 §3). NAT entries therefore keep the last acknowledgement of each side: it is the number that this side expects
  * next.
  */
-import { WIRE_LINK } from "../../../dataplane/packet-batch.js";
-import { TCP_ACK, TCP_RST } from "../../../packet/tcp.js";
+import { WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import { TCP_ACK, TCP_RST } from "../../../lib/packet/tcp.js";
 import type { HostParts } from "../host-parts.js";
 import { buildSegment } from "../segment.js";
 import { knowsSequences } from "./tcp-track.js";

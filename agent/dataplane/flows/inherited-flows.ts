@@ -7,9 +7,9 @@
  *     its SNAT port range is in the tables, too    -> the entry owns the port
  *     the Managers' view lacks one of them         -> the flow ends
  */
-import type { InheritedFlow } from "../../../dataplane/known-flow.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import type { InheritedFlow } from "../../../lib/dataplane/known-flow.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";

@@ -3,10 +3,10 @@
  * decides the same about every client, and the machine's port belongs to one endpoint. All others stay with the
  * pipeline.
  */
-import { type HostEndpointItem, hostItemKey } from "../../../dataplane/host-items.js";
-import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../dataplane/known-flow.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
+import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";

@@ -1,5 +1,5 @@
 /**
- * Known flows: the kernel translates their packets without the pipeline (`linux/bpf/host.h`).
+ * Known flows: the kernel translates their packets without the pipeline (`lib/linux/bpf/host.h`).
  *
  *     new connection to a simple endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
@@ -13,8 +13,8 @@
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
  */
-import type { CaptureScope } from "../../../dataplane/capture/capture-scope.js";
-import { isSameAddress } from "../../../dataplane/capture/seen-packet.js";
+import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
+import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -24,11 +24,11 @@ import {
   RECORD_PACKETS,
   RECORD_VERSION,
   RECORD_WORDS,
-} from "../../../dataplane/known-flow.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import type { PacketHeader } from "../../../packet/header.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../packet/tcp.js";
+} from "../../../lib/dataplane/known-flow.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { Addresses } from "../tables/addresses.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "./direct-flows.js";

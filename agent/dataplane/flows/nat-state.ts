@@ -21,15 +21,15 @@
  *       may answer.
  *  (N3) Lingering datagrams give way when the table is three quarters full, so a flood gains no room by them.
  */
-import { AgedQueues, NO_RECORD } from "../../../dataplane/aged-queues.js";
-import { FlowHasher } from "../../../dataplane/flow-hash.js";
-import { IDLE_CLASSES_MAX, IdleClasses } from "../../../dataplane/idle-classes.js";
-import type { NatTimeouts } from "../../../dataplane/layouts.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
+import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
+import { IDLE_CLASSES_MAX, IdleClasses } from "../../../lib/dataplane/idle-classes.js";
+import type { NatTimeouts } from "../../../lib/dataplane/layouts.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
 import { FlowHistory } from "../records/flow-history.js";
 import type { NatFlow } from "./nat-flow.js";
-import { NOT_FOUND, WordIndex } from "../../../dataplane/word-index.js";
+import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
 
 // Queues of entries by state. Each has its own lifetime.
 export const HALF_OPEN = 0;

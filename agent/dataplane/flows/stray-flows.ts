@@ -1,5 +1,5 @@
 /**
- * Reports stray flows to all MUXes (`dataplane/stray-flows.ts`). These are inbound flows of this host's machines that a
+ * Reports stray flows to all MUXes (`lib/dataplane/stray-flows.ts`). These are inbound flows of this host's machines that a
  * MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
  *   - after a change of the tables at once, after 1 s and after 4 more: a message may be lost, or a MUX may still be
@@ -8,8 +8,8 @@
  *
  * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).
  */
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
 import type { PacketSender } from "../packet-sender.js";
 import type { SecondChance } from "../second-chance.js";

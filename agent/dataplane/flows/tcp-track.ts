@@ -28,8 +28,8 @@ import {
   TCP_SEQUENCE,
   TCP_SYN,
   TCP_WINDOW,
-} from "../../../packet/tcp.js";
-import { hasTcpData } from "../../../packet/parse.js";
+} from "../../../lib/packet/tcp.js";
+import { hasTcpData } from "../../../lib/packet/parse.js";
 import { REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE, type NatState } from "./nat-state.js";

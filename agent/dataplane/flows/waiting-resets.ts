@@ -1,5 +1,5 @@
 /** Resets that arise outside the packet path. They leave with the next ticks, as many at a time as fit. */
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 
 /** Where the host puts packets of its own. */
 export type Outbox = Pick<PacketBatch, "append">;

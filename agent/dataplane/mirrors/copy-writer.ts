@@ -5,10 +5,10 @@
  *
  * A copy that does not fit the network leaves in IP fragments, which the target's kernel joins.
  */
-import { type PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
-import { isIpv4Words } from "../../../packet/address-words.js";
-import { checksum, foldSum, sumWords } from "../../../packet/checksum.js";
-import { OUTER_TTL } from "../../../packet/ip-in-ip.js";
+import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import { isIpv4Words } from "../../../lib/packet/address-words.js";
+import { checksum, foldSum, sumWords } from "../../../lib/packet/checksum.js";
+import { OUTER_TTL } from "../../../lib/packet/ip-in-ip.js";
 import {
   FLAG_MORE_FRAGMENTS,
   IPV4_CHECKSUM,
@@ -20,7 +20,7 @@ import {
   IPV4_TOTAL_LENGTH,
   IPV4_TTL,
   PROTOCOL_UDP,
-} from "../../../packet/ipv4.js";
+} from "../../../lib/packet/ipv4.js";
 import {
   FRAGMENT_HEADER_BYTES,
   IPV6_DESTINATION,
@@ -30,10 +30,10 @@ import {
   IPV6_PAYLOAD_LENGTH,
   IPV6_SOURCE,
   NEXT_FRAGMENT,
-} from "../../../packet/ipv6.js";
-import { overheadBytes, type TunnelFormat, TunnelWriter } from "../../../packet/tunnel.js";
-import { UDP_CHECKSUM } from "../../../packet/udp.js";
-import { VXLAN_PACKET_AT, type VxlanFrame, writeVxlan } from "../../../packet/vxlan.js";
+} from "../../../lib/packet/ipv6.js";
+import { overheadBytes, type TunnelFormat, TunnelWriter } from "../../../lib/packet/tunnel.js";
+import { UDP_CHECKSUM } from "../../../lib/packet/udp.js";
+import { VXLAN_PACKET_AT, type VxlanFrame, writeVxlan } from "../../../lib/packet/vxlan.js";
 
 /** Longest packet that fits a datagram, whose length has 16 bits. */
 const LONGEST_BYTES = 65_535 - IPV6_HEADER_BYTES - VXLAN_PACKET_AT;

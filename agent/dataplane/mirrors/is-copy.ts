@@ -1,12 +1,12 @@
 /** Recognizes copies of mirrored packets, which are never copied again. */
-import type { IpAddress } from "../../../core/brands.js";
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { addressWords } from "../../../packet/address-words.js";
-import { NO_FAULT } from "../../../packet/fault.js";
-import { createPacketHeader, PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { isLaterFragment, parseIpHeader } from "../../../packet/parse.js";
-import { parseUdpPorts } from "../../../packet/udp.js";
-import { VXLAN_PORT } from "../../../packet/vxlan.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
+import { NO_FAULT } from "../../../lib/packet/fault.js";
+import { createPacketHeader, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { isLaterFragment, parseIpHeader } from "../../../lib/packet/parse.js";
+import { parseUdpPorts } from "../../../lib/packet/udp.js";
+import { VXLAN_PORT } from "../../../lib/packet/vxlan.js";
 import { PROBE_SOURCES } from "../reserved.js";
 
 const words = (address: IpAddress): Int32Array => addressWords(address)!; // both are addresses

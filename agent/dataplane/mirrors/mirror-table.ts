@@ -1,9 +1,9 @@
 /** Rows of the tables about mirror sessions: machines of this host that are mirrored, and machines that get copies. */
-import type { DipId } from "../../../core/brands.js";
-import type { HostMirrorItem, HostMirrorSourceItem } from "../../../dataplane/host-items.js";
-import { addressWords } from "../../../packet/address-words.js";
-import type { PacketHeader } from "../../../packet/header.js";
-import type { AddressWords } from "../../../packet/ipv6.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { HostMirrorItem, HostMirrorSourceItem } from "../../../lib/dataplane/host-items.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
 export class MirrorTable {
   readonly #mirrored = new Map<DipId, HostMirrorItem>();

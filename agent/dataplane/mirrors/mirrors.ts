@@ -10,12 +10,12 @@
  * (O3) A session ends at `until`, whether a Manager can be reached or not.
  * (O4) Copies are never copied again, whatever sessions the tables have.
  */
-import type { DipId, IpAddress } from "../../../core/brands.js";
-import { parseUtcTime } from "../../../core/utc-time.js";
-import type { HostDipItem, HostMirrorItem } from "../../../dataplane/host-items.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { addressWords, isIpv4Words } from "../../../packet/address-words.js";
-import type { TunnelFormat } from "../../../packet/tunnel.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { parseUtcTime } from "../../../lib/core/utc-time.js";
+import type { HostDipItem, HostMirrorItem } from "../../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { addressWords, isIpv4Words } from "../../../lib/packet/address-words.js";
+import type { TunnelFormat } from "../../../lib/packet/tunnel.js";
 import { CopyWriter } from "./copy-writer.js";
 import { COPY_SOURCES, isCopy } from "./is-copy.js";
 import type { MirrorTable } from "./mirror-table.js";

@@ -3,9 +3,9 @@
  * or nothing takes their port. They have a ring of their own, so that a port scan does not replace records of
  * connections.
  */
-import { DROP, DROP_REASONS, type DropReason } from "../../../dataplane/drop-reasons.js";
-import { mixWords } from "../../../dataplane/flow-hash.js";
-import type { PacketHeader } from "../../../packet/header.js";
+import { DROP, DROP_REASONS, type DropReason } from "../../../lib/dataplane/drop-reasons.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
 import { addToDropped, isSameDropped, RECORD_WORDS, writeDropped } from "./flow-record.js";
 
 const RECORDS = 4_096;

@@ -1,5 +1,5 @@
 /** Reasons for the end of a flow. */
-import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import {
   CLOSING,
   HALF_OPEN,

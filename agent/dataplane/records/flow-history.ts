@@ -6,9 +6,9 @@
  * the remote, side 1 the machine of this host. Times are ms modulo 2^32. Most are kept as the time since the first
  * packet plus 1; 0 means that it has not happened.
  */
-import type { PacketHeader } from "../../../packet/header.js";
-import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
-import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../packet/tcp.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 
 export const REMOTE = 0;
 export const MACHINE = 1;

@@ -2,12 +2,12 @@
  * Record of one flow, open or ended, as an answer to "what happened to my connection?". Records have a fixed length and
  * hold whole addresses, so that they can be written to disk and read by the next process.
  */
-import type { DipId, IpAddress, VipId } from "../../../core/brands.js";
-import { DROP_REASONS } from "../../../dataplane/drop-reasons.js";
-import { formatWords } from "../../../packet/address-words.js";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
-import { MAPPED_WORD, type PacketHeader } from "../../../packet/header.js";
-import { PROTOCOL_TCP } from "../../../packet/ipv4.js";
+import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
+import { DROP_REASONS } from "../../../lib/dataplane/drop-reasons.js";
+import { formatWords } from "../../../lib/packet/address-words.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
+import { MAPPED_WORD, type PacketHeader } from "../../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { HostCounters } from "../counters.js";
 import { END_DROPPED, FLOW_ENDS, type FlowEnd, isClosedBySide, isFailure } from "./flow-ends.js";

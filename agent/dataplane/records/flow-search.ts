@@ -1,7 +1,7 @@
 /** Finds open and ended flows for operators. A search compares all of them, which takes a few ms. */
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { addressWords } from "../../../packet/address-words.js";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { isAborted } from "../flows/tcp-track.js";
 import type { DroppedFlows } from "./dropped-flows.js";
 import type { EndedFlows } from "./ended-flows.js";

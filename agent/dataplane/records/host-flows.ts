@@ -1,7 +1,7 @@
 /** Flows of a host for operators, who can look them up, list them, and end them with resets to both ends. */
-import type { FlowFilter, FlowRecord, Flows } from "../../../dataplane/contract.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
+import type { FlowFilter, FlowRecord, Flows } from "../../../lib/dataplane/contract.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { findEntry, natRecord } from "../explain.js";
 import type { HostParts } from "../host-parts.js";
 

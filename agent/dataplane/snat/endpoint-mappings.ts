@@ -8,9 +8,9 @@
  *
  *  (E1) A mapping counts as one use of a port in `snat-ports.ts`, without destination, however many flows share it.
  */
-import { RecordTable } from "../../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { NatFlow } from "../flows/nat-flow.js";
 import type { SnatPorts } from "./snat-ports.js";
 

@@ -4,13 +4,13 @@
  * machine gets an error (`answers.ts`). Of a TCP flow only the SYN waits, because the machine repeats it. Datagrams are
  * not repeated, so up to `DATAGRAMS_MAX` of a flow wait.
  */
-import { AgedQueues, NO_RECORD } from "../../../dataplane/aged-queues.js";
-import { mixWords } from "../../../dataplane/flow-hash.js";
-import { HELD_PACKET_BYTES, type HostLayout } from "../../../dataplane/layouts.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { NOT_FOUND, WordIndex } from "../../../dataplane/word-index.js";
+import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { HELD_PACKET_BYTES, type HostLayout } from "../../../lib/dataplane/layouts.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
 import type { Addresses } from "../tables/addresses.js";
-import { PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostPacket } from "../host-packet.js";
 
 /** Longest time that a VIP may set, in s. Each whole second has its own queue. */

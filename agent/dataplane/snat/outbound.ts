@@ -9,14 +9,14 @@
  * The identifier of a ping takes the place of a port (RFC 5508 §3). It comes from the UDP ranges of the DIP, so that
  * MUXes need no table of their own for the reply.
  */
-import type { DipId } from "../../../core/brands.js";
-import { DROP } from "../../../dataplane/drop-reasons.js";
-import { EVENT_HOLD, EVENT_SNAT_MISS } from "../../../dataplane/event-ring.js";
-import { mixWords } from "../../../dataplane/flow-hash.js";
-import type { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { hasPorts, parseIpHeader, parsePorts } from "../../../packet/parse.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import { EVENT_HOLD, EVENT_SNAT_MISS } from "../../../lib/dataplane/event-ring.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { hasPorts, parseIpHeader, parsePorts } from "../../../lib/packet/parse.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import { answerUnreachable } from "../answers.js";
 import type { FlowLife } from "../flows/flow-life.js";

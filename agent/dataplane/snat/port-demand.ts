@@ -3,8 +3,8 @@
  * `outbound`, a DIP may own many ports of a VIP that no longer serves it. These ports keep their open flows, and are
  * released once they are idle.
  */
-import type { PortProtocol } from "../../../dataplane/mux-items.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
+import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
 import type { HostTables } from "../tables/tables.js";

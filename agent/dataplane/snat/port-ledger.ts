@@ -2,8 +2,8 @@
  * SNAT ports by destination: the number of a DIP's ports that are in use or on hold for it, and the time until the next
  * one is free. Ports are exhausted per destination, so this table shows the cause.
  */
-import type { DipId, IpAddress } from "../../../core/brands.js";
-import { RANGE_PORTS } from "../../../dataplane/layouts.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { NatState } from "../flows/nat-state.js";
 import type { SnatPorts } from "./snat-ports.js";
 import type { HostTables } from "../tables/tables.js";

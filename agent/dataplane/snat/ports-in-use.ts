@@ -2,7 +2,7 @@
  * Number of SNAT ports with a live flow, and of ports that are only on hold, for each DIP and VIP. A port serves
  * several destinations, so ports are counted, not flows. The walk over 131,072 flows takes about 1 ms.
  */
-import { RANGE_PORTS } from "../../../dataplane/layouts.js";
+import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { NatState } from "../flows/nat-state.js";
 import type { PortUse, SnatPorts } from "./snat-ports.js";
 

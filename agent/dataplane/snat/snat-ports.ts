@@ -21,13 +21,13 @@
  *  (S4) After a search without result, a destination is not searched again until a flow towards it ends, a range
  *       becomes usable, or `FULL_MS` have passed. A machine that opens connections in vain then costs one look-up each.
  */
-import type { DipId, IpAddress, VipId } from "../../../core/brands.js";
-import type { Random } from "../../../core/random.js";
-import { RANGE_PORTS, RANGE_SHIFT } from "../../../dataplane/layouts.js";
-import type { PortProtocol } from "../../../dataplane/mux-items.js";
-import { PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { RecordTable } from "../../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
+import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
+import type { Random } from "../../../lib/core/random.js";
+import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
+import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
+import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { NewFlowRate } from "./new-flow-rate.js";

@@ -2,7 +2,7 @@
  * Finds DIPs that cannot open connections to the outside, because their first packets get no SNAT port or because they
  * own none.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import type { SnatDemand } from "./port-demand.js";
 
 /** Time in ms without a failed connection after which a DIP is no longer reported. */

@@ -13,13 +13,13 @@
  *  (A2) A number that is kept means the same address until it is released as often as it was kept.
  *  (A3) IPv6 addresses are found by a keyed hash, so that senders cannot make them collide.
  */
-import type { IpAddress, Ipv4 } from "../../../core/brands.js";
-import { formatIpv4 } from "../../../core/address.js";
-import { FlowHasher } from "../../../dataplane/flow-hash.js";
-import { NOT_FOUND, WordIndex } from "../../../dataplane/word-index.js";
-import { addressWords, formatWords, isIpv4Words } from "../../../packet/address-words.js";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
-import { MAPPED_WORD, type PacketHeader } from "../../../packet/header.js";
+import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
+import { formatIpv4 } from "../../../lib/core/address.js";
+import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
+import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
+import { addressWords, formatWords, isIpv4Words } from "../../../lib/packet/address-words.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
+import { MAPPED_WORD, type PacketHeader } from "../../../lib/packet/header.js";
 
 /** Packet with the words and the numbers of its inner addresses. */
 interface AddressedPacket {
@@ -68,7 +68,7 @@ export class Addresses {
     return (number - 1) * 4;
   }
 
-  /** Copy of the address as four words, see `packet/header.ts`. */
+  /** Copy of the address as four words, see `lib/packet/header.ts`. */
   wordsOf(number: number): Int32Array {
     if (!isIpv6Number(number)) return Int32Array.of(0, 0, MAPPED_WORD, number);
     const at = this.wordsAt(number);

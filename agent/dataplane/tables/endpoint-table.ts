@@ -2,14 +2,14 @@
  * Endpoints of this host: (VIP, protocol, port, DIP) -> DIP port. The reverse look-up finds the endpoint of a machine's
  * packet from (DIP, protocol, DIP port) that has no NAT entry.
  */
-import type { VipId } from "../../../core/brands.js";
-import type { HostEndpointItem } from "../../../dataplane/host-items.js";
+import type { VipId } from "../../../lib/core/brands.js";
+import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 import type { NatState } from "../flows/nat-state.js";
-import { RecordTable } from "../../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../packet/ipv4.js";
-import { hasPorts } from "../../../packet/parse.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { hasPorts } from "../../../lib/packet/parse.js";
 
 const NO_GROUPS: readonly string[] = [];
 

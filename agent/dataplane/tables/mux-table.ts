@@ -1,8 +1,8 @@
 /** MUXes that may send packets to this host. */
-import type { IpAddress } from "../../../core/brands.js";
-import type { HostMuxItem } from "../../../dataplane/host-items.js";
-import { RecordTable } from "../../../dataplane/record-table.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { HostMuxItem } from "../../../lib/dataplane/host-items.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { Addresses } from "./addresses.js";
 
 export class MuxTable {

@@ -1,6 +1,6 @@
 /** VIPs by which the flows of each DIP may leave the site. */
-import type { VipId } from "../../../core/brands.js";
-import type { HostOutboundItem } from "../../../dataplane/host-items.js";
+import type { VipId } from "../../../lib/core/brands.js";
+import type { HostOutboundItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 
 export interface OutboundVip {

@@ -2,8 +2,8 @@
  * Short list of IPv4 and IPv6 prefixes: the destinations that need no source NAT. It is searched once per new outbound
  * flow.
  */
-import { parseIpv4 } from "../../../core/address.js";
-import { addressWords } from "../../../packet/address-words.js";
+import { parseIpv4 } from "../../../lib/core/address.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 
 interface Prefix {

@@ -10,7 +10,7 @@
  *      flows that the machine starts.
  * (G2) A named group that is not known (yet) denies all flows, so that nothing passes because rules arrive late.
  */
-import type { HostGroupItem, SecurityRuleItem } from "../../../dataplane/host-items.js";
+import type { HostGroupItem, SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 import { isInPrefix, parsePrefix } from "./prefix-list.js";
 

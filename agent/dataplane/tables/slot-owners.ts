@@ -12,13 +12,13 @@
  *
  * Tables are built between packets, a few per tick. If a packet needs a table earlier, it is built at once.
  */
-import type { DipId, PoolId } from "../../../core/brands.js";
-import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../dataplane/host-items.js";
-import type { HostLayout } from "../../../dataplane/layouts.js";
-import { buildMaglevTable, maglevMember, maglevSize, type MaglevTable } from "../../../dataplane/maglev.js";
-import { RecordTable } from "../../../dataplane/record-table.js";
-import { TokenBucket } from "../../../dataplane/token-bucket.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
+import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../lib/dataplane/host-items.js";
+import type { HostLayout } from "../../../lib/dataplane/layouts.js";
+import { buildMaglevTable, maglevMember, maglevSize, type MaglevTable } from "../../../lib/dataplane/maglev.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
 
 /** Maximum number of owners of one slot, and thus of hosts that a segment without state visits. */

@@ -6,11 +6,11 @@
  * changes end flows at once: a DIP that leaves the host, a port range that is no longer owned, and the end of a drain.
  * `onGone` is called before they take effect.
  */
-import { assertNever } from "../../../core/assert.js";
-import type { DipId, LogIndex } from "../../../core/brands.js";
-import { RecordTable } from "../../../dataplane/record-table.js";
-import type { ApplyResult, TableDelta, Tables } from "../../../dataplane/contract.js";
-import { FlowHasher, mixWords } from "../../../dataplane/flow-hash.js";
+import { assertNever } from "../../../lib/core/assert.js";
+import type { DipId, LogIndex } from "../../../lib/core/brands.js";
+import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import type { ApplyResult, TableDelta, Tables } from "../../../lib/dataplane/contract.js";
+import { FlowHasher, mixWords } from "../../../lib/dataplane/flow-hash.js";
 import {
   hostItemKey,
   type HostChange,
@@ -19,10 +19,10 @@ import {
   type HostItem,
   type HostProbeItem,
   regionGroup,
-} from "../../../dataplane/host-items.js";
-import type { HostLayout } from "../../../dataplane/layouts.js";
-import { ProjectionStore, type PlanStep } from "../../../dataplane/projection-store.js";
-import { NOT_FOUND, WordIndex } from "../../../dataplane/word-index.js";
+} from "../../../lib/dataplane/host-items.js";
+import type { HostLayout } from "../../../lib/dataplane/layouts.js";
+import { ProjectionStore, type PlanStep } from "../../../lib/dataplane/projection-store.js";
+import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";

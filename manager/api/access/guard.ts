@@ -2,9 +2,9 @@
  * Enforces `RIGHTS` on all calls to this replica, before any service sees them. Callers without an identity
  * (connections in plain text) may do everything, as in release 0.1.0; with the setting `tls: required` there are none.
  */
-import { assert } from "../../../core/assert.js";
-import { AnantaError } from "../../../core/errors.js";
-import type { Identity } from "../../../core/identity.js";
+import { assert } from "../../../lib/core/assert.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Identity } from "../../../lib/core/identity.js";
 import {
   bidi,
   serverStream,
@@ -13,7 +13,7 @@ import {
   type Handler,
   type MessageStream,
   type Network,
-} from "../../../runtime/env.js";
+} from "../../../lib/runtime/env.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { OWN_ANSWERS } from "./own-answers.js";
 import { OWN_REQUESTS, type Caller } from "./own-requests.js";

@@ -7,8 +7,8 @@
  *
  * Answers that have parts of several tenants are limited in `own-answers.ts`.
  */
-import { parseIpAddress } from "../../../core/address.js";
-import type { Identity } from "../../../core/identity.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import type { Identity } from "../../../lib/core/identity.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";

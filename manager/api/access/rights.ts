@@ -2,8 +2,8 @@
  * [pure] What each identity may do: one row for each gRPC method that a Manager serves. docs/security.md shows the same
  * table. `guard.ts` enforces it, and `own-requests.ts` says what "own" means for a method.
  */
-import { AnantaError } from "../../../core/errors.js";
-import { ROLES, identityPath, type Identity, type Role } from "../../../core/identity.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { ROLES, identityPath, type Identity, type Role } from "../../../lib/core/identity.js";
 
 /**
  * `all`: without limits. `own`: only under its own name, or only for its own tenant. `dry run`: only the check of a

@@ -2,7 +2,7 @@
  * Asks MUXes and hosts about captures. Each has streams to two replicas only, so the other replicas are asked for those
  * that have none here.
  */
-import type { HostId } from "../../../core/brands.js";
+import type { HostId } from "../../../lib/core/brands.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { MuxStreams } from "../../projection/mux-streams.js";

@@ -5,8 +5,8 @@
  *   VIP    every MUX, and the hosts of its pools, by address
  *   host   the host captures everything; every MUX by the outer destinations of its machines
  */
-import { parseIpAddress } from "../../../core/address.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool } from "../../state/vip-map.js";

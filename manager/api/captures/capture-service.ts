@@ -2,10 +2,10 @@
  * `ananta capture`: starts and stops captures on MUXes and hosts, and returns their packets. Nothing is written to the
  * log but who did it. MUXes and hosts keep the packets, and end each capture by themselves.
  */
-import { AnantaError, type ErrorCode } from "../../../core/errors.js";
-import { parseFilter } from "../../../packet/filter/parse-filter.js";
+import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
+import { parseFilter } from "../../../lib/packet/filter/parse-filter.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { CallContext } from "../../../runtime/env.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { actorOf, recordAction } from "../audit.js";

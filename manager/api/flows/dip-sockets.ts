@@ -1,6 +1,6 @@
 /** `ananta dip sockets`: the listening sockets of a machine, and the ports that rules lead to. */
-import { parseIpAddress } from "../../../core/address.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { ReplicaView } from "../../replica-view.js";

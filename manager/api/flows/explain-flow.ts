@@ -3,9 +3,9 @@
  * decision. The MUXes report whether the flow is in their table, which may override the hash while a pool changes. A
  * MUX has streams to only two replicas, so MUXes without a stream here are asked through the other replicas.
  */
-import { parseIpAddress } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { MuxStreams } from "../../projection/mux-streams.js";
 import { checkProtocol } from "../../projection/range-wire.js";

@@ -3,9 +3,9 @@
  * streams on which they follow the Managers. A host has streams to only two replicas, so the other replicas are asked
  * as well. Nothing is written to the log.
  */
-import { parseIpAddress } from "../../../core/address.js";
-import type { HostId, IpAddress } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import type { HostId, IpAddress } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { ReplicaView } from "../../replica-view.js";

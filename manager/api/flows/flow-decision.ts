@@ -3,20 +3,20 @@
  * configuration. It uses the replicated state, and the same hash and table as every MUX. The order of look-up is: exact
  * rule, inbound NAT, SNAT range, all-port rule.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import {
   DISTRIBUTION_FIVE_TUPLE,
   type Distribution,
   FlowHasher,
   distributionPorts,
   distributionProtocol,
-} from "../../../dataplane/flow-hash.js";
-import { buildMaglevTable, maglevMember, maglevSize } from "../../../dataplane/maglev.js";
-import type { MuxItem, MuxPoolItem, MuxRuleItem } from "../../../dataplane/mux-items.js";
-import { servingMembers } from "../../../dataplane/serving-members.js";
-import { addressWords } from "../../../packet/address-words.js";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
-import { createPacketHeader } from "../../../packet/header.js";
+} from "../../../lib/dataplane/flow-hash.js";
+import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
+import type { MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
 import type { AnyStoredObject, VipRule } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { type VipObject, isPool, isVip, protocolsOf } from "../../state/vip-map.js";

@@ -4,10 +4,10 @@
  * affected. MUXes and hosts have streams to only two replicas, so the other replicas are asked as well. A second
  * request to the same host finds nothing left.
  */
-import { parseIpAddress } from "../../../core/address.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import type { CallContext } from "../../../runtime/env.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
 import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { MuxStreams } from "../../projection/mux-streams.js";
 import type { ReplicaView } from "../../replica-view.js";

@@ -1,5 +1,5 @@
 /** [pure] Ports of machines that rules and inbound NAT lead to, from the newest configuration. */
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool, isVip, type PoolObject, protocolNumber, protocolsOf, type VipObject } from "../../state/vip-map.js";
 

@@ -2,9 +2,9 @@
  * Encodes commands and results for the streams between replicas: a command as in the log, one at a time, and a result
  * as JSON.
  */
-import { AnantaError } from "../../../core/errors.js";
-import type { LogIndex } from "../../../core/brands.js";
-import { utf8 } from "../../../core/utf8.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { utf8 } from "../../../lib/core/utf8.js";
 import { decodeBatch, encodeBatch } from "../../state/commands/command-codec.js";
 import { commandFormatOf, type SubmittedCommand } from "../../state/commands/commands.js";
 import type { CommandResult } from "../../state/commands/results.js";

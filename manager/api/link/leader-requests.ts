@@ -14,8 +14,8 @@
  * (I3) After an attempt with an unknown outcome only an answer from the log is final.
  * (I4) A new leader gets all other requests before those for SNAT ports.
  */
-import { AnantaError } from "../../../core/errors.js";
-import type { Clock, Timer } from "../../../runtime/env.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Clock, Timer } from "../../../lib/runtime/env.js";
 import { Executor } from "../../seda/executor.js";
 import { Stage, type StageEvent } from "../../seda/stage.js";
 import type { StageReading } from "../../stages/pipeline.js";

@@ -3,7 +3,7 @@
  *
  * (I1) This replica leads only once everything that earlier leaders committed is applied here.
  */
-import type { HostId, NodeId, Term } from "../../../core/brands.js";
+import type { HostId, NodeId, Term } from "../../../lib/core/brands.js";
 import type { Leader } from "../../leader.js";
 import type { Acknowledgements } from "../../projection/acknowledgements.js";
 import type { RaftStatus } from "../../raft/index.js";

@@ -1,5 +1,5 @@
 /** This replica as the leader. It accepts any number of requests, because the queues of its stages are limited. */
-import type { HostId, LogIndex } from "../../../core/brands.js";
+import type { HostId, LogIndex } from "../../../lib/core/brands.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { HostsReport } from "../../stages/host-watch.js";
 import type { OverloadReport } from "../../stages/isolation.js";

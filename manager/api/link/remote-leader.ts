@@ -2,11 +2,11 @@
  * Another replica as the leader. Requests and reports go to it over one stream (proto/ananta/v1/replica.proto), answers
  * and muxSafeIndex return. The stream leads to the replica that Raft names as leader, and is reopened while it leads.
  */
-import type { HostId, LogIndex, NodeId, Term } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import { Patience } from "../../../core/patience.js";
+import type { HostId, LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { Patience } from "../../../lib/core/patience.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { Channel, MessageStream, Timer } from "../../../runtime/env.js";
+import type { Channel, MessageStream, Timer } from "../../../lib/runtime/env.js";
 import { type Acknowledgements, muxKey } from "../../projection/acknowledgements.js";
 import { ownIdentity } from "../../projection/identity.js";
 import { hostsToWire } from "../../projection/hosts-wire.js";

@@ -5,7 +5,7 @@
  * A client knows the fields up to the feature level that it names in its request, and those of the level of any field
  * that it sends.
  */
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { ObjectSpec } from "../../state/objects.js";
 import { readSpec } from "../../state/spec-readers.js";

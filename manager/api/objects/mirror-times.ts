@@ -2,7 +2,7 @@
  * Checks the end of mirror sessions against the clock of this replica. The replicated state reads no clock, so the
  * check runs for each request.
  */
-import { parseUtcTime } from "../../../core/utc-time.js";
+import { parseUtcTime } from "../../../lib/core/utc-time.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isMirrorSession } from "../../state/vip-map.js";

@@ -3,7 +3,7 @@
  * makes it `PAGE_BYTES` long. The next one begins behind that object's (tenant, name), even if the object no longer
  * exists.
  */
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { byText } from "../../state/order.js";
 import type { AnyStoredObject, ObjectRef } from "../../state/objects.js";

@@ -1,6 +1,6 @@
 /** Problems that a replica finds in the objects of a request before it submits them, each with its place. */
-import { AnantaError, type ErrorCode } from "../../../core/errors.js";
-import { levelMessage } from "../../../core/feature-level.js";
+import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
+import { levelMessage } from "../../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import { readSpec } from "../../state/spec-readers.js";
 

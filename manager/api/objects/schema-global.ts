@@ -1,6 +1,6 @@
 /** Schema of the spec of a GlobalEndpoint; see `schema`. */
 import { z } from "zod";
-import { parseIpAddress, unusableAddress } from "../../../core/address.js";
+import { parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { canonicalName } from "../../dns/dns-name.js";
 import type { GlobalEndpointSpec } from "../../state/regions/global-endpoint.js";
 import { show } from "./schema-messages.js";

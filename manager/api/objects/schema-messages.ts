@@ -3,7 +3,7 @@
  * callers with a file can add line and column.
  */
 
-import { nearest } from "../../../core/nearest.js";
+import { nearest } from "../../../lib/core/nearest.js";
 
 export interface Problem {
   /** Path within the document: "spec.rules[0].port"; "" is the document itself. */

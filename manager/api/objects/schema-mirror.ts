@@ -1,8 +1,8 @@
 /** Schema of the spec of a MirrorSession; see `schema`. */
 import { z } from "zod";
-import { familyOf } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
-import { parseUtcTime } from "../../../core/utc-time.js";
+import { familyOf } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { parseUtcTime } from "../../../lib/core/utc-time.js";
 import type { MirrorSessionSpec } from "../../state/mirrors/mirror-session.js";
 import { show } from "./schema-messages.js";
 import { always, error, integer, ipAddress, isMapping, mapping } from "./schema-values.js";

@@ -1,6 +1,6 @@
 /** Schema of the spec of a BackendPool; see `schema`. */
 import { z } from "zod";
-import type { IpAddress, Port } from "../../../core/brands.js";
+import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import type { BackendPoolSpec } from "../../state/objects.js";
 import { show } from "./schema-messages.js";
 import {

@@ -1,6 +1,6 @@
 /** Converts the findings of a schema about a parsed document to problems, with their place in the document. */
 import type { z } from "zod";
-import { nearest } from "../../../core/nearest.js";
+import { nearest } from "../../../lib/core/nearest.js";
 import { fieldNames } from "./schema-fields.js";
 import { formatPath, unknownField, type Problem } from "./schema-messages.js";
 import { isMapping } from "./schema-values.js";

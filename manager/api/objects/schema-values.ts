@@ -10,9 +10,9 @@ import {
   parseIpv4,
   parseIpv6,
   unusableAddress,
-} from "../../../core/address.js";
-import { formatPrefix, parsePrefix } from "../../../core/prefix.js";
-import { nearest } from "../../../core/nearest.js";
+} from "../../../lib/core/address.js";
+import { formatPrefix, parsePrefix } from "../../../lib/core/prefix.js";
+import { nearest } from "../../../lib/core/nearest.js";
 import { parsePorts } from "../../state/snat/port-text.js";
 import { show } from "./schema-messages.js";
 

@@ -1,6 +1,6 @@
 /** Schema of the spec of a Vip; see `schema`. */
 import { z } from "zod";
-import type { IpAddress, Port } from "../../../core/brands.js";
+import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import type { VipSpec } from "../../state/objects.js";
 import { VIP_FIELDS } from "../../state/vip-fields.js";
 import { show } from "./schema-messages.js";

@@ -11,7 +11,7 @@
  * (S2) All problems of a document are reported together.
  * (S3) Rules that depend on other objects (does the pool exist?) are checked by `state/apply`.
  */
-import { nearest } from "../../../core/nearest.js";
+import { nearest } from "../../../lib/core/nearest.js";
 import { z } from "zod";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { ObjectKind, ObjectSpec } from "../../state/objects.js";

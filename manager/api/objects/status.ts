@@ -2,8 +2,8 @@
  * Status of objects, separate from their spec: phase, conditions with reasons, members, ports. It is computed for each
  * read from the state and from the index that the MUXes have in force, and never stored.
  */
-import type { IpAddress } from "../../../core/brands.js";
-import { servingMembers } from "../../../dataplane/serving-members.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { isSilentText, silentText } from "../../stages/host-watch.js";
 import type { ApplyObject } from "../../state/commands/commands.js";

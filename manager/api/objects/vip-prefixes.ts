@@ -2,7 +2,7 @@
  * Checks the addresses of VIPs against the Managers' setting `vipPrefixes`. A VIP is announced to routers, and one with
  * a wrong address would attract traffic of other services. The check runs for each request and reports like all others.
  */
-import { parsePrefix, prefixContains } from "../../../core/prefix.js";
+import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";

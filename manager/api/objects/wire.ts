@@ -6,7 +6,7 @@
  * A message is first converted into a document and validated as one, so that gRPC clients get the same error messages
  * as users of YAML. In a message, 0 and "" mean "left out". In a document such fields are absent.
  */
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { type ananta } from "../../../proto/gen/wire.js";
 import type { ApplyObject } from "../../state/commands/commands.js";
 import type { ObjectKind, ObjectSpec, VipRule } from "../../state/objects.js";

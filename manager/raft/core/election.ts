@@ -18,8 +18,8 @@
  * (E7) A replica that may have been set back may lack entries that it acknowledged. Until it has caught up, its vote
  * counts only if all voters grant theirs: the winner then has every entry that any of them has.
  */
-import { assert } from "../../../core/assert.js";
-import type { NodeId, Term } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { NodeId, Term } from "../../../lib/core/brands.js";
 import { startRound } from "./heartbeat.js";
 import type { PreVoteRequest, PreVoteResponse, TimeoutNow, VoteRequest, VoteResponse } from "./messages.js";
 import { isVoter, membersOf } from "./membership.js";

@@ -7,8 +7,8 @@
  * (F4) A leader whose log differs in a committed entry was elected by replicas that had lost it. One with another entry
  * of the same index and term was elected by replicas that had forgotten their vote. In both cases this replica stops.
  */
-import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { leaderHeard } from "./election.js";
 import { noteQuorumAge } from "./heartbeat.js";
 import { sameMembership } from "./membership.js";

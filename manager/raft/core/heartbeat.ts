@@ -9,7 +9,7 @@
  *
  * (H1) The time of a round is when it was sent, not when it was answered.
  */
-import type { NodeId } from "../../../core/brands.js";
+import type { NodeId } from "../../../lib/core/brands.js";
 import type { Heartbeat, HeartbeatResponse } from "./messages.js";
 import { silenceEnded } from "./adaptive-timeout.js";
 import type { Progress } from "./progress.js";

@@ -4,7 +4,7 @@
  *
  * (I5) `bytes` is the sum over the ring; `count` never exceeds the capacity.
  */
-import { assert } from "../../../core/assert.js";
+import { assert } from "../../../lib/core/assert.js";
 
 export class Inflights {
   readonly #capacity: number;

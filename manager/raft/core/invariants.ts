@@ -3,7 +3,7 @@
  * violation stops the process before the state can be stored or sent. Checks that need the old and the new value are in
  * the code that makes the change.
  */
-import { assert } from "../../../core/assert.js";
+import { assert } from "../../../lib/core/assert.js";
 import { hardStateSettled, type State } from "./state.js";
 
 export function checkInvariants(s: State): void {

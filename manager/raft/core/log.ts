@@ -12,8 +12,8 @@
  * (I3) base <= applied <= commit <= last, and stable <= handed <= last; commit and applied never decrease.
  * (I4) Committed entries are never replaced (State Machine Safety).
  */
-import { assert } from "../../../core/assert.js";
-import type { LogIndex, Term } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { LogIndex, Term } from "../../../lib/core/brands.js";
 import { entryBytes, type Entry } from "./types.js";
 
 const asIndex = (value: number): LogIndex => value as LogIndex;

@@ -2,8 +2,8 @@
  * Encoding of a membership for log entries, snapshots and messages. It is JSON, because it is small, rare, and useful
  * to read in a damaged folder. Keys have a fixed order, so that equal memberships have equal bytes.
  */
-import { nodeId, type NodeId } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import { nodeId, type NodeId } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { Member, Membership } from "./types.js";
 
 const VERSION = 1;

@@ -5,8 +5,8 @@
  * (K1) The first element is committed or belongs to the founders. On a leader at most one element after it is
  * uncommitted.
  */
-import { assert } from "../../../core/assert.js";
-import type { LogIndex } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { Entry, Membership } from "./types.js";
 
 interface Held {

@@ -11,8 +11,8 @@
  * (M1) Only learners become voters: a new voter without the log would reduce availability.
  * (M2) The id of a removed replica is never used again.
  */
-import { assert, assertNever } from "../../../core/assert.js";
-import type { NodeId } from "../../../core/brands.js";
+import { assert, assertNever } from "../../../lib/core/assert.js";
+import type { NodeId } from "../../../lib/core/brands.js";
 import type { Member, Membership } from "./types.js";
 
 /** Maximum number of voters, also for the founders. More voters make every commit slower and hardly improve safety. */

@@ -12,7 +12,7 @@
  * | timeout-now         | leader -> chosen successor | (it starts an election) |
  * | read-request        | follower -> leader   | read-response      |
  */
-import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import type { Entry, ReadId, SnapshotMeta } from "./types.js";
 
 interface Common {

@@ -13,8 +13,8 @@
  * (I6) matchIndex < nextIndex. matchIndex never decreases, except to 0 when the peer restarts (it may have lost its
  * disk).
  */
-import { assert } from "../../../core/assert.js";
-import type { LogIndex, NodeId } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import { Inflights } from "./inflights.js";
 
 const asIndex = (value: number): LogIndex => value as LogIndex;

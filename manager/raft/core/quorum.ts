@@ -4,7 +4,7 @@
  *
  * (I2) Any two quorums of one membership share a voter. A quorum of a joint membership has a majority of each half.
  */
-import type { NodeId } from "../../../core/brands.js";
+import type { NodeId } from "../../../lib/core/brands.js";
 import type { Membership } from "./types.js";
 
 export type VoteOutcome = "won" | "lost" | "pending";

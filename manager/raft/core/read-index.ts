@@ -11,7 +11,7 @@
  * committed, never once a successor was told to start an election, and only by ticks that include pauses of the
  * process.
  */
-import type { LogIndex, NodeId } from "../../../core/brands.js";
+import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import type { ReadRequest, ReadResponse } from "./messages.js";
 import { note, send, type LeaderRole, type PendingRead, type State } from "./state.js";
 import type { ReadId } from "./types.js";

@@ -10,7 +10,7 @@
  * message of a term that is not yet on disk. The transport accepts only `SendNow`, and only the core converts
  * `SendAfterDurable` into it.
  */
-import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import type { Message } from "./messages.js";
 import type { Entry, HardState, SnapshotMeta } from "./types.js";
 

@@ -15,7 +15,7 @@
  * (V4) A change that the currently responding voters could not commit is refused, so that a typing error does not cost
  * the quorum.
  */
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import { becomeFollower } from "./election.js";
 import { changedMembership, isJoint, isMember, leftJoint, membersOf, type MembershipChange } from "./membership.js";
 import { encodeMembership } from "./membership-codec.js";

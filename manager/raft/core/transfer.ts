@@ -3,7 +3,7 @@
  * and tells it to start an election at once. After an election timeout the transfer is cancelled, and the old leader
  * continues.
  */
-import type { NodeId } from "../../../core/brands.js";
+import type { NodeId } from "../../../lib/core/brands.js";
 import type { Progress } from "./progress.js";
 import { diskIsStalled, note, send, type LeaderRole, type State } from "./state.js";
 

@@ -2,8 +2,8 @@
  * Types of the consensus core: entries, hard state, membership, snapshot metadata, timing (Raft Figure 2). They do not
  * depend on disks, sockets or clocks.
  */
-import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
-import type { Random } from "../../../core/random.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
+import type { Random } from "../../../lib/core/random.js";
 
 /** One log entry. An empty payload is a new leader's no-op (Raft §8). The payload must not be changed. */
 export interface Entry {

@@ -1,7 +1,7 @@
 /**
  * Small records of the store, one of each kind, as sealed JSON (records.ts). Blocks and chunks are defined elsewhere.
  */
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { ChunkSet } from "./keys.js";
 import type { StoredSnapshot } from "./storage.js";
 

@@ -8,9 +8,9 @@
  * Each is a pair of slots (slot-pair.ts): term and vote at 0 and 4096, the mark at 8192 and 12288. The file has its
  * full length from the beginning, so that a full disk does not prevent a write.
  */
-import { assert } from "../../../core/assert.js";
-import type { LogIndex, NodeId, Term } from "../../../core/brands.js";
-import type { Disk, DiskFile } from "../../../runtime/env.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
+import type { Disk, DiskFile } from "../../../lib/runtime/env.js";
 import type { HardState } from "../core/types.js";
 import { getUint64, setUint64 } from "../entry-block.js";
 import { SLOT_DISTANCE_BYTES, SlotPair, type Generation, type SlotLayout } from "./slot-pair.js";

@@ -16,10 +16,10 @@
  * detected. If it loses the batch within that time, together with a crash of the process, it is not. Writing the mark
  * with every batch would prevent this, but add a second fsync to every commit.
  */
-import type { LogIndex } from "../../../core/brands.js";
-import { assert } from "../../../core/assert.js";
-import { AnantaError } from "../../../core/errors.js";
-import type { Clock, Disk, Store, Timer } from "../../../runtime/env.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Clock, Disk, Store, Timer } from "../../../lib/runtime/env.js";
 import type { Entry, HardState, SnapshotMeta } from "../core/types.js";
 import { chunkSetOf, storedSnapshotOf, type Meta, type SnapshotRecord, type Tail } from "./facts.js";
 import { HardStateFile, type StoredHardState } from "./hard-state-file.js";

@@ -5,9 +5,9 @@
  * snapshot, the log begins there and nothing is lost. This happens when the disk has undone a compaction. Any error
  * after the snapshot is damage.
  */
-import type { LogIndex } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import type { Store } from "../../../runtime/env.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Store } from "../../../lib/runtime/env.js";
 import type { Entry } from "../core/types.js";
 import type { Tail } from "./facts.js";
 import { blockKey, blockKeyIndex, BLOCK_RANGE } from "./keys.js";

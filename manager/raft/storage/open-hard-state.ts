@@ -5,7 +5,7 @@
  * when both are durable. A difference of one write is therefore an interrupted write. They are made equal before
  * anything else, because two interrupted writes in a row would look like a loss.
  */
-import type { Term } from "../../../core/brands.js";
+import type { Term } from "../../../lib/core/brands.js";
 import type { HardStateFile, StoredHardState } from "./hard-state-file.js";
 
 export interface JudgedHardState {

@@ -15,9 +15,9 @@
  *
  * (O1) Truncated blocks are deleted and the damage is recorded, durably, before the folder is used in any other way.
  */
-import type { LogIndex, Term } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import type { Store } from "../../../runtime/env.js";
+import type { LogIndex, Term } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Store } from "../../../lib/runtime/env.js";
 import type { VotingRight } from "../core/types.js";
 import { STORAGE_FORMAT, chunkSetOf, storedSnapshotOf, type Meta, type SnapshotRecord, type Tail } from "./facts.js";
 import type { HardStateFile, StoredHardState } from "./hard-state-file.js";

@@ -9,8 +9,8 @@
  * version of one, breaks the chain at the next block.
  */
 import { crc32 } from "node:zlib";
-import { AnantaError } from "../../../core/errors.js";
-import type { LogIndex } from "../../../core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { Entry } from "../core/types.js";
 import { decodeEntryBlock, encodeEntryBlock, getUint64, setUint64 } from "../entry-block.js";
 

@@ -11,10 +11,10 @@
  * (F3) If interrupted before step 3, the folder has term and vote and a log without its first record. Such a replica
  * does not vote.
  */
-import type { NodeId } from "../../../core/brands.js";
-import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../core/cluster-epoch.js";
-import { AnantaError } from "../../../core/errors.js";
-import type { Disk } from "../../../runtime/env.js";
+import type { NodeId } from "../../../lib/core/brands.js";
+import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Disk } from "../../../lib/runtime/env.js";
 import { membersOf, simpleMembership, VOTERS_MAX } from "../core/membership.js";
 import type { Member, Membership } from "../core/types.js";
 import type { SnapshotFile } from "../snapshot-file.js";

@@ -9,8 +9,8 @@
  * was never sent to another replica, so the other slot is valid.
  */
 import { crc32 } from "node:zlib";
-import { assert } from "../../../core/assert.js";
-import type { DiskFile } from "../../../runtime/env.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { DiskFile } from "../../../lib/runtime/env.js";
 import { getUint64, setUint64 } from "../entry-block.js";
 
 export interface Generation {

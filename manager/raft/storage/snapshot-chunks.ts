@@ -1,6 +1,6 @@
 /** Chunks of snapshots in the store: writing, reading, verifying the digest, and deleting. */
-import { AnantaError } from "../../../core/errors.js";
-import type { Store } from "../../../runtime/env.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Store } from "../../../lib/runtime/env.js";
 import { SnapshotDigest } from "../snapshot-digest.js";
 import { chunkSetOf, type SnapshotRecord } from "./facts.js";
 import { CHUNK_RANGE, chunkKey, chunkRangeOf, type ChunkSet } from "./keys.js";

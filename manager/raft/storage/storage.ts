@@ -11,7 +11,7 @@
  * The core also keeps the log after the newest compaction in memory. snapshots.ts limits it: a snapshot is taken after
  * `snapshotEveryEntries` entries or 64 MiB, and at most `trailingEntries` or 32 MiB of the entries it covers are kept.
  */
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { Entry, HardState, SnapshotMeta, VotingRight } from "../core/types.js";
 
 /** Maximum bytes of one chunk: well below gRPC's limit of 4 MiB, and large compared with a chunk's fixed costs. */

@@ -1,5 +1,5 @@
 /** Error message for a failed write. It names a cause on which an operator can act, above all a full disk. */
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 
 const NO_SPACE = /ENOSPC|no space left/i;
 

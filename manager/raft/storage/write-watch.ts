@@ -5,8 +5,8 @@
  * (H1) The time is counted in event-loop turns one second apart, not by the clock. After a pause of the process itself
  * (SIGSTOP, a suspended machine) the completion is already waiting, and the disk is not at fault.
  */
-import { AnantaError } from "../../../core/errors.js";
-import type { Clock, Timer } from "../../../runtime/env.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Clock, Timer } from "../../../lib/runtime/env.js";
 
 /**
  * Time limit in ms for one write: far longer than a disk under load needs (etcd warns at 1 s), and short enough for

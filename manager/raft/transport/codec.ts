@@ -6,10 +6,10 @@
  * (C3) Both ends check numbers: terms and indexes are safe integers, node ids have 16 bits.
  */
 import { crc32 } from "node:zlib";
-import { assertNever } from "../../../core/assert.js";
-import { logIndex, term, type NodeId } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import { given } from "../../../core/present.js";
+import { assertNever } from "../../../lib/core/assert.js";
+import { logIndex, term, type NodeId } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { given } from "../../../lib/core/present.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decodeMembership, encodeMembership } from "../core/membership-codec.js";
 import type { ReadId, SnapshotMeta } from "../core/types.js";

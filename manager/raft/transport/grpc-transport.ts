@@ -15,14 +15,14 @@
  * (G1) Messages are accepted only after a Hello with the right cluster, epoch and addressee from a replica that was not
  * removed.
  */
-import type { NodeId } from "../../../core/brands.js";
-import { nodeId } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
-import type { Random } from "../../../core/random.js";
-import { hex } from "../../../core/hex.js";
+import type { NodeId } from "../../../lib/core/brands.js";
+import { nodeId } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import type { Random } from "../../../lib/core/random.js";
+import { hex } from "../../../lib/core/hex.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import { bidi, type Env, type Log, type MessageStream, type Server, type Timer } from "../../../runtime/env.js";
+import { bidi, type Env, type Log, type MessageStream, type Server, type Timer } from "../../../lib/runtime/env.js";
 import type { SendNow } from "../core/ready.js";
 import { encodeMessage, messageFromWire } from "./codec.js";
 import { METHODS, type RaftFrame, type WireWelcome } from "./methods.js";

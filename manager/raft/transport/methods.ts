@@ -2,9 +2,9 @@
  * The two streams of `ananta.raft.v1.RaftTransport` as methods of the environment's network. Outgoing frames are
  * already encoded (once for all peers), incoming ones are decoded.
  */
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import type { Codec, Method } from "../../../runtime/env.js";
+import type { Codec, Method } from "../../../lib/runtime/env.js";
 import type { WireFrame } from "./codec.js";
 import type { Lane } from "./transport.js";
 

@@ -19,10 +19,10 @@
  * (P6) One attempt that got no welcome in time stays open beside the next ones, and the first welcome wins. A slow name
  * server or a distant peer needs a long attempt, and the end of an interruption is found soonest by short ones.
  */
-import type { Random } from "../../../core/random.js";
-import { AnantaError } from "../../../core/errors.js";
-import { BACKOFF, backoffMs } from "../../../core/retry.js";
-import type { Channel, Clock, MessageStream, Timer } from "../../../runtime/env.js";
+import type { Random } from "../../../lib/core/random.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { BACKOFF, backoffMs } from "../../../lib/core/retry.js";
+import type { Channel, Clock, MessageStream, Timer } from "../../../lib/runtime/env.js";
 import { METHODS, type RaftFrame, type WireWelcome } from "./methods.js";
 import type { Lane } from "./transport.js";
 

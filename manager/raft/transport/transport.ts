@@ -7,7 +7,7 @@
  * (T2) Elections, heartbeats and reads never wait behind appends and snapshots (two lanes).
  * (T3) A message of a peer's earlier process is not delivered after its next process was announced.
  */
-import type { NodeId, Term } from "../../../core/brands.js";
+import type { NodeId, Term } from "../../../lib/core/brands.js";
 import type { Message } from "../core/messages.js";
 import type { SendNow } from "../core/ready.js";
 import type { StoredSnapshot } from "../storage/storage.js";
@@ -82,7 +82,7 @@ export interface RaftTransport {
   /** Starts the transport. `folder` is the identity of this node's data folder; empty for a founder. */
   start(listener: TransportListener, folder: string): Promise<void>;
   setMembers(members: TransportMembers): void;
-  /** Feature level that the build of each connected peer supports (core/feature-level.ts). */
+  /** Feature level that the build of each connected peer supports (lib/core/feature-level.ts). */
   featureLevels(): ReadonlyMap<NodeId, number>;
   /** Disconnects peers whose build supports only a lower level. */
   requireFeatureLevel(level: number): void;

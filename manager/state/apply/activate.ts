@@ -9,7 +9,7 @@
  *
  * Waiting objects stay pending, so that activating up to the newest prepared entry completes all of them.
  */
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { ActivateCommand } from "../commands/commands.js";
 import { removeObject, storeObject } from "../configuration.js";
 import { settleDrains } from "./drains.js";

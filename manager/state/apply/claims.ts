@@ -1,5 +1,5 @@
 /** Creates, fulfils and removes claims to a VIP's ports (see `snat/claims`). */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import type { Claim, PortSpace } from "../snat/port-space.js";
 import { type ClaimContext, lapseClaims, makeClaim, serveClaim } from "../snat/claims.js";
 import type { State } from "../state.js";

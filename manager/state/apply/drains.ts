@@ -1,5 +1,5 @@
 /** Starts and ends drains of pool members with the pool's `drainTimeoutSeconds`; see `drain-table`. */
-import type { DipId, LogIndex, PoolId } from "../../../core/brands.js";
+import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import type { Drain } from "../drain-table.js";
 import type { BackendPoolSpec, PoolMember } from "../objects.js";
 import type { State } from "../state.js";

@@ -3,7 +3,7 @@
  * keeps only the latest of those that they leave. A name that comes back gets a new id, so that no request of its
  * former process can be taken for one of the new.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import { FORGETTING_LEVEL, type RemoveHostCommand, type RemoveMuxCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Host } from "../hosts-and-muxes.js";

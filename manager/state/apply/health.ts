@@ -1,5 +1,5 @@
 /** Records the health of members and hosts: results of probes, and hosts that no longer answer. */
-import type { PoolId } from "../../../core/brands.js";
+import type { PoolId } from "../../../lib/core/brands.js";
 import type { ExpireHostsCommand, RenewHostsCommand, ReportHealthCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Host } from "../hosts-and-muxes.js";

@@ -3,7 +3,7 @@
  * enters the log, and `--dry-run` makes it. The log itself does not: replicas of older builds would decide otherwise.
  * Only requests that add endpoints to a full host are refused.
  */
-import type { HostId, IpAddress } from "../../../core/brands.js";
+import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import type { ApplyObject } from "../commands/commands.js";
 import type { Drain } from "../drain-table.js";
 import type { BackendPoolSpec, VipSpec } from "../objects.js";

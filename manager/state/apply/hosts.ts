@@ -11,9 +11,9 @@
  *      From feature level 6 on, a DIP that the host no longer runs loses its ranges even if they are declared.
  *   4. Declared ranges that its DIPs do not own are refused: the agent must stop using them at once.
  */
-import { familyOf } from "../../../core/address.js";
-import type { DipId, HostId, IpAddress } from "../../../core/brands.js";
-import { given } from "../../../core/present.js";
+import { familyOf } from "../../../lib/core/address.js";
+import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
+import { given } from "../../../lib/core/present.js";
 import {
   FORGETTING_LEVEL,
   type HeldRange,

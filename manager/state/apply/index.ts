@@ -1,5 +1,5 @@
 /** Applies one command. It first looks for a stored answer, then calls the function for the command's kind. */
-import { assertNever } from "../../../core/assert.js";
+import { assertNever } from "../../../lib/core/assert.js";
 import type { Command, SubmittedCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import { activate } from "./activate.js";

@@ -1,5 +1,5 @@
 /**
- * Maximum numbers of objects in a site: the sizes of the tables of MUXes and Host Agents (dataplane/layouts; a test
+ * Maximum numbers of objects in a site: the sizes of the tables of MUXes and Host Agents (lib/dataplane/layouts; a test
  * compares them). They are checked before an object is stored, because a full table would block all later changes at
  * its receiver. Rules have their own limit, which MUXes declare (`object-checks`).
  */

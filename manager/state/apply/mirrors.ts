@@ -1,5 +1,5 @@
 /** Checks what MirrorSessions need of machines, and of each other. */
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { type ObjectRef, objectKey } from "../objects.js";
 import type { MirrorSessionSpec } from "../mirrors/mirror-session.js";
 import { type CheckedObject, displayName, type ObjectRequest } from "./object-request.js";

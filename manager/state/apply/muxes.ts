@@ -1,7 +1,7 @@
 /** Registers MUXes that join, leave or are lost. */
-import { given } from "../../../core/present.js";
-import { familyOf } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
+import { given } from "../../../lib/core/present.js";
+import { familyOf } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import {
   type JoinMuxCommand,
   type LeaveMuxCommand,

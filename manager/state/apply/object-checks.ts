@@ -13,7 +13,7 @@
  * (R8) A DNS name belongs to one GlobalEndpoint.
  * (R9) A mirror session stays inside its tenant, and no machine is both mirrored and a target.
  */
-import { assertNever } from "../../../core/assert.js";
+import { assertNever } from "../../../lib/core/assert.js";
 import type { ApplyObject } from "../commands/commands.js";
 import type { ObjectSpec } from "../objects.js";
 import type { State } from "../state.js";

@@ -1,6 +1,6 @@
 /** Objects of one request, indexed by name and address, together with the stored ones, for the checks. */
-import type { IpAddress } from "../../../core/brands.js";
-import type { ErrorCode } from "../../../core/errors.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { ErrorCode } from "../../../lib/core/errors.js";
 import type { ApplyObject } from "../commands/commands.js";
 import { isEqual } from "../equal.js";
 import { type AnyStoredObject, type ObjectRef, objectKey } from "../objects.js";

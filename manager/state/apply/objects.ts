@@ -1,5 +1,5 @@
 /** Stores operators' objects, all or none. MUXes use them after `activate`. */
-import type { LogIndex, PoolId, VipId } from "../../../core/brands.js";
+import type { LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { ApplyObject, ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
 import { storeObject } from "../configuration.js";
 import { isEqual } from "../equal.js";

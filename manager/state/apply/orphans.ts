@@ -3,7 +3,7 @@
  * orphaned: they are unused, and their quarantine begins. In an epoch that is not settled the hello overrides the
  * restored state; see `cluster-epoch`.
  */
-import type { DipId, IpAddress } from "../../../core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import type { HeldRange, RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import { END_RANGE, type SnatProtocol } from "../snat/port-ranges.js";

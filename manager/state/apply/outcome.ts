@@ -2,8 +2,8 @@
  * Context and result types of the command functions in this folder. They check everything before they change anything,
  * so that a refused command has no effect.
  */
-import type { LogIndex } from "../../../core/brands.js";
-import type { ErrorCode, ErrorFacts } from "../../../core/errors.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
 import type { CommandResult, CommandValue } from "../commands/results.js";
 import type { State } from "../state.js";
 

@@ -1,6 +1,6 @@
 /** Validates a BackendPool; see `object-checks`. */
-import { type AddressFamily, familyOf } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
+import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { type BackendPoolSpec, type PoolMember, objectKey } from "../objects.js";
 import { isPool } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";

@@ -2,7 +2,7 @@
  * Collects all problems of a request for objects, so that an operator can correct them in one step. The error code is
  * that of the first problem.
  */
-import type { ErrorCode } from "../../../core/errors.js";
+import type { ErrorCode } from "../../../lib/core/errors.js";
 import { type ApplyContext, type Refusal, refuse } from "./outcome.js";
 
 export interface Problem {

@@ -2,8 +2,8 @@
  * Grants and releases SNAT ports. This is the hot path of the state machine: `allocateSnat` is a few look-ups and one
  * search in a bitmap.
  */
-import { assert } from "../../../core/assert.js";
-import type { DipId, HostId } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { DipId, HostId } from "../../../lib/core/brands.js";
 import type { AllocateSnatCommand, RangeBlock, ReleaseSnatCommand } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { OutboundVip } from "../snat/outbound-index.js";

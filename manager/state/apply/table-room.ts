@@ -2,7 +2,7 @@
  * Checks whether the MUXes' tables have room for more ranges of a tenant (see `snat/tenant-ranges`), and builds the
  * error if not.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { PortSpace } from "../snat/port-space.js";
 import type { CommandResult } from "../commands/results.js";

@@ -2,7 +2,7 @@
  * Validates tenants and security groups, and checks other objects against the limits of their tenant; see
  * `object-checks`.
  */
-import { parsePrefix, prefixContains } from "../../../core/prefix.js";
+import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import { type SecurityGroupSpec, type TenantSpec, objectKey } from "../objects.js";
 import { isPool, isVip, ruleRows } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, isInteger } from "./object-request.js";

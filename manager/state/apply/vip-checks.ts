@@ -1,5 +1,5 @@
 /** Validates a VIP; see `object-checks`. */
-import { familyOf } from "../../../core/address.js";
+import { familyOf } from "../../../lib/core/address.js";
 import type { DipRecord } from "../dip-table.js";
 import { type ObjectRef, type VipSpec, objectKey } from "../objects.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE } from "../snat/port-ranges.js";

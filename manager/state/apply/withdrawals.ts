@@ -1,5 +1,5 @@
 /** Withdraws VIPs from the routers for some time, and restores them. */
-import type { VipId } from "../../../core/brands.js";
+import type { VipId } from "../../../lib/core/brands.js";
 import type { RestoreVipCommand, WithdrawVipCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import type { State } from "../state.js";

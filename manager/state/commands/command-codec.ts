@@ -3,12 +3,12 @@
  * Commands are arrays with fields by position, because the log mostly carries thousands of SNAT grants, and names would
  * be half the bytes. Decoding returns plain objects with all fields, validated for type and range, in a fixed order.
  */
-import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../core/brands.js";
-import { assert } from "../../../core/assert.js";
-import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../core/cluster-epoch.js";
-import { AnantaError } from "../../../core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../core/feature-level.js";
-import { utf8 } from "../../../core/utf8.js";
+import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../lib/core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../lib/core/feature-level.js";
+import { utf8 } from "../../../lib/core/utf8.js";
 import { address, count, integer, label, list, malformed, protocol, text, tuple } from "./command-fields.js";
 import {
   ACTOR_LEVEL,

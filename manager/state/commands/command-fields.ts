@@ -3,9 +3,9 @@
  * INVALID_ARGUMENT with the name of the field. They are fast enough for every log entry. `apply` checks everything that
  * depends on the state.
  */
-import { parseIpAddress } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 
 export function malformed(what: string): never {
   throw new AnantaError("INVALID_ARGUMENT", `malformed command batch: ${what}`);

@@ -2,7 +2,7 @@
  * Commands in the log. One log entry is one `CommandBatch`: the commands that a stage took together, and all external
  * facts that applying them needs, so that `apply` reads no clock and does no I/O.
  */
-import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId } from "../../../core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId } from "../../../lib/core/brands.js";
 import type { ObjectRef, ObjectSpec } from "../objects.js";
 import type { EndpointResult } from "../regions/endpoint-health.js";
 

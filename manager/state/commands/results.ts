@@ -1,8 +1,8 @@
 /** Results of applied commands, and the changes of the projections. */
-import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../core/brands.js";
-import type { ErrorCode, ErrorFacts } from "../../../core/errors.js";
-import type { HostChange } from "../../../dataplane/host-items.js";
-import type { MuxChange } from "../../../dataplane/mux-items.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
+import type { HostChange } from "../../../lib/dataplane/host-items.js";
+import type { MuxChange } from "../../../lib/dataplane/mux-items.js";
 import type { RangeBlock } from "./commands.js";
 import type { ObjectRef } from "../objects.js";
 import type { EndedOwnership } from "../snat/allocator.js";

@@ -2,7 +2,7 @@
  * Mirror sessions: the host of a machine sends copies of all its packets to another machine of the same tenant
  * (docs/decisions/0037-mirror-in-vxlan.md).
  */
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 
 /** First feature level with mirror sessions. */
 export const MIRROR_SESSION_LEVEL = 5;

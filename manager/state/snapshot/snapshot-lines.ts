@@ -2,7 +2,7 @@
  * Types of the lines of a snapshot. Each line is a JSON array whose first element is its kind. `snapshot-writer` and
  * `snapshot-reader` are checked against these types.
  */
-import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId } from "../../../core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { BackendPoolSpec, NatPort, SecurityGroupSpec, TenantSpec, VipSpec } from "../objects.js";
 import type { MirrorSessionSpec } from "../mirrors/mirror-session.js";
 import type { GlobalEndpointSpec } from "../regions/global-endpoint.js";

@@ -3,10 +3,10 @@
  * so that their assertions hold again. Derived data that a snapshot leaves out (indexes, counts, projections) is
  * computed again.
  */
-import { assert } from "../../../core/assert.js";
-import type { Port } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { Port } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { storeObject } from "../configuration.js";
 import {
   type EndLine,

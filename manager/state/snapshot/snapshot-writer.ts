@@ -6,8 +6,8 @@
  *
  * Derived data is not written: indexes, bitmaps, counts, excluded ranges, projections.
  */
-import type { LogIndex } from "../../../core/brands.js";
-import { FEATURE_LEVEL_FIRST } from "../../../core/feature-level.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { FEATURE_LEVEL_FIRST } from "../../../lib/core/feature-level.js";
 import type { Reading } from "./before-images.js";
 import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";

@@ -2,7 +2,7 @@
  * Converts lines of text into byte chunks of limited size, and back. Chunks may end anywhere, also inside a line or a
  * character.
  */
-import { assert } from "../../../core/assert.js";
+import { assert } from "../../../lib/core/assert.js";
 
 /** Maximum size of a snapshot chunk in the consensus module: 1 MiB. */
 export const CHUNK_BYTES_MAX = 1 << 20;

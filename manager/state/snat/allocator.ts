@@ -11,7 +11,7 @@
  * quarantine.
  * (I4) Counts match the states of the ranges.
  */
-import type { DipId, IpAddress, LogIndex } from "../../../core/brands.js";
+import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { BeforeImages } from "../snapshot/before-images.js";
 import type { RangeBlock } from "../commands/commands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";

@@ -19,7 +19,7 @@
  * Ranges are never taken away: a host returns ranges without flows, of its own choice. All decisions depend only on the
  * state.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import type { Claim, PortSpace } from "./port-space.js";
 import type { Recalls } from "./recalls.js";
 import { SCARCE_BELOW } from "./share.js";

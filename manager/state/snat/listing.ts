@@ -1,6 +1,6 @@
 /** Listings and sums of SNAT ranges for display. Not for the hot path. */
-import { assert } from "../../../core/assert.js";
-import type { DipId, IpAddress, LogIndex } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
 import { RANGES_PER_SPACE, SNAT_PROTOCOLS } from "./port-ranges.js";
 import type { Dip } from "../objects.js";

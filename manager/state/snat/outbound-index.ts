@@ -3,7 +3,7 @@
  * Every allocation needs this, while the configuration seldom changes. Results are therefore cached until the next
  * change of a pool or of such a VIP.
  */
-import type { DipId, IpAddress, VipId } from "../../../core/brands.js";
+import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { VipOutbound } from "../objects.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";

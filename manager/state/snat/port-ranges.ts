@@ -2,7 +2,7 @@
  * Numbering of SNAT port ranges. A range is 8 contiguous, aligned ports, identified by `port >> 3`. Ports below 1024
  * are never granted, so ranges run from 128 to 8191: 8,064 per VIP address and protocol.
  */
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { RangeBlock } from "../commands/commands.js";
 
 /** Ports in a range, as in the paper. MUX entries and the wire format depend on it. */

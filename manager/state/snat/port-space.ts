@@ -12,8 +12,8 @@
  * A bitmap of the free ranges is searched one word (32 ranges) at a time. The search continues where the last grant
  * ended (next fit), so that recently freed ranges are granted last. A space is created when it is first needed.
  */
-import { assert } from "../../../core/assert.js";
-import type { DipId, IpAddress, LogIndex } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { BeforeImages } from "../snapshot/before-images.js";
 import { END_RANGE, FIRST_RANGE, RANGES_PER_SPACE, type SnatProtocol } from "./port-ranges.js";
 import {

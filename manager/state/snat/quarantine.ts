@@ -3,7 +3,7 @@
  * have passed *and* every live MUX has acknowledged the entry that released them. Both cluster time and log index only
  * grow, so the queue is first in, first out for both conditions: if its head cannot end, nothing behind it can.
  */
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { PortSpace, Quarantine } from "./port-space.js";
 
 /**

@@ -3,7 +3,7 @@
  * the first range that is not free. Most spaces use only a few ranges near their cursor, and a site has thousands of
  * spaces, which would need 100 KiB each at full size.
  */
-import type { DipId, LogIndex } from "../../../core/brands.js";
+import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { END_RANGE } from "./port-ranges.js";
 
 /** States of a range. */

@@ -12,7 +12,7 @@
  * A rule waits until its range has left quarantine (`item-sources`). A DIP that waits for its fair share gets a retry
  * time (`claims`).
  */
-import type { DipId, IpAddress } from "../../../core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { byAddress, byNumber } from "../order.js";
 import type { SnatProtocol } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";

@@ -1,5 +1,5 @@
 /** Lists the DIPs that may own or own SNAT ports: one row per DIP at a VIP and protocol, in pages. For display. */
-import type { DipId, IpAddress } from "../../../core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import type { DipRecord } from "../dip-table.js";
 import { byAddress } from "../order.js";
 import { SNAT_PROTOCOLS } from "./port-ranges.js";

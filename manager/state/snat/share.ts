@@ -11,7 +11,7 @@
  * Owned ranges are never taken away for this. The result depends only on the state, so that every replica computes the
  * same.
  */
-import type { DipId } from "../../../core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import { RANGES_PER_SPACE } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
 

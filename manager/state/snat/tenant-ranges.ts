@@ -14,8 +14,8 @@
  * when a tenant releases ranges, takes more than its share, or the configuration or the table changes. It is derived
  * from the state and is not in snapshots.
  */
-import { assert } from "../../../core/assert.js";
-import type { IpAddress } from "../../../core/brands.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 
 /** Fraction of the table below which sharing begins. Of 262,144 ranges, 16,384 are kept for tenants that have few. */
 const SCARCE_SHARE = 1 / 16;

@@ -2,7 +2,7 @@
  * Number of endpoints of each host once all changes are activated: one for each rule and inbound NAT port, and each
  * machine of the host that it leads to. Kept up to date with the views, because counting takes a pass over millions.
  */
-import type { DipId, HostId } from "../../../core/brands.js";
+import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import type { VipSpec } from "../objects.js";
 import { protocolsOf } from "../vip-map.js";

@@ -1,8 +1,8 @@
 /**
  * Derives the items about a single DIP in its host's view. As in `item-sources.ts`, they come from `spec` and `active`.
  */
-import type { IpAddress, PoolId, Port, VipId } from "../../../core/brands.js";
-import type { HostItem, HostRecallItem } from "../../../dataplane/host-items.js";
+import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
+import type { HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../dip-table.js";
 import type { HealthProbe, VipOutbound, VipSpec } from "../objects.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";

@@ -9,9 +9,9 @@
  * (H2) The changes of a pool are relative to the rows that hosts had when changes were last taken. Several changes in
  * between are merged.
  */
-import type { HostId, PoolId } from "../../../core/brands.js";
-import { type Digest, EMPTY_DIGEST, xorDigests } from "../../../dataplane/digest.js";
-import { type HostChange, type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
+import type { HostId, PoolId } from "../../../lib/core/brands.js";
+import { type Digest, EMPTY_DIGEST, xorDigests } from "../../../lib/dataplane/digest.js";
+import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { View } from "./view.js";
 
 interface PoolRows {

@@ -2,8 +2,8 @@
  * Upper bound of the encoded length of an item, used to limit messages. Pools and tables have up to 655 members, and a
  * security group has up to 256 rules with ports, so the number of items alone says little about the length.
  */
-import type { HostItem } from "../../../dataplane/host-items.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 
 /** Tag and value of a number: 32 bits need five bytes, a log index at most eight. */
 const NUMBER_BYTES = 9;

@@ -3,12 +3,12 @@
  * MUX rows come from `active` alone. Host rows come from `spec` and `active`, so that agents know everything that MUXes
  * may use now or after the next activation.
  */
-import type { IpAddress, PoolId } from "../../../core/brands.js";
-import { hostPrefix } from "../../../core/prefix.js";
-import { given } from "../../../core/present.js";
-import { tenantTag } from "../../../dataplane/digest.js";
-import { DISTRIBUTION_CLIENT, DISTRIBUTION_CLIENT_PROTOCOL } from "../../../dataplane/flow-hash.js";
-import { type HostItem, regionGroup } from "../../../dataplane/host-items.js";
+import type { IpAddress, PoolId } from "../../../lib/core/brands.js";
+import { hostPrefix } from "../../../lib/core/prefix.js";
+import { given } from "../../../lib/core/present.js";
+import { tenantTag } from "../../../lib/dataplane/digest.js";
+import { DISTRIBUTION_CLIENT, DISTRIBUTION_CLIENT_PROTOCOL } from "../../../lib/dataplane/flow-hash.js";
+import { type HostItem, regionGroup } from "../../../lib/dataplane/host-items.js";
 import {
   MEMBER_DOWN,
   MEMBER_DRAINING,
@@ -17,8 +17,8 @@ import {
   type MuxItem,
   type MuxPoolItem,
   type MuxPoolMember,
-} from "../../../dataplane/mux-items.js";
-import { servingMembers } from "../../../dataplane/serving-members.js";
+} from "../../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";

@@ -3,8 +3,8 @@
  * of the DIP: a site with 100,000 DIPs has millions of endpoints, but only some thousand different ones. They are
  * stored once, for all members, and become items of a DIP when they are read.
  */
-import type { DipId } from "../../../core/brands.js";
-import type { HostEndpointItem, HostItem, HostOutboundItem, HostProbeItem } from "../../../dataplane/host-items.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { HostEndpointItem, HostItem, HostOutboundItem, HostProbeItem } from "../../../lib/dataplane/host-items.js";
 import type { BackendPoolSpec, VipSpec } from "../objects.js";
 import type { PackedItems } from "./item-group.js";
 

@@ -1,6 +1,6 @@
 /** Rows of host views about mirror sessions. */
-import type { DipId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { VipMap } from "../vip-map.js";
 

@@ -8,12 +8,12 @@
  * activated. It is in a host's view when it is in the MUX view and the host runs the DIP. Ownership does not depend on
  * either: if a VIP returns with the same address, its ranges return to the views.
  */
-import { fastpathHostKey } from "../../../dataplane/fastpath-message.js";
-import { assert } from "../../../core/assert.js";
-import type { DipId, HostId, IpAddress, LogIndex, PoolId, VipId } from "../../../core/brands.js";
-import { type Digest, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../dataplane/digest.js";
-import { type HostChange, type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
-import { type MuxItem, muxItemKey } from "../../../dataplane/mux-items.js";
+import { fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
+import { assert } from "../../../lib/core/assert.js";
+import type { DipId, HostId, IpAddress, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
+import { type Digest, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
+import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import type { BeforeImages } from "../snapshot/before-images.js";
 import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";

@@ -1,7 +1,7 @@
 /** Owned port ranges as items of the MUX view and of a host's view. */
-import type { DipId, VipId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import type { DipId, VipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import type { PortSpace } from "../snat/port-space.js";
 
 export function rangeItems(vipId: VipId, space: PortSpace): readonly MuxItem[] {

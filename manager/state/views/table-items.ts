@@ -1,7 +1,7 @@
 /** Rows of host views about a pool's current and former Maglev tables: pure functions of stored objects. */
-import type { DipId } from "../../../core/brands.js";
-import type { HostItem, HostRuleItem } from "../../../dataplane/host-items.js";
-import { servingMembers } from "../../../dataplane/serving-members.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
+import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { DISTRIBUTIONS, type ItemSources, poolItem } from "./item-sources.js";
 import type { MemberSet, TableReadings } from "../table-history.js";
 import { byNumber } from "../order.js";

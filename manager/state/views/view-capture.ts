@@ -2,10 +2,10 @@
  * A complete view at one log index, returned in parts while later entries change the original. Reading it also computes
  * its digest. Call `end` also if the rest is not needed.
  */
-import { type Digest, EMPTY_DIGEST, digestOf, formatDigest, xorDigests } from "../../../dataplane/digest.js";
-import type { LogIndex } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import { type Digest, EMPTY_DIGEST, digestOf, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { itemBytes } from "./item-bytes.js";
 
 /** Maximum encoded bytes of one part: a few milliseconds of work here, and some more at the receiver. */

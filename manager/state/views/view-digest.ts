@@ -9,9 +9,9 @@
  *
  * During a pass over a captured view, later steps are collected separately and added to its result.
  */
-import { type Digest, EMPTY_DIGEST, digestOf, digestOfRange, xorDigests } from "../../../dataplane/digest.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import { type Digest, EMPTY_DIGEST, digestOf, digestOfRange, xorDigests } from "../../../lib/dataplane/digest.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 
 /** Number of waiting steps that are hashed together: about 2 ms of work. */
 const WAITING_MAX = 4_096;

@@ -12,10 +12,10 @@
  * (B4) If the router reads nothing for the send hold time, the kernel closes the connection.
  * (B5) The router cannot make this end send much: its requests for all routes are served once in `REFRESH_MS`.
  */
-import { familyOf, type AddressFamily } from "../../../core/address.js";
-import { assertNever } from "../../../core/assert.js";
-import type { IpAddress } from "../../../core/brands.js";
-import { BACKOFF, backoffMs } from "../../../core/retry.js";
+import { familyOf, type AddressFamily } from "../../../lib/core/address.js";
+import { assertNever } from "../../../lib/core/assert.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { BACKOFF, backoffMs } from "../../../lib/core/retry.js";
 import { adviceFor, closedAdvice, familyAdvice, silenceAdvice, wrongAsAdvice, type SessionIdentity } from "./advice.js";
 import { GRACEFUL_SHUTDOWN, type Community } from "./community.js";
 import { MessageReader, type ReceivedMessage } from "./message-reader.js";

@@ -1,6 +1,6 @@
 /** UPDATE messages of a speaker that originates host routes (RFC 4271 §4.3, RFC 4760 for IPv6). */
-import { familyOf, type AddressFamily } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
+import { familyOf, type AddressFamily } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { Community } from "./community.js";
 import { AS_TRANS } from "./open.js";
 import { addressBytes, AFI, message, SAFI_UNICAST, u16, u32, UPDATE } from "./wire.js";

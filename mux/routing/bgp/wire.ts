@@ -3,8 +3,8 @@
  *
  *     0  16  marker: all ones
  */
-import type { IpAddress } from "../../../core/brands.js";
-import { addressWords, isIpv4Words } from "../../../packet/address-words.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { addressWords, isIpv4Words } from "../../../lib/packet/address-words.js";
 
 export const OPEN = 1;
 export const UPDATE = 2;

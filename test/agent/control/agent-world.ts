@@ -1,9 +1,9 @@
 /** Managers and Host Agents on virtual time. */
 import { createAgent, type Agent } from "../../../agent/agent.js";
 import { agentConfig, type AgentTimings } from "../../../agent/config.js";
-import type { IpAddress } from "../../../core/brands.js";
-import type { AnantaError } from "../../../core/errors.js";
-import type { Env } from "../../../runtime/env.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { AnantaError } from "../../../lib/core/errors.js";
+import type { Env } from "../../../lib/runtime/env.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 import { CLUSTER_ID, FakeCluster, FakeReplica } from "./fake-managers.js";
 

@@ -2,13 +2,13 @@
  * Simulated Managers for Host Agents: one log of host items, SNAT ownership, and replicas that serve them. Tests can
  * inject faults: missing answers, a projection that lags, a refusal.
  */
-import type { DipId, HostId, IpAddress, MuxId, VipId } from "../../../core/brands.js";
-import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../dataplane/digest.js";
-import { hostItemKey, type HostChange, type HostItem } from "../../../dataplane/host-items.js";
+import type { DipId, HostId, IpAddress, MuxId, VipId } from "../../../lib/core/brands.js";
+import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
+import { hostItemKey, type HostChange, type HostItem } from "../../../lib/dataplane/host-items.js";
 import { AGENT_FOLLOW } from "../../../manager/api/methods.js";
-import { encodeHostItem } from "../../../runtime/projection/host-item-codec.js";
+import { encodeHostItem } from "../../../lib/runtime/projection/host-item-codec.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import { bidi, type Env, type MessageStream, type Server } from "../../../runtime/env.js";
+import { bidi, type Env, type MessageStream, type Server } from "../../../lib/runtime/env.js";
 
 type FromAgent = ananta.v1.AgentToManager.$Properties;
 type ToAgent = ananta.v1.ManagerToAgent.$Properties;

@@ -1,7 +1,7 @@
 /** Answers of a host to the questions of `ananta scope`. */
 import { expect, test } from "vitest";
-import type { DipId } from "../../../core/brands.js";
-import type { ListeningSocket } from "../../../linux/socket-tables.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { ListeningSocket } from "../../../lib/linux/socket-tables.js";
 import { answerChecks, type CheckedHost, machineSockets } from "../../../agent/control/flow-checks.js";
 
 const hostWith = (sockets: readonly ListeningSocket[]): CheckedHost => ({

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { HeldRanges } from "../../../agent/control/held-ranges.js";
 import type { HeldRange } from "../../../agent/control/held-range.js";
 import { silentLog } from "../../kit/silent-log.js";

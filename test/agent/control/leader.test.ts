@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { hostItemKey } from "../../../dataplane/host-items.js";
+import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { hasReserve, startAgent, type AgentWorld } from "./agent-world.js";
 import { FakeReplica } from "./fake-managers.js";
 

@@ -1,8 +1,8 @@
 // The settings of a running Host Agent change: machines are added and removed, and the Managers are informed.
 import { describe, expect, it } from "vitest";
 import { agentConfig } from "../../../agent/config.js";
-import type { IpAddress, LogIndex } from "../../../core/brands.js";
-import { PacketFramer } from "../../../dataplane/fabric-frame.js";
+import type { IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import { PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 import { tcp } from "../../packet/packet-kit.js";
 import { dipItem } from "../dataplane/agent-kit.js";

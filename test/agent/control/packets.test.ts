@@ -1,10 +1,10 @@
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { describe, expect, it } from "vitest";
-import { formatIpv4, parseIpv4 } from "../../../core/address.js";
-import type { Ipv4 } from "../../../core/brands.js";
-import { decodeFrame, PacketFramer } from "../../../dataplane/fabric-frame.js";
-import { buildTcpPacket } from "../../../packet/build.js";
-import { TCP_SYN } from "../../../packet/tcp.js";
+import { formatIpv4, parseIpv4 } from "../../../lib/core/address.js";
+import type { Ipv4 } from "../../../lib/core/brands.js";
+import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
+import { buildTcpPacket } from "../../../lib/packet/build.js";
+import { TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { VirtualWorld } from "../../kit/virtual-world.js";
 import { hasReserve, makeAgent, managers, startAgent } from "./agent-world.js";
 import { VIP } from "./fake-managers.js";

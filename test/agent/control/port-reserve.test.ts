@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { PortReserve, RESERVE_POLICY, type IdleRange, type PortDemand } from "../../../agent/control/port-reserve.js";
 import { OpenRequests } from "../../../agent/control/open-requests.js";
-import type { DipId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 
 const dip = 1 as DipId;
 const reserve = () => new PortReserve({ ...RESERVE_POLICY, aheadMs: 4_000 }, createRandom(1));

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { finishesCleanly } from "../../kit/finishes-cleanly.js";
-import { hostItemKey } from "../../../dataplane/host-items.js";
+import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { hasReserve, makeAgent, managers, startAgent } from "./agent-world.js";
 
 describe("an agent and its reserve", () => {

@@ -1,8 +1,8 @@
 // A Host Agent restarts with open flows: some continue, some end at once, and some wait for a Manager.
 import { describe, expect, it } from "vitest";
-import type { DipId, VipId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { decodeFrame, PacketFramer } from "../../../dataplane/fabric-frame.js";
+import type { DipId, VipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { encapsulate, read, tcp } from "../../packet/packet-kit.js";
 import type { VirtualWorld } from "../../kit/virtual-world.js";
 import { hasReserve, makeAgent, startAgent, type AgentWorld } from "./agent-world.js";

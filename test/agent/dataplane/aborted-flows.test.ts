@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { read, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, rangeItem, remove, upsert, VIP } from "./agent-kit.js";
 

@@ -2,11 +2,11 @@
  * A small host for agent tests: DIP 1 serves VIP:80 on port 8080 and may use the VIP for outbound flows; one MUX is
  * known.
  */
-import { createRandom } from "../../../core/random.js";
-import type { DipId, IpAddress, LogIndex, MuxId, VipId } from "../../../core/brands.js";
-import type { ApplyResult } from "../../../dataplane/contract.js";
-import type { HostChange, HostItem } from "../../../dataplane/host-items.js";
-import { PacketBatch, WIRE_LINK } from "../../../dataplane/packet-batch.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { DipId, IpAddress, LogIndex, MuxId, VipId } from "../../../lib/core/brands.js";
+import type { ApplyResult } from "../../../lib/dataplane/contract.js";
+import type { HostChange, HostItem } from "../../../lib/dataplane/host-items.js";
+import { PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import {
   createAgentDataplane,
   type AgentDataplane,

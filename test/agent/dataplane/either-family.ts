@@ -2,14 +2,14 @@
  * A host for tests that run over IPv4 and IPv6. Tests speak IPv4. For IPv6, the address a.b.c.d stands for
  * fd00::a.b.c.d, in items, in packets, and in what comes out.
  */
-import { parseIpv4 } from "../../../core/address.js";
-import type { IpAddress } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { addressWords, formatWords } from "../../../packet/address-words.js";
-import { buildIpv6Packet } from "../../../packet/build.js";
-import { checksum } from "../../../packet/checksum.js";
-import { writeIpv4Header } from "../../../packet/ipv4.js";
-import type { AddressWords } from "../../../packet/ipv6.js";
+import { parseIpv4 } from "../../../lib/core/address.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { addressWords, formatWords } from "../../../lib/packet/address-words.js";
+import { buildIpv6Packet } from "../../../lib/packet/build.js";
+import { checksum } from "../../../lib/packet/checksum.js";
+import { writeIpv4Header } from "../../../lib/packet/ipv4.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { address, read } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, MUX, type Sent } from "./agent-kit.js";
 

@@ -1,8 +1,8 @@
 // Copy of the open flows: which flows the next agent process continues, and how much is written for them.
 import { describe, expect, it } from "vitest";
 import type { ChangedPart } from "../../../agent/dataplane/flows/flow-copy.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { createRandom } from "../../../core/random.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
 import {

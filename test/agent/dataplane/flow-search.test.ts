@@ -1,6 +1,6 @@
 /** Searches for flows of a host. */
 import { expect, it } from "vitest";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { batchOf, encapsulate, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, MUX, VIP } from "./agent-kit.js";
 

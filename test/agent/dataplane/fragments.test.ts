@@ -4,13 +4,13 @@
  */
 import { createHash } from "node:crypto";
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../../core/random.js";
-import type { IpAddress } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { buildUdpPacket } from "../../../packet/build.js";
-import { fragmentCount, writeFragment } from "../../../packet/fragment.js";
-import { createPacketHeader } from "../../../packet/header.js";
-import { parseIpHeader } from "../../../packet/parse.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { buildUdpPacket } from "../../../lib/packet/build.js";
+import { fragmentCount, writeFragment } from "../../../lib/packet/fragment.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
+import { parseIpHeader } from "../../../lib/packet/parse.js";
 import { MuxBench } from "../../mux/dataplane/mux-kit.js";
 import * as muxKit from "../../mux/dataplane/mux-kit.js";
 import { address, read, SEED, udp } from "../../packet/packet-kit.js";

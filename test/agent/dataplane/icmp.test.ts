@@ -1,9 +1,9 @@
 // ICMP through a host: errors find the flow that they quote, and both headers are translated. Pings leave with an
 // identifier of a VIP.
 import { describe, expect, it } from "vitest";
-import { checksum } from "../../../packet/checksum.js";
-import { writeUnreachable, unreachableBytes } from "../../../packet/icmp.js";
-import { writeIpv4Header } from "../../../packet/ipv4.js";
+import { checksum } from "../../../lib/packet/checksum.js";
+import { writeUnreachable, unreachableBytes } from "../../../lib/packet/icmp.js";
+import { writeIpv4Header } from "../../../lib/packet/ipv4.js";
 import { address, read, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, rangeItem, VIP } from "./agent-kit.js";
 

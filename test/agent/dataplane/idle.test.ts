@@ -1,6 +1,6 @@
 // Idle TCP connections: the agent sends the machine a keepalive before it removes the flow, and then informs both ends.
 import { describe, expect, it } from "vitest";
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, endpointItem, HOST, outboundItem, rangeItem, upsert, VIP } from "./agent-kit.js";
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import type { VipId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { NAT_TIMEOUTS } from "../../../dataplane/layouts.js";
+import type { VipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { encapsulate, read, tcp, udp } from "../../packet/packet-kit.js";
 import {
   AgentBench,

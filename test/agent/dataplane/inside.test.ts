@@ -1,6 +1,6 @@
 /** Flows between machines inside: restarts of the agent, errors of routers, and addresses that lead nowhere. */
 import { describe, expect, it } from "vitest";
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
 import { DIP, dipItem, endpointItem, HOST, rangeItem, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 import { EitherHost, FAMILIES, type IcmpKind } from "./either-family.js";

@@ -1,11 +1,11 @@
 // IPv6 in a host: SNAT, pings, idle connections, and ids of addresses that are released when they are no longer used.
 import { describe, expect, it } from "vitest";
 import { Addresses, NO_ADDRESS } from "../../../agent/dataplane/tables/addresses.js";
-import type { HostEndpointItem, HostItem } from "../../../dataplane/host-items.js";
-import { createRandom } from "../../../core/random.js";
-import { createPacketHeader } from "../../../packet/header.js";
-import { NO_FAULT } from "../../../packet/fault.js";
-import { parseIpPacket } from "../../../packet/parse.js";
+import type { HostEndpointItem, HostItem } from "../../../lib/dataplane/host-items.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
+import { NO_FAULT } from "../../../lib/packet/fault.js";
+import { parseIpPacket } from "../../../lib/packet/parse.js";
 import { packetOf } from "../../packet/fixtures/notation.js";
 import { SEED } from "../../packet/packet-kit.js";
 import { AgentBench, dipItem, endpointItem, muxItem, outboundItem, rangeItem, remove, upsert } from "./agent-kit.js";

@@ -10,10 +10,10 @@ import {
   RECORD_BYTES,
   RECORD_PACKETS,
   RECORD_WORDS,
-} from "../../../dataplane/known-flow.js";
-import type { HostChange, HostEndpointItem, HostItem } from "../../../dataplane/host-items.js";
-import { addressWords, formatWords } from "../../../packet/address-words.js";
-import type { AddressWords } from "../../../packet/ipv6.js";
+} from "../../../lib/dataplane/known-flow.js";
+import type { HostChange, HostEndpointItem, HostItem } from "../../../lib/dataplane/host-items.js";
+import { addressWords, formatWords } from "../../../lib/packet/address-words.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { read, tcp } from "../../packet/packet-kit.js";
 import {
   AgentBench,

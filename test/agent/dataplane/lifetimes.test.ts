@@ -1,6 +1,6 @@
 /** A flow lives as long as its rule says, in whatever state it is quiet. */
 import { describe, expect, it } from "vitest";
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
 import { DIP, dipItem, endpointItem, HOST, muxItem, outboundItem, rangeItem, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 import { EitherHost, FAMILIES } from "./either-family.js";

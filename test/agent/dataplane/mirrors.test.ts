@@ -3,12 +3,12 @@ import { describe, expect, it } from "vitest";
 import { CopyWriter } from "../../../agent/dataplane/mirrors/copy-writer.js";
 import { isCopy } from "../../../agent/dataplane/mirrors/is-copy.js";
 import { type MirrorState, Mirrors, type PacketTap } from "../../../agent/dataplane/mirrors/mirrors.js";
-import type { DipId, IpAddress } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import type { HostMirrorItem } from "../../../dataplane/host-items.js";
-import { IP_IN_IP } from "../../../packet/tunnel.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { addressWords } from "../../../packet/address-words.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { HostMirrorItem } from "../../../lib/dataplane/host-items.js";
+import { IP_IN_IP } from "../../../lib/packet/tunnel.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
 import { batchOf, packetsOf, read, readEncapsulated, SEED, tcp, udp } from "../../packet/packet-kit.js";
 
 const MTU = 1_500;

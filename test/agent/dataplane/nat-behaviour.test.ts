@@ -1,10 +1,10 @@
 // Translation by the RFCs on NAT: RFC 4787 (UDP), RFC 5382 and RFC 7857 (TCP), RFC 5508 (ICMP), RFC 5961 (forged
 // segments).
 import { describe, expect, it } from "vitest";
-import type { HostItem, HostOutboundItem, SecurityRuleItem } from "../../../dataplane/host-items.js";
-import { fragmentCount, writeFragment } from "../../../packet/fragment.js";
-import { createPacketHeader } from "../../../packet/header.js";
-import { parseIpHeader } from "../../../packet/parse.js";
+import type { HostItem, HostOutboundItem, SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
+import { fragmentCount, writeFragment } from "../../../lib/packet/fragment.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
+import { parseIpHeader } from "../../../lib/packet/parse.js";
 import { packetOf as packet } from "../../packet/fixtures/notation.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, endpointItem, HOST, outboundItem, rangeItem, upsert, VIP } from "./agent-kit.js";

@@ -1,12 +1,12 @@
 // Second chance in situations with many packets (the packet fixtures test single ones): a restart, a flood, and the
 // counters.
 import { describe, expect, it } from "vitest";
-import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { createAgentDataplane } from "../../../agent/dataplane/agent-dataplane.js";
-import { IPV4_TTL, writeIpv4Checksum } from "../../../packet/ipv4.js";
+import { IPV4_TTL, writeIpv4Checksum } from "../../../lib/packet/ipv4.js";
 import { batchOf, encapsulate, packetsOf, read, SEED, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, endpointItem, HOST, MUX, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 

@@ -2,9 +2,9 @@
 // for probes.
 import { describe, expect, it } from "vitest";
 import { PROBE_SOURCES } from "../../../agent/dataplane/reserved.js";
-import { type HostItem, regionGroup, type SecurityRuleItem } from "../../../dataplane/host-items.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { buildTcpPacket } from "../../../packet/build.js";
+import { type HostItem, regionGroup, type SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { buildTcpPacket } from "../../../lib/packet/build.js";
 import { address, read, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, endpointItem, HOST, rangeItem, remove, upsert, VIP } from "./agent-kit.js";
 

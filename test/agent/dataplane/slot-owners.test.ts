@@ -1,11 +1,11 @@
 // Owners of a slot: the agent's tables compared with a simple model, and their limits.
 import { describe, expect, it } from "vitest";
-import type { DipId, IpAddress, PoolId, VipId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../dataplane/host-items.js";
-import { HOST_LAYOUT, type HostLayout } from "../../../dataplane/layouts.js";
-import { buildMaglevTable, maglevMember, maglevSize } from "../../../dataplane/maglev.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../lib/dataplane/host-items.js";
+import { HOST_LAYOUT, type HostLayout } from "../../../lib/dataplane/layouts.js";
+import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { Addresses, NO_ADDRESS } from "../../../agent/dataplane/tables/addresses.js";
 import { SlotOwners } from "../../../agent/dataplane/tables/slot-owners.js";
 import { SEED } from "../../packet/packet-kit.js";

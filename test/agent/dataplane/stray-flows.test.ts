@@ -1,7 +1,7 @@
 /** A host names the connections to MUXes that their tables do not lead to. */
 import { expect, it } from "vitest";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { dipOfStrayFlows, readStrayFlows } from "../../../dataplane/stray-flows.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { dipOfStrayFlows, readStrayFlows } from "../../../lib/dataplane/stray-flows.js";
 import { readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
 

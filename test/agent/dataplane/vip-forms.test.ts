@@ -1,7 +1,7 @@
 // Special rules: a VIP held by the machine itself, a VIP that leads back to its caller, all ports, several outbound
 // VIPs.
 import { describe, expect, it } from "vitest";
-import type { HostItem } from "../../../dataplane/host-items.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, endpointItem, HOST, outboundItem, rangeItem, upsert, VIP } from "./agent-kit.js";
 

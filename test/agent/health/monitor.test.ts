@@ -1,9 +1,9 @@
 // Times of probes and evaluation of their results. There are no packets: the tests end the attempts.
 import { describe, expect, it } from "vitest";
 import { HealthMonitor, type ProbeOutcome } from "../../../agent/health/monitor.js";
-import type { DipId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import type { HostProbeItem } from "../../../dataplane/host-items.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
 import { SEED } from "../../packet/packet-kit.js";
 import { probeItem } from "./probe-kit.js";
 

@@ -1,6 +1,6 @@
 /** A probe item: by default TCP to port 8080 of DIP 1, every 5 s. */
-import type { DipId, PoolId } from "../../../core/brands.js";
-import type { HostProbeItem } from "../../../dataplane/host-items.js";
+import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
 
 export const probeItem = (fields: Partial<HostProbeItem> = {}): HostProbeItem => ({
   kind: "probe",

@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest";
 import { RuleKeeper } from "../../../agent/io/rule-keeper.js";
 import { localRules } from "../../../agent/io/local-rules.js";
-import type { DipId, IpAddress, PoolId, VipId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import type { LocalRules } from "../../../linux/bpf/host-ways.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { LocalRules } from "../../../lib/linux/bpf/host-ways.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;

@@ -1,5 +1,5 @@
 /** Faults of MUXes and hosts. */
-import type { Random } from "../../../core/random.js";
+import type { Random } from "../../../lib/core/random.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { type Fault, killed, paused, pick, restarted } from "./fault.js";
 

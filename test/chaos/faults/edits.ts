@@ -5,9 +5,9 @@
  *
  * Expected effects are those of docs/configuration.md, "Changing objects".
  */
-import type { Port } from "../../../core/brands.js";
-import type { Random } from "../../../core/random.js";
-import { BACKEND_PORT } from "../../../fabric/site.js";
+import type { Port } from "../../../lib/core/brands.js";
+import type { Random } from "../../../lib/core/random.js";
+import { BACKEND_PORT } from "../../../cli/start/site.js";
 import { OTHER_BACKEND_PORT, type Shop } from "../shop.js";
 import { type EditStep, runStep } from "./edit-step.js";
 import { type Fault, pick } from "./fault.js";

@@ -1,5 +1,5 @@
 /** One kind of fault, and what several kinds have in common. */
-import type { Random } from "../../../core/random.js";
+import type { Random } from "../../../lib/core/random.js";
 import type { ChaosSite } from "../chaos-site.js";
 
 export interface Fault {

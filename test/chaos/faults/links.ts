@@ -1,5 +1,5 @@
 /** Cut links between Managers, and from MUXes and agents to Managers. */
-import type { Random } from "../../../core/random.js";
+import type { Random } from "../../../lib/core/random.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { type Fault, hold, pick, shuffled, without } from "./fault.js";
 

@@ -2,9 +2,9 @@
  * [pure] The last packets of each TCP connection, as the router forwarded them: client to MUX, MUX to host, and host to
  * client. They show where a broken connection was lost.
  */
-import { endpointText } from "../../../core/address.js";
-import type { RouterPort } from "../../../fabric/router-model.js";
-import { readPacket } from "../../../fabric/endpoints/packets.js";
+import { endpointText } from "../../../lib/core/address.js";
+import type { RouterPort } from "../../../cli/start/router-model.js";
+import { readPacket } from "../../../cli/start/endpoints/packets.js";
 
 /** Maximum number of packets kept for each connection: more than one of the chaos run has. */
 const PACKETS_MAX = 400;

@@ -1,6 +1,6 @@
 /** Measures for how long the router has no route to the VIP although a MUX runs. */
-import { DEMO_VIP } from "../../../fabric/site.js";
-import type { Timer } from "../../../runtime/env.js";
+import { DEMO_VIP } from "../../../cli/start/site.js";
+import type { Timer } from "../../../lib/runtime/env.js";
 import type { ChaosSite } from "../chaos-site.js";
 
 const LOOK_MS = 50;

@@ -2,15 +2,15 @@
  * Connections through the site's network: some run all the time, others begin with a fault or an edit. At the end of
  * the run, each broken one is compared with the docs.
  */
-import { endpointText } from "../../../core/address.js";
-import type { IpAddress, Port } from "../../../core/brands.js";
-import type { Random } from "../../../core/random.js";
-import type { EmbeddedSite } from "../../../fabric/embedded-site.js";
-import type { Endpoint } from "../../../fabric/endpoints/endpoint.js";
-import { IdentityServer } from "../../../fabric/endpoints/identity-server.js";
-import { GIVE_UP_MS } from "../../../fabric/endpoints/mini-tcp.js";
-import { type BrokenFlow, FlowGenerator, type FlowPlan } from "../../../fabric/flow-generator.js";
-import { BACKEND_PORT, DEMO_VIP, IPV6_VIP, SERVER_PORT } from "../../../fabric/site.js";
+import { endpointText } from "../../../lib/core/address.js";
+import type { IpAddress, Port } from "../../../lib/core/brands.js";
+import type { Random } from "../../../lib/core/random.js";
+import type { EmbeddedSite } from "../../../cli/start/embedded-site.js";
+import type { Endpoint } from "../../../cli/start/endpoints/endpoint.js";
+import { IdentityServer } from "../../../cli/start/endpoints/identity-server.js";
+import { GIVE_UP_MS } from "../../../cli/start/endpoints/mini-tcp.js";
+import { type BrokenFlow, FlowGenerator, type FlowPlan } from "../../../cli/start/flow-generator.js";
+import { BACKEND_PORT, DEMO_VIP, IPV6_VIP, SERVER_PORT } from "../../../cli/start/site.js";
 import { OTHER_BACKEND_PORT } from "../shop.js";
 import type { WorkClock } from "../work-clock.js";
 import { allowedEnd, QUEUE_MS } from "./allowed-ends.js";

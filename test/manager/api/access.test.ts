@@ -1,13 +1,13 @@
 /** Calls every gRPC method of a Manager with every kind of identity, on its real servers. */
 import { beforeAll, describe, expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { ROLES, identityPath, parseIdentity, type Identity } from "../../../core/identity.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { ROLES, identityPath, parseIdentity, type Identity } from "../../../lib/core/identity.js";
 import { OWN_REQUESTS } from "../../../manager/api/access/own-requests.js";
 import { RIGHTS, methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import type { Channel, Method } from "../../../runtime/env.js";
-import { callsOf } from "../../../runtime/method.js";
+import type { Channel, Method } from "../../../lib/runtime/env.js";
+import { callsOf } from "../../../lib/runtime/method.js";
 import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
 import { provokeAll } from "../messages/document.js";
 import { poolObject, ruleObject, vipObject } from "../../site/whole-site.js";

@@ -1,6 +1,6 @@
 /** Members that `ananta scope` asks about a flow. */
 import { expect, test } from "vitest";
-import type { Port } from "../../../core/brands.js";
+import type { Port } from "../../../lib/core/brands.js";
 import { CheckMembers } from "../../../manager/api/flows/check-members.js";
 import { edge } from "../edge.js";
 import { pool, vip } from "../state/fixture.js";

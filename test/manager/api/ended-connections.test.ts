@@ -1,7 +1,7 @@
 /** `plan` and `apply` say beforehand which open connections a change ends. */
 import { expect, test } from "vitest";
 import { endedByDeletion, endedConnections } from "../../../manager/api/objects/ended-connections.js";
-import type { Port } from "../../../core/brands.js";
+import type { Port } from "../../../lib/core/brands.js";
 import type { BackendPoolSpec, ObjectKind, VipSpec } from "../../../manager/state/objects.js";
 import { pool, rule, smallSite, vip } from "../state/fixture.js";
 import { ruleSpec } from "../state/specs.js";

@@ -3,7 +3,7 @@
  * pipeline, for the same state.
  */
 import { describe, expect, test } from "vitest";
-import type { DipId, IpAddress, LogIndex, Port } from "../../../core/brands.js";
+import type { DipId, IpAddress, LogIndex, Port } from "../../../lib/core/brands.js";
 import { decideFlow, type FlowTuple } from "../../../manager/api/flows/flow-decision.js";
 import { createMuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
 import { ip, pool, type Site, smallSite, vip } from "../state/fixture.js";

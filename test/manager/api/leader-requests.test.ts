@@ -1,11 +1,11 @@
 import { describe, expect, test } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
-import { AnantaError, type ErrorCode, type ErrorFacts } from "../../../core/errors.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { AnantaError, type ErrorCode, type ErrorFacts } from "../../../lib/core/errors.js";
 import { LeaderRequests } from "../../../manager/api/link/leader-requests.js";
 import type { Leader } from "../../../manager/leader.js";
 import { refusal, type Submission } from "../../../manager/stages/submission.js";
 import type { SubmittedCommand } from "../../../manager/state/commands/commands.js";
-import type { Clock } from "../../../runtime/env.js";
+import type { Clock } from "../../../lib/runtime/env.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 
 const TICK: SubmittedCommand = { origin: null, command: { kind: "tick" } };

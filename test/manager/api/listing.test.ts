@@ -1,6 +1,6 @@
 /** Listings in pages: nothing is missing or repeated, and no page exceeds the message limit. */
 import { describe, expect, test } from "vitest";
-import type { AnantaError } from "../../../core/errors.js";
+import type { AnantaError } from "../../../lib/core/errors.js";
 import { objectPage } from "../../../manager/api/objects/pages.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
 import { SnatService } from "../../../manager/api/snat-service.js";

@@ -1,4 +1,4 @@
-import { nearest } from "../../../core/nearest.js";
+import { nearest } from "../../../lib/core/nearest.js";
 import { describe, expect, it } from "vitest";
 import { describeField } from "../../../manager/api/objects/schema-fields.js";
 import { formatPath, formatProblem, parsePath } from "../../../manager/api/objects/schema-messages.js";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress, LogIndex, PoolId, Port, VipId } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import type { IpAddress, LogIndex, PoolId, Port, VipId } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
 import { documentFromWire, objectsFromWire, wireApplyObject } from "../../../manager/api/objects/wire.js";

@@ -7,13 +7,13 @@
  */
 import protobuf from "protobufjs";
 import { expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { createRandom } from "../../../core/random.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { createRandom } from "../../../lib/core/random.js";
 import * as methods from "../../../manager/api/methods.js";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import type { Method } from "../../../runtime/env.js";
-import { callsOf } from "../../../runtime/method.js";
+import type { Method } from "../../../lib/runtime/env.js";
+import { callsOf } from "../../../lib/runtime/method.js";
 import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
 import { CLUSTER_ID, VirtualManagers } from "../../site/virtual-managers.js";
 import { poolObject, ruleObject, vipObject } from "../../site/whole-site.js";

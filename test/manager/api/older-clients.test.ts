@@ -1,6 +1,6 @@
 /** A client of an older build reads an object without the fields that it does not know, and applies it again. */
 import { beforeEach, expect, test } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
 import type { WireObject } from "../../../manager/api/objects/wire.js";
 import { testSeed } from "../../kit/virtual-world.js";

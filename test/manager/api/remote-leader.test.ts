@@ -1,6 +1,6 @@
 /** A follower's link to the leader while one tenant requests SNAT ports as fast as it can. */
 import { describe, expect, test } from "vitest";
-import { nodeId, type DipId, type HostId, type IpAddress, type LogIndex, type Term } from "../../../core/brands.js";
+import { nodeId, type DipId, type HostId, type IpAddress, type LogIndex, type Term } from "../../../lib/core/brands.js";
 import { decodeCommand, encodeResult } from "../../../manager/api/link/forwarded-command.js";
 import { LeaderRequests } from "../../../manager/api/link/leader-requests.js";
 import { RemoteLeader } from "../../../manager/api/link/remote-leader.js";

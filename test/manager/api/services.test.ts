@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { parseIdentity, type Identity } from "../../../core/identity.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { parseIdentity, type Identity } from "../../../lib/core/identity.js";
 import { CheckMembers } from "../../../manager/api/flows/check-members.js";
 import { ExplainFlow } from "../../../manager/api/flows/explain-flow.js";
 import { ResetFlows } from "../../../manager/api/flows/reset-flows.js";
 import * as methods from "../../../manager/api/methods.js";
 import { handlers, type Services } from "../../../manager/api/services.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import { callsOf } from "../../../runtime/method.js";
+import { callsOf } from "../../../lib/runtime/method.js";
 import { CALL, edge } from "../edge.js";
 import { pool, vip } from "../state/fixture.js";
 

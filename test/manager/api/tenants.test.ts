@@ -3,14 +3,14 @@
  * address, a name or a machine: none reaches or shows what belongs to "bank", and none takes all of a shared limit.
  */
 import { beforeEach, describe, expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
-import { parseIdentity } from "../../../core/identity.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { parseIdentity } from "../../../lib/core/identity.js";
 import { RIGHTS, methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
 import type { WireObject } from "../../../manager/api/objects/wire.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
-import type { Method } from "../../../runtime/env.js";
+import type { Method } from "../../../lib/runtime/env.js";
 import { answering } from "../../kit/fake-services.js";
 import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
 import { VirtualManagers } from "../../site/virtual-managers.js";

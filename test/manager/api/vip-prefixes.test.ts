@@ -1,6 +1,6 @@
 /** Addresses that VIPs may have: a setting of the Managers, checked for each request. */
 import { expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { checkVipPrefixes } from "../../../manager/api/objects/vip-prefixes.js";
 import { smallSite, pool, vip } from "../state/fixture.js";
 

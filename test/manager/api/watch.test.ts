@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
-import type { LogIndex, PoolId, Port } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import type { LogIndex, PoolId, Port } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { Watches } from "../../../manager/api/watch.js";
 import type { ananta } from "../../../proto/gen/wire.js";

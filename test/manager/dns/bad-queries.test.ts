@@ -1,8 +1,8 @@
 /** Bad, hostile and random messages. The server never throws, and never sends more than it should. */
 import { decode } from "dns-packet";
 import { describe, expect, it, vi } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { FixedNames } from "./fixed-names.js";
 import { ask, dnsServer, opt, queryFor } from "./questions.js";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { NameAnswer } from "../../../manager/dns/name-source.js";
 import { FixedNames } from "./fixed-names.js";
 import { ask, dnsServer, opt, queryFor, text } from "./questions.js";

@@ -1,6 +1,6 @@
 /** Names of global endpoints, as the DNS server answers them. */
 import { expect, it } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { GlobalNames } from "../../../manager/regions/global-names.js";
 import { Site } from "../state/fixture.js";

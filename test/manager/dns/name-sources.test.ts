@@ -1,4 +1,4 @@
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { FixedNames } from "./fixed-names.js";
 import { nameSourceContract } from "./name-source-contract.js";
 

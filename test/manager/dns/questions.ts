@@ -1,6 +1,6 @@
 /** Queries and responses of tests, encoded and decoded by the library that the server uses for its records. */
 import { type DecodedPacket, type Packet, decode, encode } from "dns-packet";
-import { createRandom } from "../../../core/random.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { DnsServer } from "../../../manager/dns/dns-server.js";
 import type { NameSource } from "../../../manager/dns/name-source.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";

@@ -1,11 +1,11 @@
 /** History of changes of one replica: after restarts and installed snapshots, and the removal of old changes. */
 import { MemoryLevel } from "memory-level";
 import { describe, expect, test } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import { AUDIT_SETTINGS, ChangeHistory, type AuditSettings } from "../../../manager/history/change-history.js";
 import type { SubmittedCommand } from "../../../manager/state/commands/commands.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
-import type { Disk, Store } from "../../../runtime/env.js";
+import type { Disk, Store } from "../../../lib/runtime/env.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 

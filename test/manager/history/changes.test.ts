@@ -1,6 +1,6 @@
 /** Changes that the history takes from log entries: each is recorded once, although requests may be repeated. */
 import { expect, test } from "vitest";
-import type { Env } from "../../../runtime/env.js";
+import type { Env } from "../../../lib/runtime/env.js";
 import { recordAction } from "../../../manager/api/audit.js";
 import { changesOf } from "../../../manager/history/changes.js";
 import type { SubmittedCommand } from "../../../manager/state/commands/commands.js";

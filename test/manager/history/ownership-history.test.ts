@@ -1,8 +1,8 @@
 /** Ownership history of one replica: after restarts, installed snapshots, and the removal of old records. */
 import { MemoryLevel } from "memory-level";
 import { describe, expect, test } from "vitest";
-import type { DipId, IpAddress, LogIndex } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { alignedBlocks, blocksAround } from "../../../manager/history/history-keys.js";
 import {
   HISTORY_SETTINGS,
@@ -11,7 +11,7 @@ import {
 } from "../../../manager/history/ownership-history.js";
 import { forecast, stockPoints, stockSample } from "../../../manager/history/stock-trend.js";
 import type { EndedOwnership } from "../../../manager/state/snat/allocator.js";
-import type { Disk, Store } from "../../../runtime/env.js";
+import type { Disk, Store } from "../../../lib/runtime/env.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 import { testSeed } from "../../kit/virtual-world.js";

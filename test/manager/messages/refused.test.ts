@@ -1,7 +1,7 @@
 /** Section "Refused by the Managers" of docs/messages.md: checks against stored objects. */
-import type { IpAddress, Port } from "../../../core/brands.js";
+import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
-import { HOST_LAYOUT, MUX_LAYOUT } from "../../../dataplane/layouts.js";
+import { HOST_LAYOUT, MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { DIPS_MAX, INTERNAL_VIPS_MAX, MEMBERS_MAX, POOLS_MAX, VIPS_MAX } from "../../../manager/state/apply/limits.js";
 import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
 import {

@@ -1,7 +1,7 @@
 /**
  * Section "When a host or a MUX starts" of docs/messages.md: invalid settings of agents, MUXes and third-party clients.
  */
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { Command, JoinMuxCommand, RegisterHostCommand } from "../../../manager/state/commands/commands.js";
 import { DIPS_MAX } from "../../../manager/state/apply/limits.js";
 import { LARGE, type Site, pool, smallSite, vip } from "../state/fixture.js";

@@ -1,5 +1,5 @@
 /** Section "A host asks for SNAT ports" of docs/messages.md: answers to agents, which operators read in their logs. */
-import type { DipId, MuxId } from "../../../core/brands.js";
+import type { DipId, MuxId } from "../../../lib/core/brands.js";
 import type { Command } from "../../../manager/state/commands/commands.js";
 import { LARGE, type Site, pool, smallSite, vip } from "../state/fixture.js";
 import { outboundSpec } from "../state/specs.js";

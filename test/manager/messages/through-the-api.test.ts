@@ -10,7 +10,7 @@ import { SnatReports } from "../../../manager/api/snat-reports.js";
 import { SnatService } from "../../../manager/api/snat-service.js";
 import { Watches } from "../../../manager/api/watch.js";
 import { wireApplyObject } from "../../../manager/api/objects/wire.js";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { SETTINGS } from "../dns/questions.js";
 import { CALL, edge, FakeStream, origins } from "../edge.js";

@@ -4,7 +4,7 @@
  */
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { OperatorService } from "../../../manager/api/operator-service.js";
 import { SnatService } from "../../../manager/api/snat-service.js";
 import type { AgentStream } from "../../../manager/projection/agent-streams.js";

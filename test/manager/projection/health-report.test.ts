@@ -1,6 +1,6 @@
 /** Reports of probes: only differences from the replicated state enter the log. */
 import { expect, test } from "vitest";
-import type { DipId, HostId, PoolId } from "../../../core/brands.js";
+import type { DipId, HostId, PoolId } from "../../../lib/core/brands.js";
 import { healthCommand } from "../../../manager/projection/health-report.js";
 import { silentText } from "../../../manager/stages/host-watch.js";
 

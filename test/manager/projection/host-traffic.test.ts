@@ -1,6 +1,6 @@
 /** Traffic counters of hosts, which report them only while an operator looks. */
 import { expect, test } from "vitest";
-import type { DipId, HostId } from "../../../core/brands.js";
+import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { HostTraffics } from "../../../manager/projection/host-traffic.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 

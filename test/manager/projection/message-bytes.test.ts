@@ -3,19 +3,19 @@
  * and would get it again and again. Many health changes in a short time change hundreds of tables of large pools.
  */
 import { expect, test } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../../core/brands.js";
-import { type HostChange, type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
-import { MEMBER_DOWN, type MuxItem, muxItemKey } from "../../../dataplane/mux-items.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../../lib/core/brands.js";
+import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { MEMBER_DOWN, type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
 import { ScopeFeed } from "../../../manager/projection/scope-feed.js";
 import { deltaUpdate, foldChanges, viewUpdate } from "../../../manager/projection/update-messages.js";
 import { itemBytes } from "../../../manager/state/views/item-bytes.js";
 import { ViewCapture } from "../../../manager/state/views/view-capture.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import { HOST_ITEMS as HOST_CODEC } from "../../../runtime/projection/host-item-codec.js";
-import type { WireUpdate } from "../../../runtime/projection/item-codec.js";
-import { MUX_ITEMS as MUX_CODEC } from "../../../runtime/projection/mux-item-codec.js";
-import { MESSAGE_BYTES_MAX } from "../../../runtime/serving.js";
+import { HOST_ITEMS as HOST_CODEC } from "../../../lib/runtime/projection/host-item-codec.js";
+import type { WireUpdate } from "../../../lib/runtime/projection/item-codec.js";
+import { MUX_ITEMS as MUX_CODEC } from "../../../lib/runtime/projection/mux-item-codec.js";
+import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
 
 const DIP_MAX = 0xffff_ffff as DipId;
 const text = "\u20ac".repeat(60);

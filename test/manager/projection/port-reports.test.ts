@@ -1,6 +1,6 @@
 /** Hosts' reports about their ports: the newest one of each host with a stream to this replica, with its age. */
 import { expect, test } from "vitest";
-import type { DipId, HostId } from "../../../core/brands.js";
+import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { PortReports } from "../../../manager/projection/port-reports.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 import { ip } from "../state/fixture.js";

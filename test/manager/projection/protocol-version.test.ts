@@ -1,7 +1,7 @@
 /** Programs without a common protocol version refuse each other with a clear message, whichever side is older. */
 import { describe, expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { checkProtocolVersion, PROTOCOL_VERSION } from "../../../core/protocol-version.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { checkProtocolVersion, PROTOCOL_VERSION } from "../../../lib/core/protocol-version.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { edge, FakeStream } from "../edge.js";
 

@@ -1,6 +1,6 @@
 /** Streams of agents and MUXes: authorisation of their requests, and the reports that are kept. */
 import { describe, expect, test } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex } from "../../../core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { SnatService } from "../../../manager/api/snat-service.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { type AddressFacts, foreignAddress } from "../../../manager/regions/foreign-addresses.js";
 
 /** Every tenant has the address space 10.1.0.0/16. A pool of the bank names 10.9.0.1. */

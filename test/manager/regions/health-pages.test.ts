@@ -1,8 +1,8 @@
 /** `GET /health`: 200 or 503 with the reason, over real HTTP, and nothing else. */
 import { afterEach, expect, test } from "vitest";
-import type { PoolId, Port } from "../../../core/brands.js";
+import type { PoolId, Port } from "../../../lib/core/brands.js";
 import { healthPages } from "../../../manager/regions/health-pages.js";
-import { HealthServer } from "../../../runtime/health-http.js";
+import { HealthServer } from "../../../lib/runtime/health-http.js";
 import { pool, type Site, smallSite } from "../state/fixture.js";
 import { probeSpec } from "../state/specs.js";
 

@@ -1,5 +1,5 @@
 /** Managers of one region on virtual time, with services in two regions that they check. */
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
 import { wireApplyObject, type WireObject } from "../../../manager/api/objects/wire.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";

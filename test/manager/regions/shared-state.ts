@@ -2,8 +2,8 @@
  * Replicas that check endpoints, with one state machine for all of them. It stands for the replicated log: a result
  * takes effect up to 300 ms after it was reported. Much faster than whole Managers.
  */
-import type { LogIndex, NodeId } from "../../../core/brands.js";
-import { createRandom, type Random } from "../../../core/random.js";
+import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
+import { createRandom, type Random } from "../../../lib/core/random.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { GlobalNames } from "../../../manager/regions/global-names.js";
 import { RegionChecks } from "../../../manager/regions/region-checks.js";

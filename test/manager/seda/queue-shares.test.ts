@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import type { AnantaError } from "../../../core/errors.js";
-import { createRandom } from "../../../core/random.js";
+import type { AnantaError } from "../../../lib/core/errors.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { Executor } from "../../../manager/seda/executor.js";
 import { QueueShares } from "../../../manager/seda/queue-shares.js";
 import { Stage, type StageEvent, type StagePolicy } from "../../../manager/seda/stage.js";

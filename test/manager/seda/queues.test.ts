@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { createRandom } from "../../../core/random.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { DrainQueue } from "../../../manager/seda/drain-queue.js";
 import { FairQueue } from "../../../manager/seda/fair-queue.js";
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { AnantaError } from "../../../core/errors.js";
+import type { AnantaError } from "../../../lib/core/errors.js";
 import { Executor } from "../../../manager/seda/executor.js";
 import { Stage, type StageEvent, type StagePolicy } from "../../../manager/seda/stage.js";
 import { virtualTime } from "../../kit/virtual-time.js";

@@ -1,6 +1,6 @@
 /** The leader's judgement on a host while the leader itself gets too little processor time. */
 import { expect, test } from "vitest";
-import type { DipId, HostId, LogIndex, MuxId } from "../../../core/brands.js";
+import type { DipId, HostId, LogIndex, MuxId } from "../../../lib/core/brands.js";
 import { HostWatch, SHARED_MACHINE_PATIENCE } from "../../../manager/stages/host-watch.js";
 import type { Host, Mux } from "../../../manager/state/hosts-and-muxes.js";
 import { silentLog } from "../../kit/silent-log.js";

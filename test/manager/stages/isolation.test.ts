@@ -3,7 +3,7 @@
  * duration.
  */
 import { describe, expect, it } from "vitest";
-import type { VipId } from "../../../core/brands.js";
+import type { VipId } from "../../../lib/core/brands.js";
 import { Isolation, type IsolationFacts, type OverloadReport } from "../../../manager/stages/isolation.js";
 
 const talker = (vipId: number, packetsPerSecond: number, share: number): OverloadReport["topTalkers"][number] => ({

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { IpAddress, LogIndex, MuxId } from "../../../core/brands.js";
+import type { IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
 import { MUX_TIMINGS, MuxPoolManagement } from "../../../manager/stages/mux-pool-management.js";
 import type { Mux } from "../../../manager/state/hosts-and-muxes.js";
 import { virtualTime } from "../../kit/virtual-time.js";

@@ -3,7 +3,7 @@
  * 5 ms after its proposal, at most one after the other.
  */
 import { expect, test } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex, Term } from "../../../core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, Term } from "../../../lib/core/brands.js";
 import { MuxSafeIndex } from "../../../manager/projection/mux-safe-index.js";
 import type { RaftNode } from "../../../manager/raft/index.js";
 import { HOST_PATIENCE } from "../../../manager/stages/host-watch.js";
@@ -13,7 +13,7 @@ import type { Submission } from "../../../manager/stages/submission.js";
 import type { Command, SubmittedCommand } from "../../../manager/state/commands/commands.js";
 import type { CommandValue } from "../../../manager/state/commands/results.js";
 import { createStateMachine, decodeBatch } from "../../../manager/state/index.js";
-import type { Env } from "../../../runtime/env.js";
+import type { Env } from "../../../lib/runtime/env.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 import { pool } from "../state/fixture.js";

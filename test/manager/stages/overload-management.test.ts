@@ -1,11 +1,11 @@
 /** Handling of overloaded MUXes by the leader: proposals to the log, counters, and which VIPs it examines. */
 import { beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress, LogIndex, MuxId, VipId } from "../../../core/brands.js";
+import type { IpAddress, LogIndex, MuxId, VipId } from "../../../lib/core/brands.js";
 import { OverloadManagement } from "../../../manager/stages/overload-management.js";
 import type { WithdrawVipCommand } from "../../../manager/state/commands/commands.js";
 import type { Mux } from "../../../manager/state/hosts-and-muxes.js";
 import type { VipObject } from "../../../manager/state/vip-map.js";
-import type { Clock, Log } from "../../../runtime/env.js";
+import type { Clock, Log } from "../../../lib/runtime/env.js";
 import { vipSpec } from "../state/specs.js";
 
 const BOOT = "1".repeat(32);

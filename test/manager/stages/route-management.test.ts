@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { HostId, LogIndex } from "../../../core/brands.js";
+import type { HostId, LogIndex } from "../../../lib/core/brands.js";
 import { RouteManagement } from "../../../manager/stages/route-management.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 

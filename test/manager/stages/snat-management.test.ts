@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex } from "../../../core/brands.js";
-import { AnantaError } from "../../../core/errors.js";
+import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { SnatManagement } from "../../../manager/stages/snat-management.js";
 import { RequestBuckets, type RequestRates } from "../../../manager/stages/request-buckets.js";
 import type { Deliver } from "../../../manager/stages/proposer.js";

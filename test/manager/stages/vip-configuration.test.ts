@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import type { Submission } from "../../../manager/stages/submission.js";
 import { vipConfiguration } from "../../../manager/stages/vip-configuration.js";
 import type { Origin } from "../../../manager/state/commands/commands.js";

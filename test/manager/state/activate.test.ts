@@ -3,7 +3,7 @@
  * no MUX does.
  */
 import { expect, test } from "vitest";
-import { tenantTag } from "../../../dataplane/digest.js";
+import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { Site, pool, poolRef, smallSite, vip, vipRef } from "./fixture.js";
 
 test("a new VIP is known to its hosts when it is prepared, and to MUXes when it is activated", () => {

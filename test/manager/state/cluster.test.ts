@@ -1,6 +1,6 @@
 /** Facts about the cluster itself, and the order in which entries are applied. */
 import { expect, test } from "vitest";
-import type { LogIndex, NodeId } from "../../../core/brands.js";
+import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import { COMMAND_FORMAT_VERSION } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { HASH_KEY, Site, smallSite } from "./fixture.js";

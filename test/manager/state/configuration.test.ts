@@ -2,8 +2,8 @@
  * Effects of objects on the views of MUXes and hosts: health, withdrawals, inbound NAT, tenants, groups, guarantees.
  */
 import { describe, expect, test } from "vitest";
-import type { PoolId, Port, VipId } from "../../../core/brands.js";
-import { MEMBER_DOWN, type MuxPoolItem } from "../../../dataplane/mux-items.js";
+import type { PoolId, Port, VipId } from "../../../lib/core/brands.js";
+import { MEMBER_DOWN, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
 import type { InboundNatRule, SecurityGroupSpec, TenantSpec } from "../../../manager/state/objects.js";
 import { TENANT_DEFAULTS } from "../../../manager/state/objects.js";

@@ -3,15 +3,15 @@
  * check MUXes, hosts and cluster time, also after a snapshot.
  */
 import { describe, expect, test } from "vitest";
-import type { LogIndex, PoolId, Port } from "../../../core/brands.js";
+import type { LogIndex, PoolId, Port } from "../../../lib/core/brands.js";
 import {
   MEMBER_DOWN,
   MEMBER_DRAINING,
   MEMBER_ENDED,
   type MuxPoolItem,
   type MuxPoolMember,
-} from "../../../dataplane/mux-items.js";
-import { servingMembers } from "../../../dataplane/serving-members.js";
+} from "../../../lib/dataplane/mux-items.js";
+import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import type { BackendPoolSpec } from "../../../manager/state/objects.js";
 import { Site, member, pool, poolRef, vip, vipRef } from "./fixture.js";

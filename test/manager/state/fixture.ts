@@ -3,10 +3,10 @@
  * MUXes. Every command is encoded and decoded as in the real log.
  */
 import { expect, vi } from "vitest";
-import { parseIpAddress } from "../../../core/address.js";
-import type { DipId, HostId, IpAddress, LogIndex, MuxId, Port } from "../../../core/brands.js";
-import { type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
-import { type MuxItem, muxItemKey } from "../../../dataplane/mux-items.js";
+import { parseIpAddress } from "../../../lib/core/address.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, Port } from "../../../lib/core/brands.js";
+import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import {
   type ApplyObject,
   commandFormatOf,

@@ -1,6 +1,6 @@
 /** Hosts, MUXes and machines come and go, and the state stays small. */
 import { describe, expect, it } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import { type Command, commandFormatOf, FORGETTING_LEVEL } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";

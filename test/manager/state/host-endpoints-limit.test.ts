@@ -1,8 +1,8 @@
 /** The tables of a host have room for a fixed number of endpoints. Here it is six, on a host with four machines. */
 import { beforeEach, expect, test } from "vitest";
-import type { HostId, LogIndex, Port } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import { HOST_LAYOUT } from "../../../dataplane/layouts.js";
+import type { HostId, LogIndex, Port } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { HOST_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { checkHostEndpoints, HOST_ENDPOINTS_MAX } from "../../../manager/state/apply/host-endpoints.js";
 import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
 import { testSeed } from "../../kit/virtual-world.js";

@@ -3,9 +3,9 @@
  * The product stores most endpoints once for all members of a pool; here each one is created for itself.
  */
 import { expect, test } from "vitest";
-import type { HostId, LogIndex } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import { type HostEndpointItem, type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
+import type { HostId, LogIndex } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { type HostEndpointItem, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../../../manager/state/dip-table.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import type { State } from "../../../manager/state/state.js";

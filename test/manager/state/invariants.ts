@@ -2,10 +2,10 @@
  * Invariants of the whole state after every entry, for tests and the simulator. Each check recomputes from the stored
  * facts what the state maintains incrementally. The cost is a loop over everything. Throws `InvariantError`.
  */
-import { InvariantError, assert } from "../../../core/assert.js";
-import type { DipId, IpAddress, PoolId, VipId } from "../../../core/brands.js";
-import { hostItemKey } from "../../../dataplane/host-items.js";
-import { muxItemKey } from "../../../dataplane/mux-items.js";
+import { InvariantError, assert } from "../../../lib/core/assert.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import { hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import { isEqual } from "../../../manager/state/equal.js";
 import { assignNatPorts } from "../../../manager/state/nat-ports.js";
 import { objectKey } from "../../../manager/state/objects.js";

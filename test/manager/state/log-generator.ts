@@ -2,8 +2,8 @@
  * Random logs for property tests: commands as in a busy site, with enough mistakes, retries and reordering that every
  * refusal occurs. The generator reads the state only to create commands that can succeed.
  */
-import type { DipId, HostId, LogIndex, MuxId, PoolId, Port } from "../../../core/brands.js";
-import type { Random } from "../../../core/random.js";
+import type { DipId, HostId, LogIndex, MuxId, PoolId, Port } from "../../../lib/core/brands.js";
+import type { Random } from "../../../lib/core/random.js";
 import type {
   ApplyObject,
   Command,

@@ -1,7 +1,7 @@
 /** Mirror sessions in the replicated state: the rows that hosts get, and what is refused. */
 import { beforeEach, expect, test } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { type ApplyObject, commandFormatOf } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";

@@ -1,6 +1,6 @@
 /** An operator withdraws MUXes from the routers and brings them back. */
 import { expect, test } from "vitest";
-import type { LogIndex, MuxId } from "../../../core/brands.js";
+import type { LogIndex, MuxId } from "../../../lib/core/brands.js";
 import type { Manager } from "../../../manager/manager.js";
 import { managerMetrics } from "../../../manager/metrics.js";
 import type { CommandValue } from "../../../manager/state/commands/results.js";

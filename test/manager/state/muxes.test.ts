@@ -1,6 +1,6 @@
 /** MUXes join, leave and are lost. */
 import { expect, test } from "vitest";
-import type { MuxId } from "../../../core/brands.js";
+import type { MuxId } from "../../../lib/core/brands.js";
 import { LARGE, registerHost, Site, ip, smallSite } from "./fixture.js";
 
 const joining = (name: string, address: string, bootId = `${name}-boot`, capacity = LARGE) =>

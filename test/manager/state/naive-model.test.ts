@@ -5,8 +5,8 @@
  * applies the same bytes, and the first one is sometimes replaced by its own snapshot.
  */
 import { describe, expect, test } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex, PoolId, VipId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { DipId, HostId, IpAddress, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import {
   type InspectableStateMachine,
   createStateMachine,

@@ -1,9 +1,9 @@
 /**
  * Random commands that need the newest feature level, for random logs: mirror sessions, global endpoints, host drains.
  */
-import type { IpAddress } from "../../../core/brands.js";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
-import type { Random } from "../../../core/random.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import type { Random } from "../../../lib/core/random.js";
 import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
 import type { ObjectRef, ObjectSpec } from "../../../manager/state/objects.js";
 import type { GlobalEndpointSpec } from "../../../manager/state/regions/global-endpoint.js";

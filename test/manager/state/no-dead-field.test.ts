@@ -4,7 +4,7 @@
  * has an effect.
  */
 import { expect, test } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { describeField, type Field } from "../../../manager/api/objects/schema-fields.js";
 import { KINDS, SCHEMAS, validateDocument } from "../../../manager/api/objects/schema.js";
 import type { ApplyObject } from "../../../manager/state/commands/commands.js";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { formatIpv4, formatIpv6 } from "../../../core/address.js";
-import type { Ipv4 } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import { formatIpv4, formatIpv6 } from "../../../lib/core/address.js";
+import type { Ipv4 } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { byAddress, inOrderOfAddress } from "../../../manager/state/order.js";
 import { testSeed } from "../../kit/virtual-world.js";
 

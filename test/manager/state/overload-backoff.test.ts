@@ -3,7 +3,7 @@
  * of leader, until an hour without overload.
  */
 import { describe, expect, test } from "vitest";
-import type { LogIndex, VipId } from "../../../core/brands.js";
+import type { LogIndex, VipId } from "../../../lib/core/brands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { smallSite, vip, vipRef } from "./fixture.js";
 

@@ -4,8 +4,8 @@
  * would cost 450,000 of each.
  */
 import { beforeEach, expect, test, vi } from "vitest";
-import type { HostId, LogIndex, PoolId, Port } from "../../../core/brands.js";
-import type * as HostItems from "../../../dataplane/host-items.js";
+import type { HostId, LogIndex, PoolId, Port } from "../../../lib/core/brands.js";
+import type * as HostItems from "../../../lib/dataplane/host-items.js";
 import type * as Equal from "../../../manager/state/equal.js";
 import { COMMAND_FORMAT_VERSION, type Command } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
@@ -15,7 +15,7 @@ import { Site, pool, vip } from "./fixture.js";
 import { probeSpec } from "./specs.js";
 
 const work = vi.hoisted(() => ({ keys: 0, comparisons: 0 }));
-vi.mock("../../../dataplane/host-items.js", async (original) => {
+vi.mock("../../../lib/dataplane/host-items.js", async (original) => {
   const actual = await original<typeof HostItems>();
   const hostItemKey: typeof actual.hostItemKey = (item) => {
     work.keys += 1;

@@ -3,11 +3,11 @@
  * views to the new ones. A machine restored from a snapshot must behave like one that never stopped.
  */
 import { expect, test } from "vitest";
-import type { HostId, LogIndex } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import { EMPTY_DIGEST, digestOf, formatDigest, xorDigests } from "../../../dataplane/digest.js";
-import { type HostItem, hostItemKey } from "../../../dataplane/host-items.js";
-import { type MuxItem, muxItemKey } from "../../../dataplane/mux-items.js";
+import type { HostId, LogIndex } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { EMPTY_DIGEST, digestOf, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
+import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import type { CommandBatch } from "../../../manager/state/commands/commands.js";
 import { createStateMachine, decodeBatch, encodeBatch } from "../../../manager/state/index.js";
 import { OBJECT_KINDS } from "../../../manager/state/objects.js";

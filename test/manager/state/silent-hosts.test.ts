@@ -3,8 +3,8 @@
  * levels.
  */
 import { describe, expect, test } from "vitest";
-import type { HostId, LogIndex } from "../../../core/brands.js";
-import { MEMBER_DOWN, MEMBER_DRAINING, type MuxPoolItem } from "../../../dataplane/mux-items.js";
+import type { HostId, LogIndex } from "../../../lib/core/brands.js";
+import { MEMBER_DOWN, MEMBER_DRAINING, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { pool, type Site, smallSite, WALL_MS } from "./fixture.js";
 

@@ -1,7 +1,7 @@
 /** Sets of members that a pool remembers, and their order, in which hosts pass segments on. */
 import { describe, expect, test } from "vitest";
-import type { DipId, LogIndex, PoolId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { assertInvariants, assertTables } from "./invariants.js";
 import { type MemberSet, TABLES_MAX, TableHistory } from "../../../manager/state/table-history.js";

@@ -2,13 +2,13 @@
  * Simulated Managers for MUXes: one log of MUX items, and replicas that serve it. Tests can inject faults: a silent
  * replica, one that lags, a renewal without confirmation, a lost join.
  */
-import type { LogIndex, MuxId } from "../../../core/brands.js";
-import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../dataplane/digest.js";
-import { muxItemKey, type MuxChange, type MuxItem } from "../../../dataplane/mux-items.js";
+import type { LogIndex, MuxId } from "../../../lib/core/brands.js";
+import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
+import { muxItemKey, type MuxChange, type MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { MUX_FOLLOW } from "../../../manager/api/methods.js";
-import { encodeMuxItem } from "../../../runtime/projection/mux-item-codec.js";
+import { encodeMuxItem } from "../../../lib/runtime/projection/mux-item-codec.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import { bidi, type Env, type MessageStream, type Server } from "../../../runtime/env.js";
+import { bidi, type Env, type MessageStream, type Server } from "../../../lib/runtime/env.js";
 
 type FromMux = ananta.v1.MuxToManager.$Properties;
 type ToMux = ananta.v1.ManagerToMux.$Properties;

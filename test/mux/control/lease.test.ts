@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
 import { Lease } from "../../../mux/control/lease.js";
 import { announces, SITE, startMux, VIP } from "./mux-world.js";
 

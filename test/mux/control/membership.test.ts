@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { MuxPeerItem } from "../../../dataplane/mux-items.js";
+import type { MuxPeerItem } from "../../../lib/dataplane/mux-items.js";
 import { finishesCleanly } from "../../kit/finishes-cleanly.js";
 import { announces, makeMux, managers, startMux, VIP, vipItem } from "./mux-world.js";
 

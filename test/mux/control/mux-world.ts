@@ -1,6 +1,6 @@
 /** Managers, a router's port and MUXes on virtual time. */
-import type { DipId, IpAddress, PoolId, VipId } from "../../../core/brands.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { muxConfig, type MuxTimings } from "../../../mux/config.js";
 import { createMux, type Mux } from "../../../mux/mux.js";
 import { RecordingAnnouncer } from "../../kit/recording-announcer.js";

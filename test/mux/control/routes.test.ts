@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import {
   decodeFrame,
   encodeAnnouncement,
   PacketFramer,
   type FrameAnnouncement,
-} from "../../../dataplane/fabric-frame.js";
+} from "../../../lib/dataplane/fabric-frame.js";
 import { FabricAnnouncer } from "../../../mux/routing/fabric-announcer.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { virtualTime } from "../../kit/virtual-time.js";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { LogIndex } from "../../../core/brands.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { finishesCleanly } from "../../kit/finishes-cleanly.js";
 import { announces, dipItem, makeMux, managers, SITE, snatItem, startMux, VIP } from "./mux-world.js";
 

@@ -3,8 +3,8 @@
  * client has answered the SYN-ACK, both hosts get a redirect, each signed with its own key.
  */
 import { describe, expect, it } from "vitest";
-import type { HostId, LogIndex, MuxId } from "../../../core/brands.js";
-import type { IpAddress } from "../../../core/brands.js";
+import type { HostId, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import {
   FASTPATH_ADDRESS,
   FASTPATH_MESSAGE_BYTES,
@@ -15,11 +15,11 @@ import {
   REDIRECT,
   RESPONDER,
   REVOKE,
-} from "../../../dataplane/fastpath-message.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { formatWords } from "../../../packet/address-words.js";
-import type { AddressWords } from "../../../packet/ipv6.js";
+} from "../../../lib/dataplane/fastpath-message.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { formatWords } from "../../../lib/packet/address-words.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { batchOf, packetsOf, tcp } from "../../packet/packet-kit.js";
 import {
   dip,

@@ -1,11 +1,11 @@
 /** Compares the flow table with a plain Map that follows the same documented rules. */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../../core/random.js";
-import { TOUCH_MS } from "../../../dataplane/aged-queues.js";
-import { mixWords } from "../../../dataplane/flow-hash.js";
-import { MUX_LAYOUT } from "../../../dataplane/layouts.js";
-import { NOT_FOUND } from "../../../dataplane/word-index.js";
-import { createPacketHeader } from "../../../packet/header.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { TOUCH_MS } from "../../../lib/dataplane/aged-queues.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
 import { FlowTable } from "../../../mux/dataplane/flow-table.js";
 import { SEED } from "../../packet/packet-kit.js";
 

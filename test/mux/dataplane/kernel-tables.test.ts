@@ -1,10 +1,10 @@
 /** The pipeline's access to the tables that it shares with the kernel's program. The test acts as the kernel. */
 import { describe, expect, it } from "vitest";
-import type { PoolId, VipId } from "../../../core/brands.js";
-import { PacketBatch, UNFINISHED_WIRE_LINK } from "../../../dataplane/packet-batch.js";
-import type { MuxChange, MuxRuleItem } from "../../../dataplane/mux-items.js";
-import { PathMtus } from "../../../dataplane/path-mtu.js";
-import { MUX_LAYOUT } from "../../../dataplane/layouts.js";
+import type { PoolId, VipId } from "../../../lib/core/brands.js";
+import { PacketBatch, UNFINISHED_WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import type { MuxChange, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
+import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
+import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
 import {
   KERNEL_LAYOUT,
@@ -12,8 +12,8 @@ import {
   type KernelMemory,
   NEW_FLOWS_PER_QUEUE,
 } from "../../../mux/dataplane/kernel-tables.js";
-import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP } from "../../../packet/tunnel.js";
-import { addressWords } from "../../../packet/address-words.js";
+import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP } from "../../../lib/packet/tunnel.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
 import { tcp } from "../../packet/packet-kit.js";
 import { dipItem, MuxBench, remove, ruleItem, SITE, SMALL_LAYOUT, snatItem, upsert, VIP, vipItem } from "./mux-kit.js";
 

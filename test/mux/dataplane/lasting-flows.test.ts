@@ -1,7 +1,7 @@
 /** Flows keep their member when the pool changes: whatever SYNs come, and however slowly their clients talk. */
 import { describe, expect, it } from "vitest";
-import type { VipId } from "../../../core/brands.js";
-import { MEMBER_DOWN, MEMBER_DRAINING, type MuxChange, type MuxItem } from "../../../dataplane/mux-items.js";
+import type { VipId } from "../../../lib/core/brands.js";
+import { MEMBER_DOWN, MEMBER_DRAINING, type MuxChange, type MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { overIpv6, VIP6 } from "../../linux/over-ipv6.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
 import {

@@ -1,13 +1,13 @@
 /** A small site for MUX tests: two VIPs, a pool of four DIPs, one SNAT range. */
-import type { DipId, IpAddress, LogIndex, PoolId, VipId } from "../../../core/brands.js";
-import type { ApplyResult } from "../../../dataplane/contract.js";
-import type { MuxChange, MuxItem, MuxPoolMember } from "../../../dataplane/mux-items.js";
+import type { DipId, IpAddress, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { ApplyResult } from "../../../lib/dataplane/contract.js";
+import type { MuxChange, MuxItem, MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import {
   createMuxDataplane,
   type MuxDataplane,
   type MuxDataplaneOptions,
 } from "../../../mux/dataplane/mux-dataplane.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { batchOf, packetsOf } from "../../packet/packet-kit.js";
 
 export const VIP = "203.0.113.10";

@@ -3,13 +3,13 @@
  * hosts.
  */
 import { beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress, Ipv4, PoolId } from "../../../core/brands.js";
-import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../dataplane/fastpath-message.js";
-import { tenantTag } from "../../../dataplane/digest.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
-import { STRAY_FLOWS_PORT, writeStrayFlows } from "../../../dataplane/stray-flows.js";
-import { buildUdpPacket } from "../../../packet/build.js";
-import { MAPPED_WORD } from "../../../packet/header.js";
+import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
+import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
+import { tenantTag } from "../../../lib/dataplane/digest.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import { STRAY_FLOWS_PORT, writeStrayFlows } from "../../../lib/dataplane/stray-flows.js";
+import { buildUdpPacket } from "../../../lib/packet/build.js";
+import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { address, encapsulate, read, readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import {
   dipItem,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { FiveTuple } from "../../../packet/five-tuple.js";
-import type { IpAddress, VipId } from "../../../core/brands.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
+import type { IpAddress, VipId } from "../../../lib/core/brands.js";
 import { readEncapsulated, read, tcp, udp } from "../../packet/packet-kit.js";
 import {
   dip,

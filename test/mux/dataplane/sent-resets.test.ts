@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { SentResets } from "../../../mux/dataplane/sent-resets.js";
-import { createPacketHeader } from "../../../packet/header.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
 
 it("a MUX knows how long ago it has reset a connection, also after a month", () => {
   const resets = new SentResets();

@@ -1,6 +1,11 @@
 import { describe, expect, it } from "vitest";
 import { read, tcp } from "../../packet/packet-kit.js";
-import { MEMBER_DRAINING, type MuxItem, type MuxPoolItem, type MuxPoolMember } from "../../../dataplane/mux-items.js";
+import {
+  MEMBER_DRAINING,
+  type MuxItem,
+  type MuxPoolItem,
+  type MuxPoolMember,
+} from "../../../lib/dataplane/mux-items.js";
 import {
   dip,
   dipItem,

@@ -1,12 +1,12 @@
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../../core/random.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { dropThreshold, fairShares, type Demand } from "../../../mux/fairness/fair-share.js";
 import { Fairness } from "../../../mux/fairness/fairness.js";
 import { HeavyHitters } from "../../../mux/fairness/heavy-hitters.js";
 import { OverloadDetector } from "../../../mux/fairness/overload.js";
 import { VipTable } from "../../../mux/dataplane/vip-table.js";
-import { formatWords } from "../../../packet/address-words.js";
-import { MAPPED_WORD } from "../../../packet/header.js";
+import { formatWords } from "../../../lib/packet/address-words.js";
+import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { SEED } from "../../packet/packet-kit.js";
 
 describe("fair shares", () => {

@@ -3,7 +3,7 @@
  * implementation of the data plane runs the same packets in `linux/mux-equality.test.ts`.
  */
 import { expect, it } from "vitest";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { tcp } from "../../packet/packet-kit.js";
 import { announces, startMux, VIP } from "../control/mux-world.js";
 

@@ -1,12 +1,12 @@
 /** A MUX probes hosts, and the data plane of a real Host Agent answers. The test simulates the network between them. */
 import { describe, expect, it } from "vitest";
-import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../core/brands.js";
-import type { HostItem } from "../../../dataplane/host-items.js";
-import { processMark } from "../../../dataplane/host-probe.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import { probingMuxes } from "../../../dataplane/probing-muxes.js";
-import { addressWords } from "../../../packet/address-words.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { processMark } from "../../../lib/dataplane/host-probe.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { probingMuxes } from "../../../lib/dataplane/probing-muxes.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
 import { FAREWELL_MS } from "../../../mux/hosts/probed-host.js";
 import { type HostReport, HostProbes } from "../../../mux/hosts/host-probes.js";
 import { AgentBench, dipItem as hostDip, muxItem } from "../../agent/dataplane/agent-kit.js";

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { HostTunnel } from "../../../mux/hosts/host-tunnel.js";
-import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../../packet/tunnel.js";
+import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../../lib/packet/tunnel.js";
 
 /** Sends probes in UDP, of which the network carries `carried`. Returns the number of twins. */
 function probe(tunnel: HostTunnel, count: number, carried: readonly TunnelFormat[]): number {

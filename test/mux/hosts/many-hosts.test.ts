@@ -1,6 +1,6 @@
 /** A MUX of a large site: its probes do not fit one batch of packets. */
 import { expect, it } from "vitest";
-import type { HostId } from "../../../core/brands.js";
+import type { HostId } from "../../../lib/core/brands.js";
 import { announces, dipItem, startMux } from "../control/mux-world.js";
 
 const HOSTS = 2_500;

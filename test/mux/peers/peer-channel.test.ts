@@ -1,10 +1,10 @@
 /** Status messages between MUXes: each is accepted once, only from its real sender, and only by its addressee. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress, LogIndex, MuxId } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import type { DropReason } from "../../../dataplane/drop-reasons.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
-import type { MuxItem } from "../../../dataplane/mux-items.js";
+import type { IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { DropReason } from "../../../lib/dataplane/drop-reasons.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { createMuxDataplane, type MuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
 import { processMark, PEER_MESSAGE_BYTES, peerChannelKey, writePeerMessage } from "../../../mux/peers/peer-message.js";
 import { PEER_PORT } from "../../../mux/peers/peer-message.js";

@@ -1,6 +1,6 @@
 /** Conditions under which a MUX that the Managers no longer reach stops announcing. */
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../../core/random.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { type PeerStatus, Staleness, STALE_MS, STATUS_MS } from "../../../mux/peers/staleness.js";
 import { SEED } from "../../packet/packet-kit.js";
 

@@ -1,6 +1,6 @@
 /** Announcers with their routers and their kernel, on virtual time. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { BgpAnnouncer } from "../../../mux/routing/bgp-announcer.js";
 import { encodeOpen } from "../../../mux/routing/bgp/open.js";
 import { KEEPALIVE, message, UPDATE } from "../../../mux/routing/bgp/wire.js";

@@ -1,7 +1,7 @@
 /** BGP messages byte by byte, by RFC 4271, 4760, 5492, 6793 and 8326. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { GRACEFUL_SHUTDOWN, parseCommunity } from "../../../mux/routing/bgp/community.js";
 import { MessageReader } from "../../../mux/routing/bgp/message-reader.js";
 import {

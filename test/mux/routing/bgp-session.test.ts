@@ -1,7 +1,7 @@
 /** One BGP session on virtual time. The test sends the router's messages. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
 import { MessageReader } from "../../../mux/routing/bgp/message-reader.js";
 import { describeFault, encodeNotification, parseNotification } from "../../../mux/routing/bgp/notification.js";
 import { encodeOpen, type Speaker } from "../../../mux/routing/bgp/open.js";

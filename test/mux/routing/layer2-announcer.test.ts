@@ -1,6 +1,6 @@
 /** MUXes that divide VIPs among themselves on a local network, on virtual time. */
 import { describe, expect, it } from "vitest";
-import type { IpAddress } from "../../../core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { Layer2Announcer, SILENCE_MS } from "../../../mux/routing/layer2-announcer.js";
 import { vipsOf } from "../../../mux/routing/vip-owners.js";
 import { silentLog } from "../../kit/silent-log.js";

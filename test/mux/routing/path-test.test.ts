@@ -1,11 +1,11 @@
 /** Test packets of two MUXes through routers of several kinds. */
 import { describe, expect, it } from "vitest";
-import { formatIpv4 } from "../../../core/address.js";
-import type { IpAddress, Ipv4 } from "../../../core/brands.js";
-import { createRandom } from "../../../core/random.js";
-import { PacketBatch } from "../../../dataplane/packet-batch.js";
+import { formatIpv4 } from "../../../lib/core/address.js";
+import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { PathTest } from "../../../mux/routing/path-test.js";
-import { buildUdpPacket } from "../../../packet/build.js";
+import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { testSeed } from "../../kit/virtual-world.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;

@@ -4,11 +4,11 @@ import { X509Certificate } from "node:crypto";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeEach, describe, expect, test } from "vitest";
-import type { Clock, Log } from "../../../runtime/env.js";
-import { nodeClock } from "../../../runtime/node/env.js";
-import { CertificateStore } from "../../../runtime/node/tls/certificate-store.js";
-import { checkCertificate } from "../../../runtime/node/tls/peer-check.js";
-import { certificatePaths } from "../../../runtime/node/tls/settings.js";
+import type { Clock, Log } from "../../../lib/runtime/env.js";
+import { nodeClock } from "../../../lib/runtime/node/env.js";
+import { CertificateStore } from "../../../lib/runtime/node/tls/certificate-store.js";
+import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
+import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
 import { PAST, TestAuthority } from "../../kit/test-certificates.js";
 
 const root = mkdtempSync(join(tmpdir(), "ananta-store-"));

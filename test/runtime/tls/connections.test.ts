@@ -5,12 +5,12 @@ import { connect as connectTls } from "node:tls";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, test } from "vitest";
-import { AnantaError } from "../../../core/errors.js";
-import { type Identity, identityUri } from "../../../core/identity.js";
-import { type Channel, type Method, type Server, bidi, unary } from "../../../runtime/env.js";
-import { type NodeEnv, createNodeEnv, nodeClock } from "../../../runtime/node/env.js";
-import { remoteWallMs } from "../../../runtime/node/remote-clock.js";
-import type { TlsMode } from "../../../runtime/node/tls/settings.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { type Identity, identityUri } from "../../../lib/core/identity.js";
+import { type Channel, type Method, type Server, bidi, unary } from "../../../lib/runtime/env.js";
+import { type NodeEnv, createNodeEnv, nodeClock } from "../../../lib/runtime/node/env.js";
+import { remoteWallMs } from "../../../lib/runtime/node/remote-clock.js";
+import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../../kit/network-contract.js";
 import { FUTURE, PAST, TestAuthority } from "../../kit/test-certificates.js";
 

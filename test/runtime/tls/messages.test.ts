@@ -4,9 +4,9 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll } from "vitest";
-import { type CertificateTexts, parseCertificates } from "../../../runtime/node/tls/certificates.js";
-import { checkCertificate } from "../../../runtime/node/tls/peer-check.js";
-import { certificatePaths } from "../../../runtime/node/tls/settings.js";
+import { type CertificateTexts, parseCertificates } from "../../../lib/runtime/node/tls/certificates.js";
+import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
+import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
 import { type IssueOptions, TestAuthority } from "../../kit/test-certificates.js";
 import { provokeAll } from "../../manager/messages/document.js";
 

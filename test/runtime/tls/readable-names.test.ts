@@ -5,11 +5,11 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { operator } from "../../../client/methods.js";
-import { readableNames } from "../../../lab/checks/readable-names.js";
-import { unary } from "../../../runtime/env.js";
-import { createNodeEnv } from "../../../runtime/node/env.js";
-import type { TlsMode } from "../../../runtime/node/tls/settings.js";
+import { operator } from "../../../lib/client/methods.js";
+import { readableNames } from "../../lab/checks/readable-names.js";
+import { unary } from "../../../lib/runtime/env.js";
+import { createNodeEnv } from "../../../lib/runtime/node/env.js";
+import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
 import { TestAuthority } from "../../kit/test-certificates.js";
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-readable-"));

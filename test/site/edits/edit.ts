@@ -4,7 +4,7 @@
  */
 import { validateDocument } from "../../../manager/api/objects/schema.js";
 import { wireApplyObject } from "../../../manager/api/objects/wire.js";
-import type { ApiObject } from "../../../fabric/control/manager-api.js";
+import type { ApiObject } from "../../../cli/start/control/manager-api.js";
 
 export type Spec = Readonly<Record<string, unknown>>;
 

@@ -4,10 +4,10 @@
  * no row.
  */
 import { describe, expect, it } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../../core/feature-level.js";
-import { SERVER_PORT } from "../../../fabric/site.js";
-import type { Port } from "../../../core/brands.js";
-import { identityEcho, IdentityServer } from "../../../fabric/endpoints/identity-server.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { SERVER_PORT } from "../../../cli/start/site.js";
+import type { Port } from "../../../lib/core/brands.js";
+import { identityEcho, IdentityServer } from "../../../cli/start/endpoints/identity-server.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../../manager/api/methods.js";
 import { describeField, type Field } from "../../../manager/api/objects/schema-fields.js";
 import { SCHEMAS } from "../../../manager/api/objects/schema.js";

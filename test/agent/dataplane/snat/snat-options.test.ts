@@ -1,7 +1,7 @@
 // SNAT options of a VIP: one port per port of the machine (RFC 4787 §4.1), and the wait of a first packet.
 import { describe, expect, it } from "vitest";
-import { createRandom } from "../../../../core/random.js";
-import type { HostItem, HostOutboundItem } from "../../../../dataplane/host-items.js";
+import { createRandom } from "../../../../lib/core/random.js";
+import type { HostItem, HostOutboundItem } from "../../../../lib/dataplane/host-items.js";
 import { read, SEED, tcp, udp } from "../../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, outboundItem, rangeItem, remove, upsert, VIP } from "../agent-kit.js";
 

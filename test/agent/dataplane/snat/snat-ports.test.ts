@@ -1,7 +1,7 @@
 /** Cost of a search for a port, and the conditions for another one (S4). */
 import { expect, it } from "vitest";
-import type { DipId, IpAddress, VipId } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import { Addresses } from "../../../../agent/dataplane/tables/addresses.js";
 import { NatFlow } from "../../../../agent/dataplane/flows/nat-flow.js";
 import { SnatPorts } from "../../../../agent/dataplane/snat/snat-ports.js";

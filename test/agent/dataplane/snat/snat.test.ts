@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import type { DipId, IpAddress, VipId } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
-import type { HostItem } from "../../../../dataplane/host-items.js";
-import { PacketBatch } from "../../../../dataplane/packet-batch.js";
+import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
+import type { HostItem } from "../../../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../../../lib/dataplane/packet-batch.js";
 import { batchOf, read, SEED, tcp, udp } from "../../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, outboundItem, rangeItem, remove, SMALL_LAYOUT, upsert, VIP } from "../agent-kit.js";
 

@@ -1,8 +1,8 @@
 /** Encoding of command batches in the log. */
 import { expect, test } from "vitest";
-import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../../core/brands.js";
-import { CLUSTER_EPOCH_MAX } from "../../../../core/cluster-epoch.js";
-import { FEATURE_LEVEL_MAX } from "../../../../core/feature-level.js";
+import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../../lib/core/brands.js";
+import { CLUSTER_EPOCH_MAX } from "../../../../lib/core/cluster-epoch.js";
+import { FEATURE_LEVEL_MAX } from "../../../../lib/core/feature-level.js";
 import {
   COMMAND_FORMAT_VERSION,
   commandFormatOf,

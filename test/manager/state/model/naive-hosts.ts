@@ -1,7 +1,7 @@
 /**
  * DIPs and hosts in the model of a site: registration, fences, silent hosts, and the declarations after a restore.
  */
-import type { DipId, HostId, IpAddress } from "../../../../core/brands.js";
+import type { DipId, HostId, IpAddress } from "../../../../lib/core/brands.js";
 import type {
   ExpireHostsCommand,
   RegisterHostCommand,

@@ -1,5 +1,5 @@
 /** DIPs and hosts in the model. */
-import type { IpAddress } from "../../../../core/brands.js";
+import type { IpAddress } from "../../../../lib/core/brands.js";
 
 export interface NaiveDip {
   readonly id: number;

@@ -1,5 +1,5 @@
 /** MUXes by name in the model, with the expected answers when they join, end or drain. */
-import type { IpAddress, MuxId } from "../../../../core/brands.js";
+import type { IpAddress, MuxId } from "../../../../lib/core/brands.js";
 import type {
   DrainMuxCommand,
   JoinMuxCommand,

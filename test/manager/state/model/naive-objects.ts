@@ -3,8 +3,8 @@
  * are implemented a second time, from the documentation.
  */
 import { isDeepStrictEqual } from "node:util";
-import { parsePrefix, prefixContains } from "../../../../core/prefix.js";
-import type { IpAddress } from "../../../../core/brands.js";
+import { parsePrefix, prefixContains } from "../../../../lib/core/prefix.js";
+import type { IpAddress } from "../../../../lib/core/brands.js";
 import type { ApplyObject } from "../../../../manager/state/commands/commands.js";
 import type {
   BackendPoolSpec,

@@ -6,7 +6,7 @@
  * the model checks that the choice was allowed and adopts it.
  */
 import { expect } from "vitest";
-import type { IpAddress } from "../../../../core/brands.js";
+import type { IpAddress } from "../../../../lib/core/brands.js";
 import type {
   AllocateSnatCommand,
   Command,

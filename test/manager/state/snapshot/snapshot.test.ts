@@ -1,6 +1,6 @@
 /** Encoding of snapshots. `random-log.test.ts` checks that restored machines behave the same. */
 import { expect, test } from "vitest";
-import type { LogIndex } from "../../../../core/brands.js";
+import type { LogIndex } from "../../../../lib/core/brands.js";
 import { createStateMachine } from "../../../../manager/state/index.js";
 import { CHUNK_BYTES_MAX } from "../../../../manager/state/snapshot/text-chunks.js";
 import { COMMAND_FORMAT_VERSION, type CommandBatch } from "../../../../manager/state/commands/commands.js";

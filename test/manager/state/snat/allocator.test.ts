@@ -1,7 +1,7 @@
 /** Compares the allocator with a simple model: a map from range to owner, and a list of quarantined ranges. */
 import { expect, test } from "vitest";
-import type { DipId, LogIndex } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { DipId, LogIndex } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import { END_RANGE, FIRST_RANGE, RANGES_PER_SPACE } from "../../../../manager/state/snat/port-ranges.js";
 import {
   RANGE_EXCLUDED,

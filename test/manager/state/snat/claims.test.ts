@@ -4,9 +4,9 @@
  * do not move back and forth.
  */
 import { describe, expect, test } from "vitest";
-import type { HostItem } from "../../../../dataplane/host-items.js";
-import type { DipId, IpAddress, LogIndex } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { HostItem } from "../../../../lib/dataplane/host-items.js";
+import type { DipId, IpAddress, LogIndex } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import { createStateMachine } from "../../../../manager/state/index.js";
 import { RANGES_PER_SPACE } from "../../../../manager/state/snat/port-ranges.js";
 import { type Claim, PortSpace } from "../../../../manager/state/snat/port-space.js";

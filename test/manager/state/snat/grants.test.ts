@@ -1,6 +1,6 @@
 /** Requests, grants, refusals and releases of SNAT ports. */
 import { describe, expect, test } from "vitest";
-import type { DipId, HostId } from "../../../../core/brands.js";
+import type { DipId, HostId } from "../../../../lib/core/brands.js";
 import { LARGE, Site, block, ip, pool, smallSite, vip, vipRef } from "../fixture.js";
 
 describe("a grant", () => {

@@ -1,7 +1,7 @@
 /** Compares the pages of range records with plain Maps. */
 import { expect, test } from "vitest";
-import type { DipId, LogIndex } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { DipId, LogIndex } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import { END_RANGE } from "../../../../manager/state/snat/port-ranges.js";
 import {
   RANGE_EXCLUDED,

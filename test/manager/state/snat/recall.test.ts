@@ -4,7 +4,7 @@
  * precedence over port ranges.
  */
 import { describe, expect, test } from "vitest";
-import type { HostItem } from "../../../../dataplane/host-items.js";
+import type { HostItem } from "../../../../lib/dataplane/host-items.js";
 import { createStateMachine } from "../../../../manager/state/index.js";
 import { type Site, ip, pool, registerHost, smallSite, vip, vipRef } from "../fixture.js";
 import { outboundSpec, ruleSpec, vipSpec } from "../specs.js";

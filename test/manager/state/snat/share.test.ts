@@ -3,8 +3,8 @@
  * seed.
  */
 import { describe, expect, test } from "vitest";
-import type { DipId, IpAddress, LogIndex } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { DipId, IpAddress, LogIndex } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import { PortSpace } from "../../../../manager/state/snat/port-space.js";
 import { RANGES_PER_SPACE } from "../../../../manager/state/snat/port-ranges.js";
 import { grantable, SCARCE_BELOW, waterLevel } from "../../../../manager/state/snat/share.js";

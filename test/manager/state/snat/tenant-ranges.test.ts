@@ -3,8 +3,8 @@
  * tests compare it with a simple model from a printed seed, and check grants to DIPs of several tenants.
  */
 import { describe, expect, test } from "vitest";
-import type { IpAddress } from "../../../../core/brands.js";
-import { createRandom } from "../../../../core/random.js";
+import type { IpAddress } from "../../../../lib/core/brands.js";
+import { createRandom } from "../../../../lib/core/random.js";
 import type { Command } from "../../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../../manager/state/index.js";
 import { TenantRanges } from "../../../../manager/state/snat/tenant-ranges.js";

@@ -1,0 +1,13 @@
+/**
+ * All methods of the public API, with the types of requests and responses. Names are those of `proto/ananta/v1`, in
+ * camel case.
+ */
+import { ananta } from "../../proto/gen/wire.js";
+import { callsOf } from "../runtime/method.js";
+
+/** Objects (VIPs, pools, tenants, security groups), MUXes, hosts and flows. */
+export const operator = callsOf(ananta.v1.OperatorService, ananta.v1);
+/** The replicas themselves: members, leadership, feature level, snapshots. */
+export const cluster = callsOf(ananta.v1.ClusterService, ananta.v1);
+/** SNAT port ranges: their owners, and requests for more. */
+export const snat = callsOf(ananta.v1.SnatService, ananta.v1);

@@ -1,0 +1,86 @@
+/**
+ * The contract between a host's pipeline and the kernel for known flows: the pipeline has decided on them, and the
+ * kernel translates their packets by itself. The state of a flow is a record in shared memory, laid out as `struct
+ * record` in `lib/linux/bpf/host.h`.
+ */
+import type { AddressWords } from "../packet/ipv6.js";
+
+/** A flow of a machine of this host, with what both directions need. */
+export interface KnownFlow {
+  readonly protocol: number;
+  /** Outer destination of packets from the network. Null: they arrive without an outer header. */
+  readonly locator: AddressWords | null;
+  readonly dip: AddressWords;
+  readonly dipPort: number;
+  readonly remote: AddressWords;
+  readonly remotePort: number;
+  readonly vip: AddressWords;
+  readonly vipPort: number;
+}
+
+/** An endpoint whose new TCP connections the kernel translates from the SYN on. */
+export interface KernelEndpoint {
+  readonly dipId: number;
+  readonly locator: AddressWords;
+  readonly vip: AddressWords;
+  readonly vipPort: number;
+  readonly dip: AddressWords;
+  readonly dipPort: number;
+  /** Maximum length of a segment that fits the tunnel to the DIP. */
+  readonly mssBytes: number;
+}
+
+/** Maximum number of these endpoints: size of the table in `lib/linux/bpf/connections.h`. */
+export const KERNEL_ENDPOINTS_MAX = 16_384;
+
+/** The kernel's table of known flows. */
+export interface KernelFlows {
+  /** True if the flows of a former process were still there when this process started. */
+  readonly tookOver: boolean;
+  /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
+  readonly records: Uint32Array;
+  /**
+   * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the machine is
+   * not reachable this way.
+   */
+  add(record: number, version: number, dipId: number, flow: KnownFlow): boolean;
+  /** Passes added flows to the kernel, with one system call for many. */
+  flush(): void;
+  /** Removes an added flow. The caller has incremented the record's version before. */
+  forget(dipId: number, flow: KnownFlow): void;
+  /**
+   * Makes the packets of a new connection pass through the pipeline, although the kernel has translated them so far.
+   */
+  endConnection(dipId: number, flow: KnownFlow): void;
+  /** Removes all flows whose record has another version. Examines every flow. */
+  clean(): void;
+  /**
+   * Replaces the list of endpoints whose new connections the kernel translates. If it changes, all new connections that
+   * are no known flows yet pass through the pipeline.
+   */
+  setEndpoints(endpoints: readonly KernelEndpoint[]): void;
+  /** Sets the outer sources whose packets are translated. */
+  setMuxes(muxes: readonly AddressWords[]): void;
+  /** Returns the time in ms since the newest packet of the record's flow. */
+  idleMs(record: number): number;
+  /** Returns flows that a former process has added, longest idle first. */
+  inherited(): readonly InheritedFlow[];
+}
+
+export interface InheritedFlow extends KnownFlow {
+  readonly record: number;
+  /** The kernel knows the flow for as long as its record has this version. */
+  readonly version: number;
+  /** Time in ms since its newest packet. */
+  readonly idleMs: number;
+}
+
+// Number of words in a record. Pairs of words are 64-bit counters: of the remote end, and of the machine.
+export const RECORD_WORDS = 16;
+export const RECORD_VERSION = 0;
+export const RECORD_SEEN = 1;
+export const RECORD_ACKNOWLEDGED = 2;
+export const RECORD_PACKETS = 4;
+export const RECORD_BYTES = 8;
+/** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
+export const RECORD_NOTES = 12;

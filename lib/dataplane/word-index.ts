@@ -1,0 +1,92 @@
+/**
+ * Finds a record by a key of four 32-bit words. All tables of the data planes use it: flows by five-tuple, rules by VIP
+ * and port, ranges by VIP and number. It has a fixed size and uses typed arrays, so no operation allocates.
+ *
+ *     hash --> buckets [ . 3 . 1 0 . . ]        open addressing, linear probing, at most half full
+ *                          |                     a bucket holds record + 1; 0 is empty
+ *                          v
+ *              keys    [ a b c d | a b c d | ... ]   four words per record
+ *              hashes  [ h       | h       | ... ]   so that removal need not compute them again
+ *
+ * Removal moves later entries of the run back instead of leaving tombstones, so that look-ups stay short.
+ *
+ * Invariants
+ * (W1) A record is in at most one bucket; `size` buckets are in use.
+ * (W2) No bucket between a record's home bucket and its own bucket is empty.
+ */
+export const NOT_FOUND = -1;
+
+export class WordIndex {
+  /** Four words per record, signed (see `lib/packet/header.ts`). Read only; valid for records in the index. */
+  readonly keys: Int32Array;
+  size = 0;
+  readonly #hashes: Int32Array;
+  readonly #buckets: Uint32Array;
+  readonly #mask: number;
+
+  /** `capacity` is the number of records. The caller assigns the record numbers in [0, capacity). */
+  constructor(capacity: number) {
+    let buckets = 8;
+    while (buckets < capacity * 2) buckets *= 2;
+    this.#mask = buckets - 1;
+    this.#buckets = new Uint32Array(buckets);
+    this.#hashes = new Int32Array(capacity);
+    this.keys = new Int32Array(capacity * 4);
+  }
+
+  /** Returns the record with this key, or `NOT_FOUND`. `hash` must be the same as at `insert`. */
+  find(hash: number, a: number, b: number, c: number, d: number): number {
+    const buckets = this.#buckets;
+    const keys = this.keys;
+    const mask = this.#mask;
+    // The stored words are signed, so the arguments are converted once.
+    const a0 = a | 0;
+    const b0 = b | 0;
+    const c0 = c | 0;
+    const d0 = d | 0;
+    let bucket = hash & mask;
+    for (;;) {
+      const entry = buckets[bucket]!; // masked
+      if (entry === 0) return NOT_FOUND;
+      const at = (entry - 1) * 4;
+      if (keys[at] === a0 && keys[at + 1] === b0 && keys[at + 2] === c0 && keys[at + 3] === d0) return entry - 1;
+      bucket = (bucket + 1) & mask;
+    }
+  }
+
+  /** Adds `record` with a key that is not in the index. */
+  insert(record: number, hash: number, a: number, b: number, c: number, d: number): void {
+    const at = record * 4;
+    this.keys[at] = a;
+    this.keys[at + 1] = b;
+    this.keys[at + 2] = c;
+    this.keys[at + 3] = d;
+    this.#hashes[record] = hash;
+    let bucket = hash & this.#mask;
+    while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & this.#mask;
+    this.#buckets[bucket] = record + 1;
+    this.size++;
+  }
+
+  /** Removes a record that is in the index. */
+  remove(record: number): void {
+    const buckets = this.#buckets;
+    const mask = this.#mask;
+    let hole = this.#hashes[record]! & mask;
+    while (buckets[hole] !== record + 1) hole = (hole + 1) & mask;
+    let bucket = hole;
+    for (;;) {
+      bucket = (bucket + 1) & mask;
+      const entry = buckets[bucket]!;
+      if (entry === 0) break;
+      // An entry may move into the hole unless its home bucket lies cyclically in (hole, bucket].
+      const home = this.#hashes[entry - 1]! & mask;
+      if (((bucket - home) & mask) >= ((bucket - hole) & mask)) {
+        buckets[hole] = entry;
+        hole = bucket;
+      }
+    }
+    buckets[hole] = 0;
+    this.size--;
+  }
+}

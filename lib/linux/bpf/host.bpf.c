@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. Known flows then go on,
+// and no other packet of a machine leaves this server.
+//
+//   ananta_wire     uplink, ingress           removes the tunnel header, VIP:port -> DIP:port, to the machine
+//   ananta_cable    a machine's interface     DIP:port -> VIP:port, to the router
+//   ananta_bridge   a bridge with machines    the same
+//   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
+//   hears_*         packet sockets of these   select the packets for the agent, which the programs above drop
+//   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
+#include "connections.h"
+#include "host-routes.h"
+
+#define PACKET_OUTGOING 4
+#define TCP_LENGTH_AT 12 // the high four bits have the header's length in words
+
+// Messages inside tunnels (lib/dataplane/stray-flows.ts), and the mark of relayed packets.
+#define FASTPATH_ADDRESS 0xa9feff04
+#define STRAY_FLOWS_PORT 46803
+#define RELAY_ID 0xa17a
+
+// BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a network card has verified.
+volatile const __u64 ipv6_flag = 0;
+
+// Passes a translated packet from the wire to its machine.
+static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit) {
+  const struct flow *flow = hit->flow;
+  if (!flow->interface) {
+    __u32 card = entry_card(&hit->key.source, interface_of(skb));
+    return card == interface_of(skb) ? TC_ACT_OK : enter_at(skb, card); // no further program runs
+  }
+  if (flow->has_far_end) {
+    if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
+    return bpf_redirect_peer(flow->interface, 0);
+  }
+  if (hit->tcp_flags & TCP_SYN) skb->mark = DELIVERED;
+  return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
+}
+
+// True for several datagrams of a machine in one packet (UDP_SEGMENT). Before Linux 6.2 a packet socket cannot receive
+// it. On the way to the tap device the kernel cuts it.
+static __always_inline bool has_datagrams(struct __sk_buff *skb, enum side side, const struct hit *hit) {
+  if (side == WIRE || !hit->has_key) return false;
+  return hit->key.protocol == IPPROTO_UDP && ((volatile struct __sk_buff *)skb)->gso_size;
+}
+
+static __always_inline int handle(struct __sk_buff *skb, enum side side) {
+  struct hit hit;
+  enum verdict verdict = judge(skb, side, IN_PLACE, interface_of(skb), &hit);
+  if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
+  if (verdict == FOR_AGENT) verdict = judge_connection(skb, side, &hit, 1);
+  if (verdict == FOR_AGENT && side == WIRE && hit.has_key && hit.outer_bytes &&
+      hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
+    return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
+  if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  if (hit.record) count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
+  else log_packet(skb, side);
+  if (hit.outer_bytes) {
+    __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
+    // A card that calls a datagram's checksum correct has not seen the inner one.
+    if (hit.outer_bytes == overhead_bytes(hit.outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
+    if (hit.outer_is_ipv6 != hit.is_ipv6) {
+      flags |= hit.is_ipv6 ? 1 << 8 : 1 << 7; // BPF_F_ADJ_ROOM_DECAP_L3_IPV6 or _IPV4, since Linux 6.3
+      __be16 type = bpf_htons(hit.is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
+      if (bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_proto), &type, 2, 0)) return lose(NOT_REWRITTEN);
+    }
+    if (bpf_skb_adjust_room(skb, -(int)hit.outer_bytes, BPF_ADJ_ROOM_MAC, flags)) return lose(NOT_REWRITTEN);
+  }
+  if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
+    return lose(NOT_REWRITTEN);
+  if (hit.is_congested) bpf_skb_ecn_set_ce(skb);
+  if (side == BRIDGE) skb->mark = 0;
+  return side == WIRE ? deliver(skb, &hit) : send_by(skb, hop_of(&hit), &hit);
+}
+
+SEC("tc") int ananta_wire(struct __sk_buff *skb) { return handle(skb, WIRE); }
+SEC("tc") int ananta_cable(struct __sk_buff *skb) { return handle(skb, CABLE); }
+SEC("tc") int ananta_bridge(struct __sk_buff *skb) { return handle(skb, BRIDGE); }
+SEC("tc") int ananta_shared(struct __sk_buff *skb) {
+  return skb->mark == LIFTED ? handle(skb, BRIDGE) : handle(skb, WIRE);
+}
+
+SEC("tc") int ananta_sending(struct __sk_buff *skb) {
+  struct ip ip;
+  if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return lose(NOT_REWRITTEN);
+  struct hit hit = { .key.destination = ip.destination, .is_ipv6 = ip.is_ipv6 };
+  __u32 transport = ETH_HLEN + ip.bytes;
+  if (ip.is_whole && (ip.protocol == IPPROTO_TCP || ip.protocol == IPPROTO_UDP))
+    bpf_skb_load_bytes(skb, transport, &hit.key.source_port, 2 * sizeof hit.key.source_port);
+  if (ip.protocol == IPPROTO_TCP && !bpf_skb_load_bytes(skb, transport + TCP_LENGTH_AT, &hit.tcp_bytes, 1))
+    hit.tcp_bytes = (hit.tcp_bytes >> 4) * 4;
+  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
+  bool is_tunnel = read_tunnel(skb, IN_PLACE, &ip);
+  bool ends_here = is_tunnel && has_flag(&ip.destination, LOCATOR);
+  if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
+    note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
+  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key)), &hit);
+}
+
+// True for a tunnel packet to a MUX that shares its address with this server's DIP. The MUX has its own copy.
+static __noinline bool is_for_mux(struct __sk_buff *skb) {
+  struct ip outer, inner;
+  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &outer)) return false;
+  int family = read_tunnel(skb, BY_COPY, &outer);
+  if (!family || !has_flag(&outer.destination, SERVER)) return false;
+  __u16 id;
+  if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id)) return false;
+  if (!outer.is_ipv6 && id == bpf_htons(RELAY_ID)) return true;
+  __u32 at = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
+  if (family != 4 || !read_ip(skb, BY_COPY, at, false, &inner) || inner.protocol != IPPROTO_UDP) return false;
+  struct { struct udphdr udp; __u32 magic, kind; } message;
+  if (bpf_skb_load_bytes(skb, at + inner.bytes, &message, sizeof message)) return false;
+  __u32 to = bpf_ntohl(inner.destination.word[3]);
+  if (to == HOST_PROBE_ADDRESS) return message.kind != bpf_htonl(HOST_PROBE);
+  return to == FASTPATH_ADDRESS && message.udp.dest == bpf_htons(STRAY_FLOWS_PORT);
+}
+
+static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side side) {
+  struct hit hit;
+  if (skb->pkt_type == PACKET_OUTGOING || judge(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT) return false;
+  return !has_datagrams(skb, side, &hit) && judge_connection(skb, side, &hit, 0) == FOR_AGENT;
+}
+
+// A function of its own, so that its stack frame and that of `is_for_mux` do not add up.
+static __noinline bool is_left_at_wire(struct __sk_buff *skb) { return is_left_to_agent(skb, WIRE); }
+
+// Result of a socket filter: the number of bytes to receive.
+static __always_inline int accept_if(bool is_wanted) { return is_wanted ? 0xffffffff : 0; }
+
+SEC("socket") int hears_wire(struct __sk_buff *skb) { return accept_if(is_left_at_wire(skb) && !is_for_mux(skb)); }
+SEC("socket") int hears_cable(struct __sk_buff *skb) { return accept_if(is_left_to_agent(skb, CABLE)); }
+SEC("socket") int hears_bridge(struct __sk_buff *skb) { return accept_if(is_left_to_agent(skb, BRIDGE)); }
+SEC("socket") int hears_unlifted(struct __sk_buff *skb) {
+  return accept_if(skb->mark != LIFTED && is_left_at_wire(skb) && !is_for_mux(skb));
+}
+SEC("socket") int hears_lifted(struct __sk_buff *skb) {
+  return accept_if(skb->mark == LIFTED && is_left_to_agent(skb, BRIDGE));
+}
+
+char _license[] SEC("license") = "Dual MIT/GPL";

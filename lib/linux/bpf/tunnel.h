@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The two formats of the tunnel. `lib/packet/tunnel.ts` is the reference, and tests compare both byte for byte.
+//
+//   IP-in-IP     [ IP | inner packet ]                 RFC 2003, RFC 2473
+//   GRE-in-UDP   [ IP | UDP | GRE | inner packet ]     RFC 8086
+#pragma once
+#include <linux/bpf.h>
+#include <linux/if_ether.h>
+#include <linux/in.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <stdbool.h>
+#include <bpf/bpf_endian.h>
+#include <bpf/bpf_helpers.h>
+
+#define TUNNEL_PORT 4754
+#define ENTROPY_PORT_FIRST 0xc000 // the source port has 14 bits of the flow hash
+#define OUTER_TTL 64
+#define OUTER_WORDS_MAX 13 // IPv6, UDP and GRE
+
+// The headers between the outer IP header and the inner packet, in network order.
+struct gre_in_udp {
+  __u16 source_port, destination_port, length, checksum;
+  __u16 gre_flags, ether_type;
+};
+
+static __always_inline bool is_ip_in_ip(__u8 protocol) { return protocol == IPPROTO_IPIP || protocol == IPPROTO_IPV6; }
+
+// `port` is a destination port in network order.
+static __always_inline bool is_tunnel_port(__u8 protocol, __u16 port) {
+  return protocol == IPPROTO_UDP && port == bpf_htons(TUNNEL_PORT);
+}
+
+// True if a packet with these headers is addressed to a tunnel's end. ICMP errors may quote no more than that.
+static __always_inline bool is_to_tunnel(__u8 protocol, __u16 port) {
+  return is_ip_in_ip(protocol) || is_tunnel_port(protocol, port);
+}
+
+// Returns the family of the packet behind an IP-in-IP header, 4 or 6; 0: the header is none.
+static __always_inline int family_in_ip(__u8 protocol) {
+  if (protocol == IPPROTO_IPIP) return 4;
+  return protocol == IPPROTO_IPV6 ? 6 : 0;
+}
+
+// Returns the family of the packet in a datagram, 4 or 6; 0: the datagram is no tunnel packet.
+static __always_inline int family_in_udp(const struct gre_in_udp *udp) {
+  if (udp->destination_port != bpf_htons(TUNNEL_PORT) || udp->gre_flags) return 0;
+  if (udp->ether_type == bpf_htons(ETH_P_IP)) return 4;
+  return udp->ether_type == bpf_htons(ETH_P_IPV6) ? 6 : 0;
+}
+
+// Number of bytes that the tunnel adds to a packet.
+static __always_inline __u32 overhead_bytes(bool is_ipv6, bool is_udp) {
+  return (is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + (is_udp ? sizeof(struct gre_in_udp) : 0);
+}
+
+// Flags of `bpf_skb_adjust_room` by which the kernel can later cut a super-packet that has these outer headers.
+static __always_inline __u64 room_flags(bool is_ipv6, bool is_udp) {
+  return BPF_F_ADJ_ROOM_FIXED_GSO | (is_ipv6 ? BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 : BPF_F_ADJ_ROOM_ENCAP_L3_IPV4) |
+         (is_udp ? BPF_F_ADJ_ROOM_ENCAP_L4_UDP : 0);
+}
+
+static __always_inline __u32 tos_of(const void *ip, int family) {
+  return family == 4 ? ((const __u8 *)ip)[1] : bpf_ntohl(*(const __u32 *)ip) >> 20 & 0xff;
+}
+
+static __always_inline __u32 length_of(const void *ip, int family) {
+  return family == 4 ? bpf_ntohs(((const __u16 *)ip)[1]) : bpf_ntohs(((const __u16 *)ip)[2]) + sizeof(struct ipv6hdr);
+}
+
+static __always_inline __u32 outer_protocol(int family, bool is_udp) {
+  if (is_udp) return IPPROTO_UDP;
+  return family == 4 ? IPPROTO_IPIP : IPPROTO_IPV6;
+}
+
+// The functions below write whole words, for little-endian machines.
+
+static __always_inline void write_gre_in_udp(__u32 *udp, __u32 inner_bytes, int family, __u32 hash) {
+  udp[0] = bpf_htons((__u16)hash | ENTROPY_PORT_FIRST) | (__u32)bpf_htons(TUNNEL_PORT) << 16;
+  udp[1] = bpf_htons(inner_bytes + sizeof(struct gre_in_udp)); // no checksum
+  udp[2] = (__u32)bpf_htons(family == 4 ? ETH_P_IP : ETH_P_IPV6) << 16;
+}
+
+// Writes the outer headers for the packet `inner` of `family`. Both addresses are in network order.
+static __always_inline void write_tunnel4(__u32 *outer, __u32 from, __u32 to, const void *inner, int family,
+                                          bool is_udp, __u32 hash) {
+  __u32 inner_bytes = length_of(inner, family);
+  __u32 first = 0x45 | tos_of(inner, family) << 8 | bpf_htons(inner_bytes + overhead_bytes(false, is_udp)) << 16;
+  __u32 second = bpf_htons(0x4000) << 16; // don't fragment
+  __u32 third = OUTER_TTL | outer_protocol(family, is_udp) << 8;
+  __u32 sum = (first & 0xffff) + (first >> 16) + (second >> 16) + third;
+  sum += (from & 0xffff) + (from >> 16) + (to & 0xffff) + (to >> 16);
+  sum = (sum & 0xffff) + (sum >> 16);
+  sum += sum >> 16;
+  outer[0] = first;
+  outer[1] = second;
+  outer[2] = third | ~sum << 16;
+  outer[3] = from;
+  outer[4] = to;
+  if (is_udp) write_gre_in_udp(outer + 5, inner_bytes, family, hash);
+}
+
+// The same with an IPv6 header. `from` is in network order, and `to` in host order.
+static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *from, const __u32 *to, const void *inner,
+                                          int family, bool is_udp, __u32 hash) {
+  __u32 inner_bytes = length_of(inner, family);
+  __u32 payload_bytes = inner_bytes + (is_udp ? sizeof(struct gre_in_udp) : 0);
+  outer[0] = bpf_htonl(6u << 28 | tos_of(inner, family) << 20 | (hash & 0xfffff));
+  outer[1] = bpf_htons(payload_bytes) | outer_protocol(family, is_udp) << 16 | OUTER_TTL << 24;
+  for (int at = 0; at < 4; at++) {
+    outer[2 + at] = from[at];
+    outer[6 + at] = bpf_htonl(to[at]);
+  }
+  if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
+}

@@ -1,0 +1,83 @@
+/**
+ * Settings and files of mutual TLS, the same for Managers, MUXes, Host Agents, `ananta` and `ananta/client`.
+ *
+ *     tls            off: plain text. both: TLS, and plain text with peers that do not speak TLS. required: only TLS
+ *     certificates   folder with the three files; each has also a setting for a path of its own
+ *
+ *     node.crt   certificateFile   PEM: own certificate, then intermediate authorities if there are any
+ *     node.key   keyFile           PEM: its private key, not encrypted, readable by the process's user only (mode 0600)
+ *     ca.crt     caFile            PEM: certificates of all authorities that peers are trusted from, one or more
+ *
+ * The certificate has exactly one URI name, the SPIFFE ID of its owner (lib/core/identity.ts). It is used by clients and
+ * servers: with an extended key usage, it needs both `clientAuth` and `serverAuth`. Host names are not compared.
+ *
+ * Files may change at any time, in any order. A process reads them again within `CHECK_MS`, and keeps the old ones in
+ * use until the new ones fit together.
+ */
+import { join } from "node:path";
+import { z } from "zod";
+import { AnantaError } from "../../../core/errors.js";
+
+export const TLS_MODES = ["off", "both", "required"] as const;
+export type TlsMode = (typeof TLS_MODES)[number];
+
+/** Schema parts for the settings of a process. */
+export const tlsSettings = {
+  tls: z.enum(TLS_MODES).default("off"),
+  certificates: z.string().min(1).optional(),
+  certificateFile: z.string().min(1).optional(),
+  keyFile: z.string().min(1).optional(),
+  caFile: z.string().min(1).optional(),
+};
+
+export interface TlsSettings {
+  readonly tls: TlsMode;
+  readonly certificates?: string | undefined;
+  readonly certificateFile?: string | undefined;
+  readonly keyFile?: string | undefined;
+  readonly caFile?: string | undefined;
+}
+
+/**
+ * True if a process may listen beyond loopback. With `tls: required`, gRPC is safe there; messages between MUXes are
+ * signed, and metrics and health only tell.
+ */
+export const mayListenBeyondLoopback = ({ insecure, tls }: Pick<TlsSettings, "tls"> & { readonly insecure: boolean }) =>
+  insecure || tls === "required";
+
+export type ClientTlsSettings = Omit<TlsSettings, "tls"> & { readonly tls?: TlsMode | undefined };
+
+/** Settings of a client, whose default for `tls` is `required` if it has certificates. */
+export function clientTls(settings: ClientTlsSettings): TlsSettings {
+  const { certificates, certificateFile } = settings;
+  const hasCertificate = certificates !== undefined || certificateFile !== undefined;
+  return { ...settings, tls: settings.tls ?? (hasCertificate ? "required" : "off") };
+}
+
+/** Names of the files in the folder `certificates`. */
+export const CERTIFICATE_FILES = { certificate: "node.crt", key: "node.key", authorities: "ca.crt" } as const;
+
+/** Paths of the PEM files. */
+export interface CertificatePaths {
+  readonly certificate: string;
+  readonly key: string;
+  /** Certificates of the authorities that peers are trusted from. */
+  readonly authorities: string;
+}
+
+/** Returns null with `tls: off`. Throws INVALID_ARGUMENT if a path is missing. */
+export function certificatePaths(settings: TlsSettings): CertificatePaths | null {
+  if (settings.tls === "off") return null;
+  const { certificates: folder, certificateFile, keyFile, caFile } = settings;
+  const inFolder = (name: string): string | undefined => (folder === undefined ? undefined : join(folder, name));
+  const certificate = certificateFile ?? inFolder(CERTIFICATE_FILES.certificate);
+  const key = keyFile ?? inFolder(CERTIFICATE_FILES.key);
+  const authorities = caFile ?? inFolder(CERTIFICATE_FILES.authorities);
+  if (certificate !== undefined && key !== undefined && authorities !== undefined)
+    return { certificate, key, authorities };
+  throw new AnantaError(
+    "INVALID_ARGUMENT",
+    `tls: ${settings.tls} needs certificates; name their folder in the setting certificates, ` +
+      "or the files in certificateFile, keyFile and caFile",
+  );
+}

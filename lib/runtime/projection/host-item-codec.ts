@@ -1,0 +1,212 @@
+/** Converts items of a host's projection to messages and back. Fields have the same names in both forms. */
+import { assertNever } from "../../core/assert.js";
+import type { DipId } from "../../core/brands.js";
+import { AnantaError } from "../../core/errors.js";
+import { given } from "../../core/present.js";
+import { hostItemKey, type HostItem } from "../../dataplane/host-items.js";
+import { MAGLEV_SIZE_MAX } from "../../dataplane/maglev.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { copied, copiedUnlessEmpty, decodeStep, ItemFields, only, type ItemCodec, withoutKind } from "./item-codec.js";
+
+const field = new ItemFields("host_items", "agent");
+
+export const HOST_ITEMS: ItemCodec<HostItem> = {
+  key: hostItemKey,
+  encode: (update, items) => ({ ...update, hostItems: items.map(encodeHostItem) }),
+  decode: (update) => decodeStep(update, (update.hostItems ?? []).map(decodeHostItem)),
+};
+
+export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
+  switch (item.kind) {
+    case "dip":
+      return { dip: { ...withoutKind(item), groups: [...(item.groups ?? [])] } };
+    case "endpoint":
+      return { endpoint: { ...withoutKind(item), groups: [...(item.groups ?? [])] } };
+    case "outbound":
+      return { outbound: withoutKind(item) };
+    case "probe":
+      return { probe: { ...withoutKind(item), expectedStatus: [...(item.expectedStatus ?? [])] } };
+    case "group":
+      return {
+        group: { group: item.group, rules: item.rules.map((rule) => ({ ...rule, ports: [...rule.ports] })) },
+      };
+    case "range":
+      // the most frequent item; a literal is faster than `withoutKind`
+      return {
+        range: { vipId: item.vipId, vip: item.vip, protocol: item.protocol, range: item.range, dipId: item.dipId },
+      };
+    case "recall":
+      return { recall: { ...withoutKind(item), ranges: [...item.ranges] } };
+    case "mux":
+      return { mux: withoutKind(item) };
+    case "internal":
+      return { internal: withoutKind(item) };
+    case "rule":
+      return { rule: withoutKind(item) };
+    case "table":
+      return { table: { ...withoutKind(item), members: item.members.map(({ dipId, weight }) => ({ dipId, weight })) } };
+    case "owner":
+      return { owner: withoutKind(item) };
+    case "mirror":
+      return { mirror: withoutKind(item) };
+    case "mirror-source":
+      return { mirrorSource: withoutKind(item) };
+    case "site":
+      return { site: { hashKey: item.hashKey } };
+    default:
+      return assertNever(item);
+  }
+}
+
+function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
+  const { dip, endpoint, outbound, range, mux, internal, site, probe, group, rule, table, owner, recall } = wire;
+  if (range)
+    return {
+      kind: "range",
+      vipId: field.id(range.vipId),
+      vip: field.address(range.vip),
+      protocol: field.protocol(range.protocol),
+      range: range.range ?? 0,
+      dipId: field.id(range.dipId),
+    };
+  if (dip)
+    return {
+      kind: "dip",
+      dipId: field.id(dip.dipId),
+      address: field.address(dip.address),
+      locator: field.address(dip.locator),
+      tenant: dip.tenant ?? "",
+      ...given({ groups: unlessEmpty(dip.groups), fastpathKey: copiedUnlessEmpty(dip.fastpathKey) }),
+    };
+  if (endpoint)
+    return {
+      kind: "endpoint",
+      vipId: field.id(endpoint.vipId),
+      vip: field.address(endpoint.vip),
+      protocol: field.protocol(endpoint.protocol),
+      port: endpoint.port ?? 0,
+      dipId: field.id(endpoint.dipId),
+      dipPort: endpoint.dipPort ?? 0,
+      ...given({
+        floating: only(endpoint.floating, true),
+        hairpin: field.optionalOneOf(endpoint.hairpin, ["drop"]),
+        idleSeconds: endpoint.idleSeconds,
+        idleReset: only(endpoint.idleReset, false),
+        fastpath: only(endpoint.fastpath, false),
+        ended: only(endpoint.ended, true),
+        groups: unlessEmpty(endpoint.groups),
+        regionOnly: only(endpoint.regionOnly, true),
+      }),
+    };
+  if (probe)
+    return {
+      kind: "probe",
+      poolId: field.id(probe.poolId),
+      dipId: field.id(probe.dipId),
+      protocol: field.oneOf(probe.protocol, ["tcp", "http", "https", "udp"]),
+      port: probe.port ?? 0,
+      intervalSeconds: probe.intervalSeconds ?? 0,
+      timeoutSeconds: probe.timeoutSeconds ?? 0,
+      healthyThreshold: probe.healthyThreshold ?? 0,
+      unhealthyThreshold: probe.unhealthyThreshold ?? 0,
+      ...given({
+        path: probe.path,
+        host: probe.host,
+        expectedStatus: unlessEmpty(probe.expectedStatus),
+        send: probe.send,
+        expect: probe.expect,
+      }),
+    };
+  if (group)
+    return {
+      kind: "group",
+      group: group.group ?? "",
+      rules: (group.rules ?? []).map((one) => ({
+        direction: field.oneOf(one.direction, ["in", "out"]),
+        protocol: field.oneOf(one.protocol, ["tcp", "udp", "icmp", "all"]),
+        ports: one.ports ?? [],
+        peer: one.peer ?? "",
+        action: field.oneOf(one.action, ["allow", "deny"]),
+        priority: one.priority ?? 0,
+      })),
+    };
+  if (outbound)
+    return {
+      kind: "outbound",
+      dipId: field.id(outbound.dipId),
+      vipId: field.id(outbound.vipId),
+      vip: field.address(outbound.vip),
+      ...given({
+        selection: field.optionalOneOf(outbound.selection, ["paired"]),
+        udpMapping: field.optionalOneOf(outbound.udpMapping, ["endpointIndependent"]),
+        tcpIdleSeconds: outbound.tcpIdleSeconds,
+        udpIdleSeconds: outbound.udpIdleSeconds,
+        idleReset: only(outbound.idleReset, false),
+        onExhaustion: field.optionalOneOf(outbound.onExhaustion, ["drop"]),
+        queueSeconds: outbound.queueSeconds,
+      }),
+    };
+  if (mux) {
+    const addressIpv6 = mux.addressIpv6 ? field.address(mux.addressIpv6) : undefined;
+    return { kind: "mux", muxId: field.id(mux.muxId), address: field.address(mux.address), ...given({ addressIpv6 }) };
+  }
+  if (internal) return { kind: "internal", prefix: internal.prefix ?? "", ...given({ tenant: internal.tenant }) };
+  if (rule)
+    return {
+      kind: "rule",
+      poolId: field.id(rule.poolId),
+      vipId: field.id(rule.vipId),
+      vip: field.address(rule.vip),
+      port: field.port(rule.port),
+      ...given({ distribution: field.distribution(rule.distribution) }),
+    };
+  if (table) return decodeTable(table);
+  if (owner)
+    return {
+      kind: "owner",
+      poolId: field.id(owner.poolId),
+      dipId: field.id(owner.dipId),
+      locator: field.address(owner.locator),
+    };
+  if (recall)
+    return {
+      kind: "recall",
+      dipId: field.id(recall.dipId),
+      vipId: field.id(recall.vipId),
+      vip: field.address(recall.vip),
+      protocol: field.protocol(recall.protocol),
+      ranges: [...(recall.ranges ?? [])],
+      ...given({ surplus: recall.surplus || undefined }),
+    };
+  if (wire.mirror) return decodeMirror(wire.mirror);
+  if (wire.mirrorSource) {
+    const { dipId, locator } = wire.mirrorSource;
+    return { kind: "mirror-source", dipId: field.id(dipId), locator: field.address(locator) };
+  }
+  if (site) return { kind: "site", hashKey: copied(site.hashKey) };
+  throw field.unknown("the kind of an item");
+}
+
+const decodeMirror = (mirror: ananta.v1.Mirror.$Properties): HostItem => ({
+  kind: "mirror",
+  dipId: field.id(mirror.dipId),
+  target: field.id(mirror.target),
+  targetAddress: field.address(mirror.targetAddress),
+  targetLocator: field.address(mirror.targetLocator),
+  until: mirror.until ?? "",
+  vni: mirror.vni ?? 0,
+  packetBytes: mirror.packetBytes ?? 0,
+  packetsPerSecond: mirror.packetsPerSecond ?? 0,
+});
+
+function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTable.$Properties): HostItem {
+  const listed = (members ?? []).map(({ dipId, weight }) => ({ dipId: field.id<DipId>(dipId), weight: weight ?? 0 }));
+  const size = maxMembers ?? 0;
+  if (size < 1 || size > MAGLEV_SIZE_MAX || listed.length > size || listed.some(({ weight }) => weight < 1))
+    throw new AnantaError("INVALID_ARGUMENT", "host_items: a table has 1 to max_members members of weight above 0");
+  return { kind: "table", poolId: field.id(poolId), revision: revision ?? 0, maxMembers: size, members: listed };
+}
+
+/** Undefined for an empty list: it is not sent, because it means the same as an absent one. */
+const unlessEmpty = (list: readonly string[] | null | undefined): readonly string[] | undefined =>
+  list === null || list === undefined || list.length === 0 ? undefined : list;

@@ -1,0 +1,138 @@
+/** Converts items of the MUX projection to messages and back. */
+import { assertNever } from "../../core/assert.js";
+import type { HostId, LogIndex } from "../../core/brands.js";
+import { given } from "../../core/present.js";
+import {
+  MEMBER_ENDED,
+  muxItemKey,
+  type MemberState,
+  type MuxItem,
+  type RuleProtocol,
+} from "../../dataplane/mux-items.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { copied, copiedUnlessEmpty, decodeStep, ItemFields, only, type ItemCodec, withoutKind } from "./item-codec.js";
+
+const field = new ItemFields("mux_items", "MUX");
+
+export const MUX_ITEMS: ItemCodec<MuxItem> = {
+  key: muxItemKey,
+  encode: (update, items) => ({ ...update, muxItems: items.map(encodeMuxItem) }),
+  decode: (update) => decodeStep(update, (update.muxItems ?? []).map(decodeMuxItem)),
+};
+
+export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
+  switch (item.kind) {
+    case "vip":
+      return { vip: withoutKind(item) };
+    case "rule": {
+      const { fastpath, ...fields } = withoutKind(item);
+      return { rule: { ...fields, noFastpath: fastpath === false } };
+    }
+    case "nat":
+      return { nat: withoutKind(item) };
+    case "pool":
+      return { pool: { ...withoutKind(item), members: [...item.members] } };
+    case "dip":
+      return { dip: withoutKind(item) };
+    case "snat":
+      // the most frequent item; a literal is faster than `withoutKind`
+      return { snat: { vipId: item.vipId, protocol: item.protocol, range: item.range, dipId: item.dipId } };
+    case "mux":
+      return { mux: withoutKind(item) };
+    case "site":
+      return { site: withoutKind(item) };
+    default:
+      return assertNever(item);
+  }
+}
+
+function decodeMuxItem(wire: ananta.v1.MuxItem.$Properties): MuxItem {
+  const { vip, rule, nat, pool, dip, snat, mux, site } = wire;
+  if (snat)
+    return {
+      kind: "snat",
+      vipId: field.id(snat.vipId),
+      protocol: field.protocol(snat.protocol),
+      range: snat.range ?? 0,
+      dipId: field.id(snat.dipId),
+    };
+  if (vip)
+    return {
+      kind: "vip",
+      vipId: field.id(vip.vipId),
+      address: field.address(vip.address),
+      announced: vip.announced ?? false,
+      ...given({ weight: vip.weight || undefined, tenantTag: vip.tenantTag || undefined }),
+    };
+  if (rule)
+    return {
+      kind: "rule",
+      vipId: field.id(rule.vipId),
+      protocol: ruleProtocol(rule.protocol, rule.port ?? 0),
+      port: field.port(rule.port),
+      poolId: field.id(rule.poolId),
+      ...given({
+        distribution: field.distribution(rule.distribution),
+        idleTimeoutMs: rule.idleTimeoutMs || undefined,
+        fastpath: rule.noFastpath === true ? (false as const) : undefined,
+      }),
+    };
+  if (nat)
+    return {
+      kind: "nat",
+      vipId: field.id(nat.vipId),
+      protocol: field.protocol(nat.protocol),
+      port: field.port(nat.port),
+      dipId: field.id(nat.dipId),
+    };
+  if (pool)
+    return {
+      kind: "pool",
+      poolId: field.id(pool.poolId),
+      maxMembers: pool.maxMembers ?? 0,
+      members: (pool.members ?? []).map((member) => ({
+        dipId: field.id(member.dipId),
+        weight: member.weight ?? 0,
+        ...given({ state: memberState(member.state), backup: only(member.backup, true) }),
+      })),
+      ...given({
+        failoverPermille: pool.failoverPermille || undefined,
+        failOpen: only(pool.failOpen, true),
+        resetOnProbeDown: only(pool.resetOnProbeDown, true),
+      }),
+    };
+  if (dip) {
+    const hostId = (dip.hostId || undefined) as HostId | undefined;
+    const tenantTag = dip.tenantTag || undefined;
+    return {
+      kind: "dip",
+      dipId: field.id(dip.dipId),
+      locator: field.address(dip.locator),
+      ...given({ hostId, tenantTag }),
+    };
+  }
+  if (mux)
+    return {
+      kind: "mux",
+      muxId: field.id(mux.muxId),
+      name: mux.name ?? "",
+      incarnation: mux.incarnation ?? 0,
+      address: field.address(mux.address),
+      bootId: mux.bootId ?? "",
+      joinedIndex: (mux.joinedIndex ?? 0) as LogIndex,
+      ...given({ drained: only(mux.drained, true) }),
+    };
+  if (site)
+    return { kind: "site", hashKey: copied(site.hashKey), ...given({ muxKey: copiedUnlessEmpty(site.muxKey) }) };
+  throw field.unknown("the kind of an item");
+}
+
+/** Protocol 0 is valid only with port 0. Together they mean all traffic of the VIP. */
+function ruleProtocol(value: number | null | undefined, ofPort: number): RuleProtocol {
+  return (value ?? 0) === 0 && ofPort === 0 ? 0 : field.protocol(value);
+}
+
+function memberState(value: number | null | undefined): Exclude<MemberState, 0> | undefined {
+  if ((value ?? 0) <= MEMBER_ENDED) return (value || undefined) as Exclude<MemberState, 0> | undefined;
+  throw field.unknown(`member state ${value ?? 0}`);
+}

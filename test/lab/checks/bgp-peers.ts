@@ -1,0 +1,164 @@
+/** The MUX's announcer, with BIRD, FRR and GoBGP as its routers, and with BIRD and FRR on the MUX's own server. */
+import { readFileSync } from "node:fs";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { BgpRoutesConfig } from "../../../mux/config.js";
+import { Announcer, VIPS } from "../peers/announcer.js";
+import {
+  BIRD_ASN,
+  GOBGP_ASN,
+  MUX_ASN,
+  PASSWORD,
+  removeFiles,
+  startBird,
+  startFrr,
+  startGobgp,
+  type Daemon,
+} from "../peers/daemons.js";
+import { ADDRESSES, makeEthernet, removeEthernet, signal } from "../peers/network.js";
+import { until } from "../site/commands.js";
+import { expect, type Check } from "./check.js";
+
+const ROUTERS: BgpRoutesConfig["routers"] = [
+  { address: ADDRESSES.bird.ipv4 as IpAddress, asn: BIRD_ASN, password: PASSWORD },
+  { address: ADDRESSES.frr.ipv4 as IpAddress, asn: MUX_ASN, password: null },
+  { address: ADDRESSES.gobgp.ipv6 as IpAddress, asn: GOBGP_ASN, password: PASSWORD },
+];
+const SPEAKER: BgpRoutesConfig = {
+  kind: "bgp",
+  asn: MUX_ASN,
+  routers: ROUTERS,
+  holdTimeSeconds: 9,
+  bfd: { intervalMs: 200, multiplier: 3 },
+  communities: ["64513:77"],
+  localPreference: 150,
+};
+
+const hasAll = (text: string): boolean => VIPS.every((vip) => text.includes(vip));
+const hasNone = (text: string): boolean => !VIPS.some((vip) => text.includes(vip));
+
+/** Waits until the daemon's routes match. Resolves with the time in ms that it took. */
+async function changed(what: string, daemon: Daemon, test: (routes: string) => boolean): Promise<number> {
+  const startMs = performance.now();
+  await until(what, 30, async () => test(await daemon.routes()));
+  return Math.round(performance.now() - startMs);
+}
+
+/** Creates a separate Ethernet for a check, and removes everything afterwards. */
+const onEthernet = (title: string, run: () => Promise<string>): Check => ({
+  title,
+  async run() {
+    await makeEthernet();
+    try {
+      return await run();
+    } finally {
+      await removeEthernet();
+      removeFiles();
+    }
+  },
+});
+
+const speaks = onEthernet(
+  "BGP: BIRD (MD5), FRR (same AS) and GoBGP (MD5, IPv6) get a MUX's routes, its drain and its end; BFD comes up",
+  async () => {
+    const [bird, frr, gobgp] = [startBird("bird"), await startFrr("frr"), startGobgp()];
+    const mux = new Announcer(SPEAKER);
+    for (const daemon of [bird, frr, gobgp]) await changed("routes of both families", daemon, hasAll);
+    const [atBird, atFrr] = [await bird.routes(), await frr.routes()];
+    expect(/as_path: 4200000001\n/.test(atBird) && atBird.includes("(64513,77)"), atBird);
+    expect(/ 150 /.test(atFrr), atFrr);
+    await mux.until("BFD with BIRD and FRR", ({ sessions }) => sessions.filter(({ isBfdUp }) => isBfdUp).length === 2);
+    await until("BFD at BIRD", 10, async () => / Up /.test(await bird.bfd()));
+    await until("BFD at FRR", 10, async () => /Status: up/.test(await frr.bfd()));
+
+    await mux.send({ kind: "drain" });
+    for (const daemon of [bird, frr, gobgp]) await changed("the withdrawal", daemon, hasNone);
+    const drained = readFileSync(bird.log, "utf8").match(/draining .*/g) ?? [];
+    expect(hasAll(drained.join()), `BIRD logged: ${drained.join()}`);
+    const atDrain = readFileSync(frr.log, "utf8").match(/.*localpref 0.*/g) ?? [];
+    expect(atDrain.length > 0, "FRR saw no local preference of 0");
+
+    await mux.send({ kind: "stop" });
+    await until("the end", 10, () => readFileSync(bird.log, "utf8").includes('shutdown: "MUX mux-1 stops"'));
+    return "all three had both routes, were asked to prefer others, and lost them";
+  },
+);
+
+const failures = onEthernet("BGP: routers drop the routes of a MUX that hangs, is stopped or is killed", async () => {
+  const [bird, frr] = [startBird("bird"), await startFrr("frr")];
+  const mux = new Announcer({ ...SPEAKER, routers: ROUTERS.slice(0, 2) });
+  const isReady = (): Promise<unknown> =>
+    mux.until("BGP and BFD", ({ sessions }) => sessions.every(({ isUp, isBfdUp }) => isUp && isBfdUp === true));
+  const gone = async (): Promise<string> => {
+    const times = [await changed("BIRD", bird, hasNone), await changed("FRR", frr, hasNone)];
+    return `${Math.max(...times)} ms`;
+  };
+  await isReady();
+  void mux.send({ kind: "hang", ms: 6_000 });
+  const hung = await gone();
+  await isReady();
+  mux.signal("SIGSTOP");
+  const stopped = await gone();
+  mux.signal("SIGCONT");
+  await isReady();
+  mux.signal("SIGKILL");
+  return `gone after ${hung} (hangs), ${stopped} (stopped), ${await gone()} (killed)`;
+});
+
+const silentRouters = onEthernet("BGP: a MUX notices a stopped router by BFD, and by the hold time", async () => {
+  startBird("bird");
+  startGobgp();
+  const mux = new Announcer({ ...SPEAKER, routers: [ROUTERS[0]!, ROUTERS[2]!] });
+  await mux.until(
+    "both sessions",
+    ({ sessions }) => sessions.every(({ isUp }) => isUp) && sessions[0]!.isBfdUp === true,
+  );
+  await signal("bird", "STOP");
+  await signal("gobgp", "STOP");
+  const { sessions } = await mux.until("both losses", (answer) => answer.sessions.every(({ losses }) => losses === 1));
+  const problems = sessions.map(({ problem }) => problem).join("; ");
+  await signal("bird", "CONT");
+  await signal("gobgp", "CONT");
+  await mux.until("both sessions again", (answer) => answer.sessions.every(({ isUp }) => isUp));
+  return expect(/BFD lost the router/.test(problems) && /hold time of 3 s/.test(problems), problems);
+});
+
+const refusals = onEthernet("BGP: a wrong AS and a wrong password are reported with a remedy", async () => {
+  startBird("bird");
+  await startFrr("frr");
+  startGobgp();
+  const problemOf = async (asn: number, router: BgpRoutesConfig["routers"][number]): Promise<string> => {
+    const mux = new Announcer({ ...SPEAKER, asn, routers: [router] });
+    const { sessions } = await mux.until("a problem", (answer) => answer.sessions[0]!.problem !== null);
+    mux.signal("SIGKILL");
+    return sessions[0]!.problem ?? "";
+  };
+  const [bird, frr, gobgp] = ROUTERS;
+  const seen = [
+    await problemOf(MUX_ASN, { ...bird!, password: "other" }),
+    await problemOf(MUX_ASN, { ...frr!, asn: 65_000 }),
+    await problemOf(65_001, gobgp!),
+  ];
+  const expected = [/same TCP MD5 password/, /is of AS 4200000001, not 65000/, /wrong AS number.*set routes.asn/];
+  return expect(
+    expected.every((pattern, index) => pattern.test(seen[index]!)),
+    seen.join(" | "),
+  );
+});
+
+const exported = (["BIRD", "FRR"] as const).map((beside) =>
+  onEthernet(`kernel routes: ${beside} beside a MUX exports them, and they end with the MUX`, async () => {
+    const router = startBird("bird");
+    if (beside === "BIRD") startBird("mux");
+    else await startFrr("mux");
+    const mux = new Announcer({ kind: "kernel" });
+    await changed("both routes", router, hasAll);
+    mux.signal("SIGSTOP");
+    const stopped = await changed("their end", router, hasNone);
+    mux.signal("SIGCONT");
+    await changed("both routes again", router, hasAll);
+    mux.signal("SIGKILL");
+    return `gone after ${stopped} ms (stopped), ${await changed("their end", router, hasNone)} ms (killed)`;
+  }),
+);
+
+export const bgpPeers: readonly Check[] = [speaks, failures, silentRouters, refusals, ...exported];

@@ -1,0 +1,305 @@
+/** Ten faults that users ask about. Each is injected at a random place of the running site. */
+import type { Random } from "../../../lib/core/random.js";
+import { listening, randomFile } from "../checks/tools.js";
+import { ananta, startMux } from "../site/ananta.js";
+import { on, Program, sleep, until } from "../site/commands.js";
+import { apply, group, pool, siteObjects, vipOnly } from "../site/objects.js";
+import { CLIENT, inFolder, MACHINES, VIP, VIP_PREFIXES, vipOf, type Machine } from "../site/plan.js";
+import { signal, startProcess, stopProcess } from "../site/processes.js";
+import { nextHops } from "../site/router.js";
+import { startWeb } from "../site/services.js";
+import { muxCount, muxNumbers } from "../site/size.js";
+import { resolve } from "node:path";
+
+export interface Fault {
+  readonly name: string;
+  /** Causes that name the fault, as `ananta` spells them. */
+  readonly causes: readonly string[];
+  /** Parts of the path that may be blamed for it. */
+  readonly hops: readonly string[];
+  inject(random: Random): Promise<Injected>;
+}
+
+export interface Injected {
+  /** Place of the fault. */
+  readonly where: string;
+  /** Command line of the user, without `ananta`. */
+  readonly command: string;
+  /** Machines whose own VIPs have no fault. */
+  readonly healthy: readonly Machine[];
+  readonly repair: () => Promise<unknown>;
+}
+
+/** VIP and pool of a fault, so that the others keep theirs. */
+const ADDRESS = "203.0.113.60";
+const NAME = "broken";
+const program = (name: string): string => resolve("dist", "test", "lab", "programs", `${name}.js`);
+const PROBE = "protocol: tcp, port: 8080, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2";
+
+const oneOf = <One>(random: Random, all: readonly One[]): One => all[random.below(all.length)]!; // never empty
+const except = (...broken: readonly Machine[]): readonly Machine[] => MACHINES.filter((one) => !broken.includes(one));
+const rule = (port: number, name = NAME): string =>
+  `{ name: http, protocol: tcp, port: 80, pool: ${name}, backendPort: ${port} }`;
+
+interface Served {
+  readonly port?: number;
+  readonly probe?: string;
+  readonly more?: string;
+  readonly groups?: readonly string[];
+}
+
+/** Applies a service on one machine, at `ADDRESS`. */
+const serve = (
+  { ipv4 }: Machine,
+  { port = 8_080, probe = PROBE, more = "", groups = [] }: Served = {},
+): Promise<void> => apply([...groups, pool(NAME, [ipv4], { probe, more }), vipOnly(NAME, ADDRESS, rule(port))]);
+const remove = (): Promise<string> => ananta(`delete vip/${NAME} pool/${NAME}`);
+const untilDown = (): Promise<boolean> =>
+  until("the member to be down", 15, () =>
+    ananta(`pool health ${NAME}`).then(
+      () => false,
+      () => true,
+    ),
+  );
+
+const SCOPE = `scope tcp ${ADDRESS} 80`;
+
+const muxDies: Fault = {
+  name: "MUX dies",
+  causes: ["mux-lost", "mux-silent"],
+  hops: ["MUX"],
+  async inject(random) {
+    const n = oneOf(random, muxNumbers());
+    signal(`mux${n}`, "SIGKILL");
+    await until("the router to notice", 15, async () => (await nextHops()).ipv4 < muxCount());
+    return {
+      where: `mux${n}`,
+      command: `scope tcp ${VIP.ipv4} 80`,
+      healthy: MACHINES,
+      repair: async () => {
+        startMux(n);
+        await until("the MUX", 60, async () => (await nextHops()).ipv4 === muxCount());
+      },
+    };
+  },
+};
+
+const securityGroup: Fault = {
+  name: "security group of the host drops the client",
+  causes: ["security-group"],
+  hops: ["host"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    const rules = ["in allow all 192.0.2.0/24", "in allow all probe", "out allow all 0.0.0.0/0"];
+    await serve(machine, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
+    return {
+      where: machine.name,
+      command: SCOPE,
+      healthy: except(machine),
+      repair: () => ananta(`delete vip/${NAME} pool/${NAME} sg/guard`),
+    };
+  },
+};
+
+const probeBlocked: Fault = {
+  name: "health probe is blocked",
+  causes: ["probe-blocked"],
+  hops: ["host"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    const rules = [`in allow all ${CLIENT.ipv4}/32`, "out allow all 0.0.0.0/0"];
+    await serve(machine, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
+    await untilDown();
+    return {
+      where: machine.name,
+      command: SCOPE,
+      healthy: except(machine),
+      repair: () => ananta(`delete vip/${NAME} pool/${NAME} sg/guard`),
+    };
+  },
+};
+
+const wrongPort: Fault = {
+  name: "wrong backend port",
+  causes: ["wrong-backend-port"],
+  hops: ["machine"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    await serve(machine, { port: 8_081 });
+    return { where: machine.name, command: SCOPE, healthy: except(machine), repair: remove };
+  },
+};
+
+const acceptQueue: Fault = {
+  name: "accept queue of the server is full",
+  causes: ["accept-queue-full"],
+  hops: ["machine"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    const service = `${machine.name}-hung`;
+    startProcess(service, machine.name, ["node", program("bad-service"), "hung", "8090"]);
+    await listening(machine.name, 8_090);
+    await serve(machine, { port: 8_090, probe: "protocol: tcp, port: 8080" });
+    const others = new Program("client", `node ${program("idle-client")} ${ADDRESS} 80 12`);
+    await until("the queue to be full", 10, () => others.output !== "");
+    return {
+      where: machine.name,
+      command: SCOPE,
+      healthy: except(machine),
+      repair: async () => {
+        await others.stop("SIGKILL");
+        await stopProcess(service, "SIGKILL");
+        await remove();
+      },
+    };
+  },
+};
+
+const halfDown: Fault = {
+  name: "half of the pool is down",
+  causes: ["not-listening"],
+  hops: ["machine"],
+  async inject(random) {
+    const first = oneOf(random, MACHINES);
+    const second = oneOf(random, except(first));
+    for (const { name } of [first, second]) await stopProcess(`${name}-web`);
+    return {
+      where: `${first.name}, ${second.name}`,
+      command: `scope tcp ${VIP.ipv4} 80`,
+      healthy: except(first, second),
+      repair: async () => {
+        for (const machine of [first, second]) startWeb(machine);
+        for (const { name } of [first, second]) await listening(name, 8_080);
+        await until("the pool", 30, () => ananta("pool health web"));
+      },
+    };
+  },
+};
+
+const snatExhausted: Fault = {
+  name: "SNAT ports are exhausted",
+  causes: ["snat-ports-exhausted"],
+  hops: ["host"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    // The machine leaves the pool of the common VIP, so that it has only the eight ports of this one.
+    const others = except(machine).map(({ ipv4 }) => ipv4);
+    const outbound = `  outbound: { pools: [${NAME}], maxPorts: 8, queueSeconds: 1 }\n`;
+    await apply([pool("web", others), pool(NAME, [machine.ipv4]), vipOnly(NAME, ADDRESS, rule(8_080), outbound)]);
+    const command = `node ${program("idle-client")} ${CLIENT.ipv4} 8080 40`;
+    const callers = new Program(machine.name, command);
+    await until("its connections", 15, () => callers.output !== "");
+    await until("the report of the host", 20, async () =>
+      (await ananta("status || true")).includes("gets no SNAT port"),
+    );
+    return {
+      where: machine.name,
+      command: `scope outbound ${machine.ipv4}`,
+      healthy: except(machine),
+      repair: async () => {
+        await callers.stop("SIGKILL");
+        await remove();
+        await apply(siteObjects());
+      },
+    };
+  },
+};
+
+const asymmetricRoute: Fault = {
+  name: "asymmetric route: answers are filtered",
+  causes: ["answers-lost"],
+  hops: ["network behind the host"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    // The routes to VIPs lead to the MUXes, so a source guard at the host's port of the switch drops its answers.
+    const guard = `iifname host${machine.host} ip saddr ${VIP_PREFIXES.ipv4} drop`;
+    await serve(machine);
+    await on("switch", `nft 'table bridge guard { chain in { type filter hook prerouting priority 0; ${guard}; }; }'`);
+    return {
+      where: `host${machine.host}`,
+      command: SCOPE,
+      healthy: MACHINES.filter(({ host }) => host !== machine.host),
+      repair: async () => {
+        await on("switch", "nft delete table bridge guard");
+        await remove();
+      },
+    };
+  },
+};
+
+/** A path that loses packets above this length in bytes, and reports nothing. */
+const HOLE_BYTES = 1_300;
+/** Time in ms for which a user waits before asking about a download that hangs. */
+const HANGING_MS = 8_000;
+
+const mtuBlackHole: Fault = {
+  name: "MTU black hole",
+  causes: ["large-packets-lost"],
+  hops: ["client", "server"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    await randomFile([machine], 10);
+    const vip = vipOf(machine).ipv4;
+    await on(
+      "upstream",
+      `nft add table ip hole
+       nft add chain ip hole path '{ type filter hook forward priority 0; }'
+       nft add rule ip hole path ip saddr ${vip} ip length '>' ${HOLE_BYTES} drop`,
+    );
+    const port = 40_000 + random.below(10_000);
+    const download = `curl -s --local-port ${port} -o ${inFolder("got")} http://${vip}/10M`;
+    const hanging = new Program("client", download);
+    await sleep(HANGING_MS);
+    return {
+      where: `answers of ${machine.name}`,
+      command: `flow why tcp ${CLIENT.ipv4}:${port} ${vip}:80`,
+      healthy: except(machine),
+      repair: async () => {
+        await hanging.stop();
+        await on("upstream", "nft delete table ip hole");
+      },
+    };
+  },
+};
+
+/** Time in s after which the server resets a connection without data. */
+const IDLE_SECONDS = 30;
+
+const idleReset: Fault = {
+  name: `server resets after ${IDLE_SECONDS} s without data`,
+  causes: ["reset"],
+  hops: ["server"],
+  async inject(random) {
+    const machine = oneOf(random, MACHINES);
+    const service = `${machine.name}-impatient`;
+    const [address, name] = ["203.0.113.61", "impatient"];
+    startProcess(service, machine.name, ["node", program("bad-service"), name, "8091", String(IDLE_SECONDS)]);
+    await listening(machine.name, 8_091);
+    await apply([pool(name, [machine.ipv4]), vipOnly(name, address, rule(8_091, name))]);
+    const client = new Program("client", `node ${program("idle-client")} ${address} 80 1`, { stays: true });
+    const port = (await client.ended()).trim();
+    return {
+      where: machine.name,
+      command: `flow why tcp ${CLIENT.ipv4}:${port} ${address}:80`,
+      healthy: except(machine),
+      repair: async () => {
+        await stopProcess(service);
+        await ananta(`delete vip/${name} pool/${name}`);
+      },
+    };
+  },
+};
+
+/** The first one takes as long as its server waits, and is injected while the others are. */
+export const SLOW_FAULT = idleReset;
+export const FAULTS: readonly Fault[] = [
+  muxDies,
+  securityGroup,
+  acceptQueue,
+  mtuBlackHole,
+  wrongPort,
+  probeBlocked,
+  halfDown,
+  snatExhausted,
+  asymmetricRoute,
+];

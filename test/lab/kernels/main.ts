@@ -1,0 +1,114 @@
+/**
+ * `npm run lab -- kernels`. Exit codes: 0 all checks passed, 1 some failed, 2 wrong arguments, 3 this machine cannot
+ * run the guests.
+ */
+import "./own-site.js";
+import { mkdirSync, readFileSync, rmSync } from "node:fs";
+import { type Check, runChecks } from "../checks/check.js";
+import { namespaces, removeNamespaces } from "../site/namespaces.js";
+import { CLIENT, FOLDER } from "../site/plan.js";
+import { makeCertificate, startWeb } from "../site/services.js";
+import { debianKernel, type Series, SERIES } from "./debian-kernel.js";
+import { Guest } from "./guest.js";
+import { installAnanta, PACKAGE } from "./guest-files.js";
+import { GuestSite } from "./guest-site.js";
+import { cardsOf, LAYOUTS, makeRouterAndClient, SERVERS } from "./layouts.js";
+import { PAGE_CARD, pageCheck } from "./page.js";
+import { missingPackages, whyNot } from "./requirements.js";
+import { trafficChecks } from "./traffic.js";
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+
+function end(code: number, problem: string): never {
+  process.stderr.write(`ananta: ${problem}\n`);
+  process.exit(code);
+}
+
+const args = process.argv.slice(2);
+const words = args.filter((word) => !SERIES.some((series) => series === word));
+const named = SERIES.filter((series) => args.includes(series));
+const total = { kernels: 0, passed: 0, failed: 0 };
+
+async function run(series: Series, checks: readonly Check[]): Promise<void> {
+  const titled = checks.map((check) => ({ ...check, title: `Linux ${series}, ${check.title}` }));
+  const { passed, failed } = await runChecks(titled, { siteStays: false, idle: false, untilMs: Infinity });
+  total.passed += passed;
+  total.failed += failed;
+}
+
+const isAsked = ({ title }: Check): boolean => words.length === 0 || words.some((word) => title.includes(word));
+
+/** Returns null if the guest does not start, which counts as a failed check. */
+async function boot(series: Series): Promise<Guest | null> {
+  let guest: Guest | null = null;
+  const starts: Check = {
+    title: "the guest starts",
+    async run() {
+      const kernel = await debianKernel(series);
+      await makeRouterAndClient();
+      startWeb({ name: "client", ...CLIENT });
+      const cards = LAYOUTS.flatMap((layout) => SERVERS.flatMap((server) => cardsOf(layout, server)));
+      guest = await Guest.boot(kernel, [...cards, PAGE_CARD]);
+      total.kernels++;
+      return (await guest.run("uname -r")).trim();
+    },
+  };
+  await run(series, [starts]);
+  return guest;
+}
+
+async function checkGuest(series: Series, guest: Guest): Promise<void> {
+  const loads: Check = {
+    title: "the kernel accepts every BPF program",
+    run: () => guest.run(`node ${PACKAGE}/dist/lab/kernels/load-programs.js`),
+  };
+  await run(series, [loads].filter(isAsked));
+  for (const layout of LAYOUTS) {
+    const site = new GuestSite(guest, layout);
+    const checks = trafficChecks(site);
+    if (!checks.some(isAsked)) continue;
+    await run(
+      series,
+      checks.filter((check, index) => index === 0 || isAsked(check)),
+    );
+    await site.stop();
+  }
+  await run(series, [pageCheck(guest)].filter(isAsked));
+}
+
+/** Also ends qemu and all other processes in the namespaces. */
+const down = async (): Promise<void> => removeNamespaces(await namespaces());
+
+if (args.includes("--help") || args.includes("-h")) {
+  process.stdout.write(readFileSync("test/lab/kernels/usage.txt", "utf8"));
+  process.exit(0);
+}
+if (args.includes("packages")) {
+  print(missingPackages().join(" "));
+  process.exit(0);
+}
+const wrong = words.find((word) => /^(-|\d+\.\d+$)/.test(word));
+if (wrong !== undefined) end(2, `${wrong} is neither an option nor a kernel; the kernels are ${SERIES.join(" and ")}`);
+const problem = whyNot();
+if (problem !== null) end(3, problem);
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
+  process.once(signal, () => void down().then(() => process.exit(1)));
+
+await down();
+rmSync(FOLDER, { recursive: true, force: true });
+mkdirSync(FOLDER, { recursive: true });
+await Promise.all([installAnanta(), makeCertificate()]);
+for (const series of named.length > 0 ? named : SERIES) {
+  try {
+    const guest = await boot(series);
+    if (guest !== null) await checkGuest(series, guest);
+  } catch (caught) {
+    total.failed++;
+    print(`FAIL  Linux ${series}: ${(caught as Error).message}`);
+  } finally {
+    await down();
+  }
+}
+print(`${total.passed} passed, ${total.failed} failed`);
+print(`RESULT ${JSON.stringify(total)}`);
+process.exit(total.failed === 0 ? 0 : 1);

@@ -1,0 +1,108 @@
+/** Starts the processes of Ananta, each with settings as an operator would write them. */
+import { writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import type { Settings } from "../../../cli/site/site-schema.js";
+import { on, until } from "./commands.js";
+import { ALL_MACHINES, BRIDGE, GATEWAY, inFolder, type Machine } from "./plan.js";
+import { signal, startProcess } from "./processes.js";
+import { connectionOfOperator, OPS_ADDRESS, settingsOn } from "./site-file.js";
+
+export const program = (role: string): string => resolve("dist", role, "main.js");
+
+const settingsFile = (name: string): string => inFolder(`${name}.json`);
+
+const writeSettings = (name: string, settings: object): void =>
+  writeFileSync(settingsFile(name), `${JSON.stringify(settings, null, 2)}\n`);
+
+function startWith(name: string, server: string, role: string, settings: object): void {
+  writeSettings(name, settings);
+  startProcess(name, server, ["node", program(role), "--config", settingsFile(name)]);
+}
+
+/** `own`: settings that only this Manager has. */
+export function startManager(n: number, own: Settings = {}): void {
+  const settings = { ...settingsOn(`manager-${n}`, "manager"), ...own, bootstrap: true };
+  startWith(`manager${n}`, "managers", "manager", settings);
+}
+
+/** How a MUX announces its VIPs to the router. */
+export type Routes = "bgp" | "kernel" | "layer2";
+
+export interface MuxOptions {
+  readonly routes?: Routes;
+  readonly bfd?: boolean;
+  readonly fast?: boolean;
+  readonly packetsPerSecondMax?: number;
+  readonly tunnel?: "udp" | "ip-in-ip";
+}
+
+/** MUX 2 uses XDP, as on a network card. */
+export function startMux(
+  n: number,
+  { routes = "bgp", bfd = true, fast = true, packetsPerSecondMax = 0, tunnel }: MuxOptions = {},
+): void {
+  const own = {
+    packetsPerSecondMax,
+    ...(tunnel === undefined ? {} : { tunnel }),
+    io: { fast, hook: n === 2 ? "xdp" : "auto" },
+    routes: { kind: routes, ...(routes === "bgp" && bfd ? { bfd: {} } : {}) },
+  };
+  startWith(`mux${n}`, `mux${n}`, "mux", settingsOn(`mux-${n}`, "mux", own));
+}
+
+/** Returns the settings of a Host Agent with the current machines of its host. */
+const agentSettings = (n: number, machines: readonly Machine[], fast = true, flowRecords?: number): object =>
+  settingsOn(`host-${n}`, "agent", {
+    ...(flowRecords === undefined ? {} : { flowRecords }),
+    io: { gateways: [GATEWAY.ipv4, GATEWAY.ipv6], fast },
+    dips: machines.flatMap(({ name, cable, ipv4, ipv6, tenant, locator }) => {
+      const nic = cable === "bridge" ? BRIDGE.name : name;
+      const common = { ...(tenant === undefined ? {} : { tenant }), ...(cable === null ? {} : { nic }) };
+      return [
+        { address: ipv4, ...(locator === undefined ? {} : { locator }), ...common },
+        { address: ipv6, ...common },
+      ];
+    }),
+  });
+
+interface AgentVariant {
+  /** The kernel forwards known flows. */
+  readonly fast?: boolean;
+  readonly flowRecords?: number | undefined;
+}
+
+export function startAgent(
+  n: number,
+  all: readonly Machine[] = ALL_MACHINES,
+  { fast = true, flowRecords }: AgentVariant = {},
+): void {
+  const machines = all.filter(({ host }) => host === n);
+  startWith(`host${n}`, `host${n}`, "agent", agentSettings(n, machines, fast, flowRecords));
+}
+
+/** Changes the machines of a running agent, which reads its settings again at SIGHUP. */
+export function useMachines(n: number, machines: readonly Machine[]): void {
+  writeSettings(`host${n}`, agentSettings(n, machines));
+  signal(`host${n}`, "SIGHUP");
+}
+
+/** A name for a capture: that of an earlier run of the same check keeps its packets for a day. */
+export const captureName = (about: string): string => `${about}-${process.pid}`;
+
+/** Runs the `ananta` command. */
+export const ananta = (words: string): Promise<string> =>
+  on("managers", `${connectionOfOperator()} node ${program("cli")} ${words}`);
+
+/** Raises the cluster to the highest feature level. `run`: runs the `ananta` command of another site. */
+export async function raiseLevel(run = ananta): Promise<void> {
+  for (;;) {
+    const said = await until("the next feature level", 60, () => run("cluster upgrade"));
+    if (said.includes("no higher one")) return;
+  }
+}
+
+export const isReady = (server: string): Promise<boolean> =>
+  on(server, `curl -sf -m 2 http://${OPS_ADDRESS}/readyz`).then(
+    () => true,
+    () => false,
+  );

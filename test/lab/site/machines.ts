@@ -1,0 +1,65 @@
+/** Creates containers and virtual machines, and connects them to their hosts. */
+import { resolve } from "node:path";
+import { on, shell } from "./commands.js";
+import { joinBridge, makeServer } from "./network.js";
+import { BRIDGE, GATEWAY, hostCable, serverSide, SITE, type Machine } from "./plan.js";
+import { startProcess } from "./processes.js";
+import { onRouters, wiring } from "./wiring.js";
+
+/** Creates a machine. One that is the host itself exists already. */
+export async function makeMachine(machine: Machine): Promise<void> {
+  if (machine.cable === null) return;
+  await makeServer(machine.name, wiring().reversePathFilter);
+  await connectMachine(machine);
+}
+
+/** Connects the machine to its host with a new cable. */
+export async function connectMachine(machine: Machine): Promise<void> {
+  const { name, host, cable, ipv4, ipv6 } = machine;
+  if (cable === "bridge") await joinBridge(`host${host}`, BRIDGE, { server: name, port: name, ipv4, ipv6 });
+  else await connectRouted(machine);
+  await onRouters(
+    `ip route replace ${machine.locator ?? ipv4}/32 via ${serverSide(hostCable(host)).ipv4}
+     ip -6 route replace ${ipv6}/128 via ${serverSide(hostCable(host)).ipv6}`,
+  );
+}
+
+async function connectRouted(machine: Machine): Promise<void> {
+  const { name, host, cable, ipv4, ipv6 } = machine;
+  if (cable === "veth")
+    await shell(`ip link add ${name} netns ${SITE}-host${host} type veth peer name eth0 netns ${SITE}-${name}`);
+  else await connectByTap(machine);
+  await on(
+    `host${host}`,
+    `ip link set ${name} up
+     ip addr add ${GATEWAY.ipv4}/32 dev ${name}
+     ip addr add ${GATEWAY.ipv6}/64 dev ${name} nodad
+     ip addr add fe80::a9fe:6401/64 dev ${name} nodad # source of health probes
+     ip addr add fe80::a9fe:6402/64 dev ${name} nodad # source of machines that call their own VIP
+     ip route add ${ipv4}/32 dev ${name} src ${GATEWAY.ipv4}
+     ip -6 route add ${ipv6}/128 dev ${name}`,
+  );
+  await on(
+    name,
+    `ip addr add ${ipv4}/32 dev eth0
+     ip addr add ${ipv6}/128 dev eth0 nodad
+     ip link set eth0 up
+     ip route add ${GATEWAY.ipv4}/32 dev eth0
+     ip route add default via ${GATEWAY.ipv4} dev eth0 src ${ipv4}
+     ip -6 route add default via ${GATEWAY.ipv6} dev eth0 src ${ipv6}`,
+  );
+}
+
+/**
+ * The process `tap-cable` acts as the hypervisor: it copies frames between the host's tap device and the machine's
+ * card.
+ */
+async function connectByTap({ name, host }: Machine): Promise<void> {
+  const program = resolve("dist", "test", "lab", "site", "tap-cable.js");
+  startProcess(`${name}-card`, `host${host}`, ["node", program, name, `${name}-card`]);
+  await on(
+    `host${host}`,
+    `for i in $(seq 100); do ip link show ${name}-card >/dev/null 2>&1 && break; sleep 0.1; done`,
+  );
+  await shell(`ip -n ${SITE}-host${host} link set ${name}-card netns ${SITE}-${name} name eth0`);
+}
