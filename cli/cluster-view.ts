@@ -189,7 +189,7 @@ function hostRows(
   return sortedByName(hosts).map((host) => ({
     host: {
       ...host,
-      problem: problems.get(host.name) ?? "",
+      problem: problems.get(host.name ?? "") ?? "",
       withoutPorts: withoutPortsOf(host, replicas),
       certificateExpiresAtMs: expiries.get(host.name ?? "") ?? 0,
       counters: counters.get(host.name ?? "") ?? null,

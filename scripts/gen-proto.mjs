@@ -9,6 +9,10 @@
 // every 64-bit field is a plain number on both sides, and a value outside the safe integers throws RangeError in the
 // encoder and in the decoder. So never put a hash, digest or random id in a 64-bit field; use `bytes`.
 //
+// Each message has two types. `ananta.v1.Vip.$Properties` is for sending: every field may be absent. `ananta.v1.Vip` is
+// a decoded message: scalars, lists and maps are present at every depth, and only messages, members of a oneof and
+// `optional` fields may be null. Default values are on the prototype, so a spread `{ ...message }` does not copy them.
+//
 // How to read a generated service class: its prototype has one enumerable function per method, with read-only
 // properties:
 //
@@ -182,8 +186,15 @@ function rewriteWrites(code, pattern) {
     .join("\n");
 }
 
+// pbjs gives the fields of a message class the encoder's types, although the decoder fills them with instances.
 function rewriteTypes(types) {
-  return types.replace(/^import Long = require\("long"\);\n/m, "");
+  const withDecodedFields = (body) => body.replace(/^ +\w+\??: .*$/gm, (field) => field.replaceAll(".$Properties", ""));
+  const out = types
+    .replace(/^import Long = require\("long"\);\n/m, "")
+    .replace(/^( +)class \w+ \{\n[\s\S]*?^\1\}$/gm, withDecodedFields)
+    .replace(/^( +static decode\(.*\): [\w.]+) & [\w.]+\.\$Shape;$/gm, "$1;");
+  if (/static decode\(.*\$Shape/.test(out)) throw new Error("gen-proto: pbjs changed its types; adapt rewriteTypes");
+  return out;
 }
 
 async function generate(outDir) {

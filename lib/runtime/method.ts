@@ -28,12 +28,10 @@ export function codecOf<T>(message: GeneratedMessage<T>): Codec<T> {
   };
 }
 
-/**
- * A generated method: takes a request and returns a promise of the decoded response. `responseType` is the message
- * class.
- */
+/** A generated method: takes a request and returns a promise of the decoded response. It names both message classes. */
 interface GeneratedCall {
   readonly path: string;
+  readonly requestType: string;
   readonly responseType: string;
 }
 
@@ -41,7 +39,14 @@ type Call<Generated> = Generated extends (request: infer Request) => Promise<inf
   ? Method<Request, Response>
   : never;
 
-/** Response as a server returns it: the fields of the message class, all optional. */
+/** A message as its receiver sees it: scalars and lists are present at every depth. */
+type Decoded<Types, Name> = Name extends keyof Types
+  ? Types[Name] extends new () => infer Message
+    ? Message
+    : never
+  : never;
+
+/** A message as its sender writes it: every field is optional. */
 type Properties<Types, Name> = Name extends keyof Types
   ? Types[Name] extends new (properties?: infer Fields) => unknown
     ? NonNullable<Fields>
@@ -56,11 +61,18 @@ type CallNames<Service> = {
   [Name in keyof Service]: Service[Name] extends GeneratedCall ? Name : never;
 }[keyof Service];
 
-/** All methods of a generated service as a client uses them: every field of a response is present. */
+/** All methods of a generated service as a client uses them: it writes requests and receives decoded responses. */
 export type CallsOf<Service> = { readonly [Name in CallNames<Service>]: Call<Service[Name]> };
 
 /** All methods of a generated service as a server implements them: fields of a response may be absent. */
 export type ServedCallsOf<Service, Types> = { readonly [Name in CallNames<Service>]: Served<Service[Name], Types> };
+
+/** The request of each method of a generated service, as its handler receives it. */
+export type RequestsOf<Service, Types> = {
+  readonly [Name in CallNames<Service>]: Service[Name] extends GeneratedCall
+    ? Decoded<Types, Service[Name]["requestType"]>
+    : never;
+};
 
 /** `types` is the namespace of the package that contains the message classes. */
 export function callsOf<Service extends object>(

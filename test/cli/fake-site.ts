@@ -84,7 +84,7 @@ export class FakeSite {
   conditions: ananta.v1.Condition.$Properties[] = [];
   /** Machines of host-1. */
   hostDips: readonly string[] = ["10.1.0.4", "10.1.0.5"];
-  shares: Response<"SnatSharesResponse">["shares"] = [];
+  shares: ananta.v1.SnatShare.$Properties[] = [];
   blocks: ananta.v1.SnatOwnership.$Properties[] = [];
   /** Warnings that Apply returns. */
   warnings: string[] = [];
