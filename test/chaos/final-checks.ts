@@ -11,7 +11,11 @@ import type { Workload } from "./workload.js";
 const AGREE_MS = 30_000;
 
 /** Returns one line per violation. */
-export async function finalViolations(chaos: ChaosSite, workload: Workload): Promise<readonly string[]> {
+export function finalViolations(chaos: ChaosSite, workload: Workload): Promise<readonly string[]> {
+  return check(chaos, workload).catch((caught: unknown) => [`the final state could not be read: ${String(caught)}`]);
+}
+
+async function check(chaos: ChaosSite, workload: Workload): Promise<readonly string[]> {
   const { ledger, owners } = workload;
   const final = await chaos.site.api.snatList({ endpoint: null, stale: false });
   const violations = [
@@ -20,14 +24,14 @@ export async function finalViolations(chaos: ChaosSite, workload: Workload): Pro
     ...owners.changed,
     ...doublyOwned(final.blocks),
   ];
-  for (const [check, told] of [
+  for (const [subject, told] of [
     ["the replicas' digests", () => replicasDisagree(chaos)],
     ["each replica's own listing", () => listingsDisagree(chaos)],
     ["the MUXes' view", () => muxesDisagree(chaos)],
     ["the agents' view", () => agentsDisagree(chaos)],
   ] as const) {
     const wrong = await eventually(chaos, told);
-    if (wrong !== null) violations.push(`${check}: ${wrong}`);
+    if (wrong !== null) violations.push(`${subject}: ${wrong}`);
   }
   return violations;
 }

@@ -44,5 +44,5 @@ const inFlags = (name: string): string => join(process.env["ANANTA_CHAOS_FULL"] 
 /** While this file exists, every synced write of a child takes longer (reroute.ts). */
 export const slowDisksFlag = (): string => inFlags("slow-disks");
 
-/** File with the size of the child's heap after its latest garbage collection, in a soak run. */
-export const heapFile = (name: string): string => inFlags(`${name}.heap`);
+/** File with the child's `process.memoryUsage()` after its latest garbage collection, in a soak run. */
+export const memoryFile = (name: string): string => inFlags(`${name}.memory`);

@@ -13,31 +13,43 @@ import { finalViolations } from "./final-checks.js";
 import { Nemesis } from "./nemesis.js";
 import { parseOptions, type Options } from "./options.js";
 import { RouteWatch } from "./promises/route-watch.js";
-import { REQUESTS_PER_SECOND_MIN, SOAK_SETTINGS, watchGrowth } from "./soak.js";
-import { report } from "./report.js";
+import { report, type Result } from "./report.js";
+import { soak, SOAK_SETTINGS } from "./soak/soak.js";
 import { Workload, workloadObjects } from "./workload.js";
 
-const ANSWERS_WITHIN_MS = 30_000;
 const WARM_UP_MS = 2_000;
+const GRANT_INTERVAL_MS = 180;
 const FLAGS = { faults: "--minutes", slow: "--slow --minutes", soak: "--soak" };
 
-const print = (line = ""): void => void process.stdout.write(`${line}\n`);
+/** Events of the run, by this process's clock. */
+const events: { readonly atMs: number; readonly text: string }[] = [];
+const note = (text: string): void => void events.push({ atMs: performance.now(), text });
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
-async function run({ minutes, seed, out, portsFrom, only, mode }: Options): Promise<boolean> {
+function say(text: string): void {
+  note(text);
+  process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
+}
+
+async function run(options: Options): Promise<boolean> {
+  const { minutes, seed, out, portsFrom, mode } = options;
   print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes} --seed ${seed})`);
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
-  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? SLOW_FAULTS : [])].filter(({ name }) => name.includes(only));
-  const events: { readonly atMs: number; readonly text: string }[] = [];
-  const note = (text: string): void => void events.push({ atMs: performance.now(), text });
-  const say = (text: string): void => {
-    note(text);
-    process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
-  };
   const chaos = await ChaosSite.start({ seed, portsFrom, onEvent: note });
+  const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
+  const hasFailed = result.violations > 0;
+  if (hasFailed) print(`logs of all processes: ${chaos.keepLogs(join(out, `seed-${seed}-log`))}`);
+  await chaos.stop();
+  print(`RESULT ${JSON.stringify(result)}`);
+  return !hasFailed;
+}
+
+async function injectFaults(chaos: ChaosSite, { minutes, seed, out, only, mode }: Options): Promise<Result> {
+  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? SLOW_FAULTS : [])].filter(({ name }) => name.includes(only));
   const { clock, random } = chaos.env;
   await chaos.configure(workloadObjects());
   say(`the site serves; the small disk of ${chaos.diskOwner} is a ${chaos.dataDisk.kind}`);
-  const workload = new Workload(chaos.env, chaos.site.api);
+  const workload = new Workload(chaos.env, chaos.site.api, { grantIntervalMs: GRANT_INTERVAL_MS, keepsHistory: true });
   const nemesis = new Nemesis(chaos, random.fork(), faults, say);
   await workload.start();
   chaos.traffic.start();
@@ -47,27 +59,21 @@ async function run({ minutes, seed, out, portsFrom, only, mode }: Options): Prom
   const problems: string[] = [];
   const routes = new RouteWatch(chaos);
   try {
-    const untilMs = fromMs + minutes * 60_000;
-    if (mode === "soak") problems.push(...(await watchGrowth(chaos, untilMs)));
-    else await nemesis.run(untilMs);
+    await nemesis.run(fromMs + minutes * 60_000);
   } catch (caught) {
     problems.push(`a fault could not be carried out: ${String(caught)}`);
   }
   const toMs = clock.nowMs();
   routes.stop();
-  const perSecond = Math.floor((1_000 * workload.recorder.operations.length) / (toMs - fromMs));
-  if (mode === "soak" && perSecond < REQUESTS_PER_SECOND_MIN) problems.push(`only ${perSecond} requests per second`);
   say("healing everything");
   chaos.heal();
   await chaos.repaired();
   await chaos.sleep(WARM_UP_MS);
-  await Promise.all([workload.stop(ANSWERS_WITHIN_MS), chaos.traffic.finish()]);
+  await Promise.all([workload.stop(), chaos.traffic.finish()]);
   say("all requests are answered; checking");
-  const final = await finalViolations(chaos, workload).catch((caught: unknown) => [
-    `the final state could not be read: ${String(caught)}`,
-  ]);
+  const final = await finalViolations(chaos, workload);
   const shift = fromPage - fromMs; // the page uses this process's clock
-  const result = report(
+  return report(
     {
       ...{ seed, fromMs, toMs, workload },
       workedMs: chaos.work.between(fromMs, toMs),
@@ -82,11 +88,6 @@ async function run({ minutes, seed, out, portsFrom, only, mode }: Options): Prom
     out,
     print,
   );
-  const hasFailed = result.violations > 0;
-  if (hasFailed) print(`logs of all processes: ${chaos.keepLogs(join(out, `seed-${seed}-log`))}`);
-  await chaos.stop();
-  print(`RESULT ${JSON.stringify(result)}`);
-  return !hasFailed;
 }
 
 mapStacksOnDemand();

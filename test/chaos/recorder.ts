@@ -19,15 +19,20 @@ const FINAL: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 const AGAIN_MS = 200;
 
 export class Recorder {
+  /** Empty if the history is not kept. */
   readonly operations: Operation[] = [];
+  /** Number of operations that have ended. */
+  count = 0;
   /** Number of refused requests by code. */
   readonly refusals = new Map<string, number>();
   readonly #nowMs: () => number;
+  readonly #keepsHistory: boolean;
   #givesUpAtMs = Number.POSITIVE_INFINITY;
   #lastId = 0;
 
-  constructor(nowMs: () => number) {
+  constructor(nowMs: () => number, keepsHistory: boolean) {
     this.#nowMs = nowMs;
+    this.#keepsHistory = keepsHistory;
   }
 
   /** Stops retries at `atMs`. Outcomes that are unknown then stay unknown. */
@@ -53,7 +58,7 @@ export class Recorder {
       try {
         session.nextSequence = origin.sequence;
         const answer = await send();
-        this.operations.push({
+        this.#record({
           id,
           client,
           origin,
@@ -70,7 +75,7 @@ export class Recorder {
         if (known || code === "SESSION_EXPIRED" || this.#nowMs() >= this.#givesUpAtMs) {
           const outcome: Outcome = known ? { kind: "refused", code } : { kind: "unknown" };
           const returnMs = known ? this.#nowMs() : null;
-          this.operations.push({ id, client, origin, callMs, returnMs, action, outcome });
+          this.#record({ id, client, origin, callMs, returnMs, action, outcome });
           session.nextSequence = origin.sequence + 1;
           return null;
         }
@@ -84,7 +89,7 @@ export class Recorder {
     const callMs = this.#nowMs();
     try {
       const outcome = await ask();
-      this.operations.push({
+      this.#record({
         id: ++this.#lastId,
         client,
         origin: null,
@@ -97,5 +102,10 @@ export class Recorder {
     } catch {
       return null;
     }
+  }
+
+  #record(operation: Operation): void {
+    this.count++;
+    if (this.#keepsHistory) this.operations.push(operation);
   }
 }

@@ -86,8 +86,7 @@ export function report(findings: Findings, out: string, print: (line: string) =>
   }
   print("");
   for (const line of summary) print(line);
-  for (const violation of violations.slice(0, SHOWN_MAX)) print(`VIOLATION ${violation}`);
-  if (violations.length > SHOWN_MAX) print(`and ${violations.length - SHOWN_MAX} more`);
+  printViolations(violations, print);
   print(`written: ${written.join(", ")}`);
   return {
     leaderKills: findings.leaderKills,
@@ -102,9 +101,14 @@ export function report(findings: Findings, out: string, print: (line: string) =>
   };
 }
 
+export function printViolations(violations: readonly string[], print: (line: string) => void): void {
+  for (const violation of violations.slice(0, SHOWN_MAX)) print(`VIOLATION ${violation}`);
+  if (violations.length > SHOWN_MAX) print(`and ${violations.length - SHOWN_MAX} more`);
+}
+
 const percent = (share: number): string => `${(share * 100).toFixed(1)} %`;
 
-function brokenText({ promise, detail, fault, atMs }: BrokenPromise, fromMs: number): string {
+export function brokenText({ promise, detail, fault, atMs }: BrokenPromise, fromMs: number): string {
   const when = `at ${((atMs - fromMs) / 1_000).toFixed(1)} s, ${fault === "" ? "between faults" : `during "${fault}"`}`;
   return `${promise}: ${detail}, ${when}`;
 }

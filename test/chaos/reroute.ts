@@ -57,7 +57,7 @@ if (full !== undefined) {
   syncBuiltinESMExports();
   const mode = process.env["ANANTA_CHAOS_MODE"];
   if (mode === "slow") await delaySyncedWrites(`${full}/slow-disks`);
-  if (mode === "soak") reportHeap(`${full}/${basename(config, ".json")}.heap`);
+  if (mode === "soak") reportMemory(`${full}/${basename(config, ".json")}.memory`);
 }
 
 /** Delays synced batches of LevelDB while the flag file exists. Term and vote are in such a batch, too. */
@@ -71,12 +71,12 @@ async function delaySyncedWrites(flag: string): Promise<void> {
   };
 }
 
-function reportHeap(path: string): void {
+function reportMemory(path: string): void {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;
   const report = (): void => {
     collect();
-    fs.writeFileSync(`${path}.new`, String(process.memoryUsage().heapUsed));
+    fs.writeFileSync(`${path}.new`, JSON.stringify(process.memoryUsage()));
     fs.renameSync(`${path}.new`, path);
   };
   report();

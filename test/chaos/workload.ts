@@ -16,12 +16,13 @@ export const QUARANTINE_MS = 120_000;
 const HOST = "chaos-client";
 const POOLS = 4;
 const DIPS_PER_POOL = 4;
-const PAUSE_MS = 150;
 const BLOCKS_KEPT = 10;
 const OBJECTS = ["written-1", "written-2", "written-3"] as const;
 const OPERATORS = 3;
 const OPERATOR_PAUSE_MS = 250;
 const LIST_PAUSE_MS = 8_000;
+/** Time in ms that the last requests get. Those without an answer then stay unknown. */
+const ANSWERS_WITHIN_MS = 30_000;
 const LIMITS = { deadlineMs: 5_000, hedgeMs: 200 };
 
 const dipsOf = (pool: number): readonly string[] =>
@@ -38,6 +39,13 @@ export function workloadObjects(): readonly ApiObject[] {
   });
 }
 
+export interface WorkloadOptions {
+  /** Time in ms from one request of a DIP for ports to the next, unless the answers take longer. */
+  readonly grantIntervalMs: number;
+  /** False only counts the operations: those of an hour would take gigabytes. */
+  readonly keepsHistory: boolean;
+}
+
 export class Workload {
   readonly recorder: Recorder;
   readonly ledger = new GrantLedger(QUARANTINE_MS);
@@ -46,13 +54,15 @@ export class Workload {
   readonly answeredMs: number[] = [];
   readonly #env: Env;
   readonly #api: ManagerApi;
+  readonly #grantIntervalMs: number;
   #running: readonly Promise<void>[] = [];
   #stopping = false;
 
-  constructor(env: Env, api: ManagerApi) {
+  constructor(env: Env, api: ManagerApi, { grantIntervalMs, keepsHistory }: WorkloadOptions) {
     this.#env = env;
     this.#api = api;
-    this.recorder = new Recorder(() => env.clock.nowMs());
+    this.#grantIntervalMs = grantIntervalMs;
+    this.recorder = new Recorder(() => env.clock.nowMs(), keepsHistory);
   }
 
   async start(): Promise<void> {
@@ -66,10 +76,10 @@ export class Workload {
     ];
   }
 
-  /** Resolves when no request is open any more. Requests without an answer within `withinMs` stay unknown. */
-  async stop(withinMs: number): Promise<void> {
+  /** Resolves when no request is open any more. */
+  async stop(): Promise<void> {
     this.#stopping = true;
-    this.recorder.giveUpAt(this.#env.clock.nowMs() + withinMs);
+    this.recorder.giveUpAt(this.#env.clock.nowMs() + ANSWERS_WITHIN_MS);
     await Promise.all(this.#running);
     await this.#listOnce();
     for (const name of OBJECTS) await this.#get("judge", name);
@@ -81,8 +91,9 @@ export class Workload {
     const held: PortBlock[] = [];
     const owner = { host: HOST, incarnation, dip };
     const limits = { ...LIMITS, first: at % this.#api.endpoints.length };
-    await this.#pause((PAUSE_MS * at) / (POOLS * DIPS_PER_POOL));
+    await this.#pause((this.#grantIntervalMs * at) / (POOLS * DIPS_PER_POOL));
     for (let round = at; !this.#stopping; round++) {
+      const nextMs = clock.nowMs() + this.#grantIntervalMs;
       const protocol = round % 2 === 0 ? "tcp" : "udp";
       const blocks = await this.recorder.change(
         dip,
@@ -112,7 +123,7 @@ export class Workload {
         );
         if (released !== null) this.ledger.released(dip, returned, sentMs);
       }
-      await this.#pause(PAUSE_MS);
+      await this.#pause(Math.max(0, nextMs - clock.nowMs()));
     }
   }
 

@@ -1,0 +1,25 @@
+import { expect, test } from "vitest";
+import { trendsOf } from "./growth.js";
+
+const STEADY = { heapBytes: 3e7, openFiles: 40, dataBytes: 2e7, metricSeries: 300, residentBytes: 1e8 };
+
+/** Trends that are not flat, if the open files of one of two processes take these values. */
+const grown = (valueAt: (second: number) => number) =>
+  trendsOf(
+    Array.from({ length: 40 }, (_, second) => [
+      { ...STEADY, second, process: "mux-1" },
+      { ...STEADY, second, process: "host-1", openFiles: valueAt(second) },
+    ]).flat(),
+  ).filter(({ isFlat }) => !isFlat);
+
+test("a leak is found in its process and measure", () => {
+  expect(grown((second) => second)).toEqual([
+    { process: "host-1", measure: "openFiles", from: 24.5, to: 34.5, isFlat: false },
+  ]);
+});
+
+test("a warm-up in the first half, a saw-tooth and a single peak are flat", () => {
+  expect(grown((second) => 10 * Math.min(second, 20))).toEqual([]);
+  expect(grown((second) => 100 * (second % 5))).toEqual([]);
+  expect(grown((second) => (second === 35 ? 60 : 40))).toEqual([]);
+});
