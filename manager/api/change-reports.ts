@@ -6,33 +6,25 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { ChangeFilter, ChangeHistory } from "../history/change-history.js";
-import type { ReplicaView } from "../replica-view.js";
+import type { Parts } from "./parts.js";
 import { noPage } from "./objects/pages.js";
-import { budget } from "./operator-service.js";
+import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
 
-type Request = ananta.v1.HistoryRequest.$Properties;
+type Request = ananta.v1.HistoryRequest;
 type Response = ananta.v1.HistoryResponse.$Properties;
 
 /** Number of changes in a page, unless the request sets it. An entry with 1,000 objects is in one page. */
 const PAGE_CHANGES = 500;
 
-export class ChangeReports {
-  readonly #replica: ReplicaView;
-
-  constructor(replica: ReplicaView) {
-    this.#replica = replica;
-  }
-
-  async history(request: Request, call: CallContext): Promise<Response> {
-    const before = indexOfPage(request.page ?? "");
-    const history = openHistory(this.#replica.changes());
-    const { index, ageMs } = await readPoint(this.#replica, request.stale === true, budget(call));
-    const limit = Math.min(request.limit || PAGE_CHANGES, PAGE_CHANGES);
-    const { changes, next } = await history.find(filterOf(request), before, limit);
-    const gaps = history.gaps().map((gap) => ({ ...gap, fromMs: gap.fromMs ?? 0 }));
-    return { changes: [...changes], gaps, nextPage: next === null ? "" : String(next), index, ageMs };
-  }
+export async function readHistory({ replica }: Parts, request: Request, call: CallContext): Promise<Response> {
+  const before = indexOfPage(request.page ?? "");
+  const history = openHistory(replica.changes());
+  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const limit = Math.min(request.limit || PAGE_CHANGES, PAGE_CHANGES);
+  const { changes, next } = await history.find(filterOf(request), before, limit);
+  const gaps = history.gaps().map((gap) => ({ ...gap, fromMs: gap.fromMs ?? 0 }));
+  return { changes: [...changes], gaps, nextPage: next === null ? "" : String(next), index, ageMs };
 }
 
 function openHistory(history: ChangeHistory | null): ChangeHistory {

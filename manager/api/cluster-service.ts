@@ -10,204 +10,216 @@ import type { CallContext, MessageStream, Method } from "../../lib/runtime/env.j
 import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
-import { actorOf, recordAction } from "./audit.js";
-import {
-  CLUSTER_ADD_REPLICA,
-  CLUSTER_PROMOTE_REPLICA,
-  CLUSTER_REMOVE_REPLICA,
-  CLUSTER_TRANSFER_LEADERSHIP,
-} from "./methods.js";
-import { throwIfRefused } from "./operator-service.js";
+import type { Parts } from "./parts.js";
+import { actorOf, isFromReplica, recordAction } from "./audit.js";
+import { budget, throwIfRefused } from "./commit.js";
+import { cluster } from "./methods.js";
 import { readPoint } from "./read-state.js";
 
 type SnapshotStream = MessageStream<ananta.v1.SnapshotFilePart.$Properties, never>;
+type PassedOn = Pick<ananta.v1.AddReplicaRequest.$Properties, "passedOn" | "passedOnBy">;
 type Members = ananta.v1.MembersResponse.$Properties;
 
-/** Part of the caller's deadline in ms that is reserved for returning the answer. */
-const ANSWER_RESERVE_MS = 200;
 /** Time limit in ms for the read that determines which index the snapshot must include. */
 const SNAPSHOT_READ_MS = 5_000;
 /** Host name or address, with IPv6 in brackets, and a port. */
 const HOST_PORT = /^(\[[0-9a-fA-F:]+\]|[^\s:[\]]+):([0-9]{1,5})$/;
 const ADDRESS_LENGTH_MAX = 255;
 
-export class ClusterService {
-  readonly #replica: ReplicaView;
+export async function listMembers(
+  { replica }: Parts,
+  request: ananta.v1.MembersRequest,
+  call: CallContext,
+): Promise<Members> {
+  await readPoint(replica, request.stale === true, budget(call));
+  return membersNow(replica);
+}
 
-  constructor(replica: ReplicaView) {
-    this.#replica = replica;
+export function addReplica(
+  { replica }: Parts,
+  request: ananta.v1.AddReplicaRequest,
+  call: CallContext,
+): Promise<Members> {
+  const member = {
+    id: checkNode(request.nodeId, "node_id"),
+    address: checkAddress(request.raftAddress, "raft_address"),
+    service: checkAddress(request.apiAddress, "api_address"),
+  };
+  if (member.address === member.service)
+    throw new AnantaError("INVALID_ARGUMENT", `raft_address and api_address are both ${member.address}`);
+  const change = { kind: "add-learner", member } as const;
+  return changeMembers(replica, cluster.addReplica, request, call, { change, id: member.id, action: "added" });
+}
+
+export function promoteReplica(
+  { replica }: Parts,
+  request: ananta.v1.PromoteReplicaRequest,
+  call: CallContext,
+): Promise<Members> {
+  const id = checkNode(request.nodeId, "node_id");
+  const replacing = (request.replacing ?? 0) === 0 ? null : checkNode(request.replacing, "replacing");
+  if (replacing === id) throw new AnantaError("INVALID_ARGUMENT", `replacing: node ${id} cannot replace itself`);
+  const action = replacing === null ? "promoted" : `promoted in place of ${replacing}`;
+  const change = { kind: "promote", id, replacing } as const;
+  return changeMembers(replica, cluster.promoteReplica, request, call, { change, id, action });
+}
+
+export function removeReplica(
+  { replica }: Parts,
+  request: ananta.v1.RemoveReplicaRequest,
+  call: CallContext,
+): Promise<Members> {
+  const id = checkNode(request.nodeId, "node_id");
+  const change = { kind: "remove", id } as const;
+  return changeMembers(replica, cluster.removeReplica, request, call, { change, id, action: "removed" });
+}
+
+export async function transferLeadership(
+  { replica }: Parts,
+  request: ananta.v1.TransferLeadershipRequest,
+  call: CallContext,
+): Promise<ananta.v1.TransferLeadershipResponse.$Properties> {
+  const target = (request.nodeId ?? 0) === 0 ? null : checkNode(request.nodeId, "node_id");
+  const answer = await atLeader(replica, cluster.transferLeadership, request, call, async () => {
+    const raft = replica.raft();
+    const before = raft.status().leader ?? 0;
+    await raft.transferLeadership(target);
+    return { leader: raft.status().leader ?? 0, before };
+  });
+  if (!isPassedOn(replica, request, call)) await record(replica, call, "made leader", answer.leader ?? 0);
+  return answer;
+}
+
+export async function raiseFeatureLevel(
+  { replica }: Parts,
+  request: ananta.v1.RaiseFeatureLevelRequest,
+  call: CallContext,
+): Promise<ananta.v1.RaiseFeatureLevelResponse.$Properties> {
+  const level = request.featureLevel ?? 0;
+  if (level < 1 || level > FEATURE_LEVEL_MAX) {
+    const message = `feature_level: this build supports levels 1 to ${FEATURE_LEVEL_MAX}, not ${level}`;
+    throw new AnantaError("INVALID_ARGUMENT", message);
   }
-
-  async members(request: ananta.v1.MembersRequest.$Properties, call: CallContext): Promise<Members> {
-    await readPoint(this.#replica, request.stale === true, budget(call));
-    return this.#shown();
+  const { state } = replica;
+  if (state.featureLevel < level) {
+    const submitted = { origin: null, command: { kind: "raise-level", level }, actor: actorOf(call) } as const;
+    const result = await replica.submit(submitted, budget(call));
+    throwIfRefused(result);
+    await replica.whenApplied(result.index, budget(call));
   }
+  return { featureLevel: state.featureLevel };
+}
 
-  addReplica(request: ananta.v1.AddReplicaRequest.$Properties, call: CallContext): Promise<Members> {
-    const member = {
-      id: checkNode(request.nodeId, "node_id"),
-      address: checkAddress(request.raftAddress, "raft_address"),
-      service: checkAddress(request.apiAddress, "api_address"),
-    };
-    if (member.address === member.service)
-      throw new AnantaError("INVALID_ARGUMENT", `raft_address and api_address are both ${member.address}`);
-    const change = { kind: "add-learner", member } as const;
-    return this.#change(CLUSTER_ADD_REPLICA, request, call, { change, id: member.id, action: "added" });
+/** Sends the bytes of a snapshot file as fast as the caller reads them. */
+export function saveSnapshot({ replica }: Parts, request: ananta.v1.SaveSnapshotRequest, stream: SnapshotStream): void {
+  const sender = new PartSender(stream);
+  sendSnapshot(replica, request, sender).then(
+    () => {
+      stream.end();
+      const subject = { kind: "Cluster", tenant: "", name: replica.config.clusterId };
+      void recordAction(replica, stream, { action: "saved as a snapshot", subject });
+    },
+    (error: unknown) => stream.end(AnantaError.from(error)),
+  );
+}
+
+async function sendSnapshot(
+  replica: ReplicaView,
+  { stale, withHistory }: ananta.v1.SaveSnapshotRequest,
+  sender: PartSender,
+): Promise<void> {
+  const { config } = replica;
+  const raft = replica.raft();
+  if (stale !== true) await raft.readIndex(SNAPSHOT_READ_MS);
+  else if (replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
+  const { snapshot, chunks } = await raft.exportSnapshot();
+  const facts = {
+    clusterId: config.clusterId,
+    // After a restore the state has the previous epoch until the new one has begun.
+    clusterEpoch: Math.max(replica.state.site?.clusterEpoch ?? 0, config.clusterEpoch),
+    snapshot,
+  };
+  const history = withHistory === true ? historyUpTo(replica, snapshot.meta.index) : null;
+  let doubts = stale === true ? doubtsAbout(replica, snapshot.meta.index) : [];
+  for await (const data of snapshotFileParts(facts, chunks, history)) {
+    if (!(await sender.send({ data, doubts }))) return;
+    doubts = [];
   }
+}
 
-  promoteReplica(request: ananta.v1.PromoteReplicaRequest.$Properties, call: CallContext): Promise<Members> {
-    const id = checkNode(request.nodeId, "node_id");
-    const replacing = (request.replacing ?? 0) === 0 ? null : checkNode(request.replacing, "replacing");
-    if (replacing === id) throw new AnantaError("INVALID_ARGUMENT", `replacing: node ${id} cannot replace itself`);
-    const action = replacing === null ? "promoted" : `promoted in place of ${replacing}`;
-    const change = { kind: "promote", id, replacing } as const;
-    return this.#change(CLUSTER_PROMOTE_REPLICA, request, call, { change, id, action });
-  }
+async function* historyUpTo(replica: ReplicaView, index: LogIndex): AsyncGenerator<Uint8Array, void> {
+  const [changes, ownership] = [replica.changes(), replica.history()];
+  if (changes !== null) yield* historyFrames("changes", changes.records(), index);
+  if (ownership !== null) yield* historyFrames("ownership", ownership.records(), index);
+}
 
-  removeReplica(request: ananta.v1.RemoveReplicaRequest.$Properties, call: CallContext): Promise<Members> {
-    const id = checkNode(request.nodeId, "node_id");
-    const change = { kind: "remove", id } as const;
-    return this.#change(CLUSTER_REMOVE_REPLICA, request, call, { change, id, action: "removed" });
-  }
+/** Says what a state that no majority has confirmed may lack. */
+function doubtsAbout(replica: ReplicaView, index: LogIndex): string[] {
+  const raft = replica.raft();
+  const { id, lastIndex } = raft.status();
+  const ageMs = replica.env.clock.nowMs() - raft.quorumSeenAtMs();
+  const seen =
+    ageMs === Infinity
+      ? "has seen no majority since its start"
+      : `last saw a majority ${Math.ceil(ageMs / 1_000)} s ago`;
+  const later = `its log goes on to index ${lastIndex}; to include that, stop it and save with --config`;
+  return [`replica ${id} ${seen}: changes after index ${index} are missing`, ...(lastIndex > index ? [later] : [])];
+}
 
-  async transferLeadership(
-    request: ananta.v1.TransferLeadershipRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.TransferLeadershipResponse.$Properties> {
-    const target = (request.nodeId ?? 0) === 0 ? null : checkNode(request.nodeId, "node_id");
-    const answer = await this.#atLeader(CLUSTER_TRANSFER_LEADERSHIP, request, call, async () => {
-      const raft = this.#replica.raft();
-      const before = raft.status().leader ?? 0;
-      await raft.transferLeadership(target);
-      return { leader: raft.status().leader ?? 0, before };
-    });
-    if (request.passedOn !== true) await this.#record(call, "made leader", answer.leader ?? 0);
-    return answer;
-  }
+/** Changes the members at the leader. The replica where the request entered the cluster records it. */
+async function changeMembers<Request extends PassedOn>(
+  replica: ReplicaView,
+  method: Method<Request, Members>,
+  request: Request,
+  call: CallContext,
+  { change, id, action }: { readonly change: MembershipChange; readonly id: NodeId; readonly action: string },
+): Promise<Members> {
+  const { config } = replica;
+  const leaving = change.kind === "remove" ? id : change.kind === "promote" ? change.replacing : null;
+  // A leader that leaves the cluster can no longer write to the log, so this is recorded before.
+  const isLast =
+    leaving === config.nodeId && replica.raft().status().role === "leader" && !isPassedOn(replica, request, call);
+  if (isLast) await record(replica, call, leaving === id ? "told to leave" : `told to leave for ${id}`, leaving);
+  const answer = await atLeader(replica, method, request, call, async () => {
+    await replica.raft().changeMembership(change);
+    return membersNow(replica);
+  });
+  if (!isLast && !isPassedOn(replica, request, call)) await record(replica, call, action, id);
+  return answer;
+}
 
-  async raiseFeatureLevel(
-    request: ananta.v1.RaiseFeatureLevelRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.RaiseFeatureLevelResponse.$Properties> {
-    const level = request.featureLevel ?? 0;
-    if (level < 1 || level > FEATURE_LEVEL_MAX) {
-      const message = `feature_level: this build supports levels 1 to ${FEATURE_LEVEL_MAX}, not ${level}`;
-      throw new AnantaError("INVALID_ARGUMENT", message);
-    }
-    const { state } = this.#replica;
-    if (state.featureLevel < level) {
-      const submitted = { origin: null, command: { kind: "raise-level", level }, actor: actorOf(call) } as const;
-      const result = await this.#replica.submit(submitted, budget(call));
-      throwIfRefused(result);
-      await this.#replica.whenApplied(result.index, budget(call));
-    }
-    return { featureLevel: state.featureLevel };
-  }
+/** A request that was passed on is not recorded here, so only replicas may say that of theirs. */
+const isPassedOn = (replica: ReplicaView, request: PassedOn, call: CallContext): boolean =>
+  request.passedOn === true && isFromReplica(replica, call, request);
 
-  /** Sends the bytes of a snapshot file as fast as the caller reads them. */
-  saveSnapshot(request: ananta.v1.SaveSnapshotRequest.$Properties, stream: SnapshotStream): void {
-    const sender = new PartSender(stream);
-    this.#sendSnapshot(request, sender).then(
-      () => {
-        stream.end();
-        const subject = { kind: "Cluster", tenant: "", name: this.#replica.config.clusterId };
-        void recordAction(this.#replica, stream, { action: "saved as a snapshot", subject });
-      },
-      (error: unknown) => stream.end(AnantaError.from(error)),
-    );
-  }
+function record(replica: ReplicaView, call: CallContext, action: string, id: number): Promise<void> {
+  const subject = { kind: "Replica", tenant: "", name: String(id) };
+  return recordAction(replica, call, { action, subject });
+}
 
-  async #sendSnapshot(
-    { stale, withHistory }: ananta.v1.SaveSnapshotRequest.$Properties,
-    sender: PartSender,
-  ): Promise<void> {
-    const { config } = this.#replica;
-    const raft = this.#replica.raft();
-    if (stale !== true) await raft.readIndex(SNAPSHOT_READ_MS);
-    else if (this.#replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
-    const { snapshot, chunks } = await raft.exportSnapshot();
-    const facts = {
-      clusterId: config.clusterId,
-      // After a restore the state has the previous epoch until the new one has begun.
-      clusterEpoch: Math.max(this.#replica.state.site?.clusterEpoch ?? 0, config.clusterEpoch),
-      snapshot,
-    };
-    const history = withHistory === true ? this.#history(snapshot.meta.index) : null;
-    let doubts = stale === true ? this.#doubts(snapshot.meta.index) : [];
-    for await (const data of snapshotFileParts(facts, chunks, history)) {
-      if (!(await sender.send({ data, doubts }))) return;
-      doubts = [];
-    }
-  }
+function membersNow(replica: ReplicaView): Members {
+  const { leader, membershipIndex, changing } = replica.raft().status();
+  return { members: [...replica.members()], membershipIndex, changing, leader: leader ?? 0 };
+}
 
-  async *#history(index: LogIndex): AsyncGenerator<Uint8Array, void> {
-    const [changes, ownership] = [this.#replica.changes(), this.#replica.history()];
-    if (changes !== null) yield* historyFrames("changes", changes.records(), index);
-    if (ownership !== null) yield* historyFrames("ownership", ownership.records(), index);
-  }
-
-  /** Says what a state that no majority has confirmed may lack. */
-  #doubts(index: LogIndex): string[] {
-    const raft = this.#replica.raft();
-    const { id, lastIndex } = raft.status();
-    const ageMs = this.#replica.env.clock.nowMs() - raft.quorumSeenAtMs();
-    const seen =
-      ageMs === Infinity
-        ? "has seen no majority since its start"
-        : `last saw a majority ${Math.ceil(ageMs / 1_000)} s ago`;
-    const later = `its log goes on to index ${lastIndex}; to include that, stop it and save with --config`;
-    return [`replica ${id} ${seen}: changes after index ${index} are missing`, ...(lastIndex > index ? [later] : [])];
-  }
-
-  /** Changes the members at the leader. The replica where the request entered the cluster records it. */
-  async #change<Request extends { passedOn?: boolean | null }>(
-    method: Method<Request, Members>,
-    request: Request,
-    call: CallContext,
-    { change, id, action }: { readonly change: MembershipChange; readonly id: NodeId; readonly action: string },
-  ): Promise<Members> {
-    const { config } = this.#replica;
-    const leaving = change.kind === "remove" ? id : change.kind === "promote" ? change.replacing : null;
-    // A leader that leaves the cluster can no longer write to the log, so this is recorded before.
-    const isLast =
-      leaving === config.nodeId && this.#replica.raft().status().role === "leader" && request.passedOn !== true;
-    if (isLast) await this.#record(call, leaving === id ? "told to leave" : `told to leave for ${id}`, leaving);
-    const answer = await this.#atLeader(method, request, call, async () => {
-      await this.#replica.raft().changeMembership(change);
-      return this.#shown();
-    });
-    if (!isLast && request.passedOn !== true) await this.#record(call, action, id);
-    return answer;
-  }
-
-  #record(call: CallContext, action: string, id: number): Promise<void> {
-    const subject = { kind: "Replica", tenant: "", name: String(id) };
-    return recordAction(this.#replica, call, { action, subject });
-  }
-
-  #shown(): Members {
-    const { leader, membershipIndex, changing } = this.#replica.raft().status();
-    return { members: [...this.#replica.members()], membershipIndex, changing, leader: leader ?? 0 };
-  }
-
-  async #atLeader<Request extends { passedOn?: boolean | null }, Response>(
-    method: Method<Request, Response>,
-    request: Request,
-    call: CallContext,
-    work: () => Promise<Response>,
-  ): Promise<Response> {
-    const { role, leader } = this.#replica.raft().status();
-    if (role === "leader") return work();
-    const at = this.#replica.members().find((member) => member.nodeId === leader)?.apiAddress ?? "";
-    if (at === "" || request.passedOn === true)
-      throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
-    const channel = this.#replica.env.network.connect(at);
-    try {
-      const passed = { ...request, passedOn: true, passedOnBy: this.#replica.bootId };
-      return await channel.call(method, passed, { deadlineMs: budget(call) });
-    } finally {
-      channel.close();
-    }
+async function atLeader<Request extends PassedOn, Response>(
+  replica: ReplicaView,
+  method: Method<Request, Response>,
+  request: Request,
+  call: CallContext,
+  work: () => Promise<Response>,
+): Promise<Response> {
+  const { role, leader } = replica.raft().status();
+  if (role === "leader") return work();
+  const at = replica.members().find((member) => member.nodeId === leader)?.apiAddress ?? "";
+  if (at === "" || isPassedOn(replica, request, call))
+    throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
+  const channel = replica.env.network.connect(at);
+  try {
+    const passed = { ...request, passedOn: true, passedOnBy: replica.bootId };
+    return await channel.call(method, passed, { deadlineMs: budget(call) });
+  } finally {
+    channel.close();
   }
 }
 
@@ -243,8 +255,6 @@ class PartSender {
     return !this.#over;
   }
 }
-
-const budget = (call: CallContext): number => Math.max(1, call.deadlineMs - ANSWER_RESERVE_MS);
 
 function checkNode(value: number | null | undefined, field: string): NodeId {
   const id = value ?? 0;

@@ -5,7 +5,7 @@
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Env } from "../../lib/runtime/env.js";
+import type { CallContext } from "../../lib/runtime/env.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import { ownIdentity } from "../projection/identity.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
@@ -13,7 +13,7 @@ import type { DipWithoutPorts } from "../projection/port-reports.js";
 import { type Acknowledgements, muxKey } from "../projection/acknowledgements.js";
 import type { ReplicaView } from "../replica-view.js";
 import { idleVips } from "./idle-vips.js";
-import { OPERATOR_CLUSTER_STATUS } from "./methods.js";
+import { operator } from "./methods.js";
 import { askOtherReplicas } from "./other-replicas.js";
 import { silentText } from "../stages/host-watch.js";
 import { inSlices } from "../slices.js";
@@ -42,7 +42,6 @@ export interface ClusterStatusOptions {
   readonly version: string;
   readonly build: string;
   readonly pid: number;
-  readonly env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">;
 }
 
 /** Text that says what must happen after a restore before ports are granted again. */
@@ -84,7 +83,7 @@ const sum = <One>(all: readonly One[], of: (one: One) => number): number =>
 /** Returns the newest checkpoints of the other voters that respond in time. */
 export async function checkpointsOfOthers(replica: ReplicaView): Promise<readonly Checkpoint[]> {
   const voters = new Set(replica.members().flatMap(({ nodeId, role }) => (role === "voter" ? [nodeId as number] : [])));
-  const answers = await askOtherReplicas(replica, OPERATOR_CLUSTER_STATUS, {}, OTHERS_DEADLINE_MS);
+  const answers = await askOtherReplicas(replica, operator.clusterStatus, {}, OTHERS_DEADLINE_MS);
   return answers.flatMap(({ identity, checkpointIndex, checkpointDigest }) =>
     voters.has(Number(identity?.node)) && (checkpointDigest ?? "") !== ""
       ? [{ index: (checkpointIndex ?? 0) as LogIndex, digest: checkpointDigest ?? "" }]
@@ -93,24 +92,25 @@ export async function checkpointsOfOthers(replica: ReplicaView): Promise<readonl
 }
 
 /**
- * Returns the status for one tenant: without hosts, DIPs and loads that concern others; null: for everyone. The digest
+ * Returns the status, for the operator of a tenant without hosts, DIPs and loads that concern others. The digest
  * belongs to the index in the answer, although it takes longer to compute than the rest. The hosts may be newer.
  */
 export async function clusterStatus(
   options: ClusterStatusOptions,
-  request: ananta.v1.ClusterStatusRequest.$Properties,
-  tenant: string | null = null,
+  request: ananta.v1.ClusterStatusRequest,
+  { identity }: CallContext,
 ): Promise<ananta.v1.ClusterStatusResponse.$Properties> {
+  const tenant = identity?.tenant ?? null;
   const digest = request.digest === true ? options.digests.ask() : "";
   const hasTraffic = request.traffic === true;
   if (hasTraffic) options.agentStreams.traffic.want();
   const status = statusNow(options, tenant);
   const hosts: HostStatus[] = [];
-  await inSlices(options.env.clock, hostsNow(options, tenant, hasTraffic), (host) => hosts.push(host));
+  await inSlices(options.replica.env.clock, hostsNow(options, tenant, hasTraffic), (host) => hosts.push(host));
   const idle: string[] = [];
   if (options.pipeline.isLeading)
     await inSlices(
-      options.env.clock,
+      options.replica.env.clock,
       idleVips(options.replica.state, tenant),
       (text) => text !== null && idle.push(text),
     );
@@ -157,8 +157,8 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
         : replica.muxSafeIndex.value,
     ageMs: replica.quorumAgeMs(),
     pid: options.pid,
-    certificateExpiresAtMs: options.env.certificateExpiresAtMs(),
-    certificateLifetimeMs: options.env.certificateLifetimeMs(),
+    certificateExpiresAtMs: replica.env.certificateExpiresAtMs(),
+    certificateLifetimeMs: replica.env.certificateLifetimeMs(),
     version: options.version,
     build: options.build,
     checkpointIndex: options.checkpoints.newest?.index ?? 0,

@@ -4,50 +4,38 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { canonicalName } from "../dns/dns-name.js";
 import { linesOf, linesOfTop, namesOf } from "../dns/master-file.js";
-import type { ReplicaDns } from "../dns/replica-dns.js";
-import type { ReplicaView } from "../replica-view.js";
-import { budget } from "./operator-service.js";
+import type { Parts } from "./parts.js";
+import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
 
 /** Number of names in a page: some 100 kB, which take a few ms. */
 const PAGE_NAMES = 1_000;
 
-type Zones = Pick<ReplicaDns, "config" | "sources">;
-
-export class DnsZones {
-  readonly #replica: ReplicaView;
-  readonly #dns: Zones | null;
-
-  constructor(replica: ReplicaView, dns: Zones | null) {
-    this.#replica = replica;
-    this.#dns = dns;
+export async function dnsZone(
+  { replica, dns }: Parts,
+  request: ananta.v1.DnsZoneRequest,
+  call: CallContext,
+): Promise<ananta.v1.DnsZoneResponse.$Properties> {
+  const text = request.zone ?? "";
+  const page = request.page ?? "";
+  if (dns === null)
+    throw new AnantaError("FAILED_PRECONDITION", "this Manager has no DNS server: its setting dns is missing");
+  const { config, sources } = dns;
+  const zone = text === "" ? config.zones[0] : config.zones.find(({ name }) => name === canonicalName(text));
+  if (zone === undefined) {
+    const known = config.zones.map(({ name }) => name).join(" and ");
+    throw new AnantaError("NOT_FOUND", `zone: "${text}" is none of this site; it has ${known}`);
   }
-
-  async read(
-    request: ananta.v1.DnsZoneRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.DnsZoneResponse.$Properties> {
-    const text = request.zone ?? "";
-    const page = request.page ?? "";
-    if (this.#dns === null)
-      throw new AnantaError("FAILED_PRECONDITION", "this Manager has no DNS server: its setting dns is missing");
-    const { config, sources } = this.#dns;
-    const zone = text === "" ? config.zones[0] : config.zones.find(({ name }) => name === canonicalName(text));
-    if (zone === undefined) {
-      const known = config.zones.map(({ name }) => name).join(" and ");
-      throw new AnantaError("NOT_FOUND", `zone: "${text}" is none of this site; it has ${known}`);
-    }
-    const { index, ageMs } = await readPoint(this.#replica, request.stale === true, budget(call));
-    const names = namesOf(zone, sources).filter((name) => page === "" || name > page);
-    const shown = names.slice(0, PAGE_NAMES);
-    return {
-      lines: [
-        ...(page === "" ? linesOfTop(zone, sources) : []),
-        ...shown.flatMap((name) => linesOf(name, zone, sources)),
-      ],
-      index,
-      ageMs,
-      nextPage: names.length > shown.length ? (shown.at(-1) ?? "") : "",
-    };
-  }
+  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const names = namesOf(zone, sources).filter((name) => page === "" || name > page);
+  const shown = names.slice(0, PAGE_NAMES);
+  return {
+    lines: [
+      ...(page === "" ? linesOfTop(zone, sources) : []),
+      ...shown.flatMap((name) => linesOf(name, zone, sources)),
+    ],
+    index,
+    ageMs,
+    nextPage: names.length > shown.length ? (shown.at(-1) ?? "") : "",
+  };
 }

@@ -10,7 +10,7 @@ import type { ChangeHistory } from "../history/change-history.js";
 import type { Change } from "../history/changes.js";
 import type { HistoryGap } from "../history/history-keys.js";
 import type { ReplicaView } from "../replica-view.js";
-import { OPERATOR_HISTORY } from "./methods.js";
+import { operator } from "./methods.js";
 import { askOtherReplicas } from "./other-replicas.js";
 
 type Response = ananta.v1.HistoryResponse.$Properties;
@@ -58,7 +58,7 @@ export class HistoryGaps {
     const others = this.#replica.members().length - 1;
     for (let gap: HistoryGap | undefined = whole; gap !== undefined && !this.#isStopped;) {
       const request = { page: String(gap.untilIndex + 1), stale: true };
-      const answers: readonly Response[] = await askOtherReplicas(this.#replica, OPERATOR_HISTORY, request, ANSWER_MS);
+      const answers: readonly Response[] = await askOtherReplicas(this.#replica, operator.history, request, ANSWER_MS);
       const rests: (readonly HistoryGap[])[] = answers.map((answer) => restOf(gap!, answer));
       // The replica that leaves the fewest entries unknown helps the most.
       const best = rests.reduce<number>((found, rest, at) => (sizeOf(rest) < sizeOf(rests[found]) ? at : found), 0);

@@ -1,8 +1,15 @@
-/** All methods of a replica's API, with their message types. */
+/** The methods of a replica's API with their message types, for calls to other replicas. `tables/` serves them. */
 import { ananta } from "../../proto/gen/wire.js";
 import { servedCallsOf } from "../../lib/runtime/method.js";
 
 const v1 = ananta.v1;
+
+export const operator = servedCallsOf(v1.OperatorService, v1);
+export const cluster = servedCallsOf(v1.ClusterService, v1);
+export const snat = servedCallsOf(v1.SnatService, v1);
+export const replicas = servedCallsOf(v1.ReplicaService, v1);
+
+// Released names of single methods, which programs may import. A new method needs none.
 
 export const {
   apply: OPERATOR_APPLY,
@@ -33,7 +40,7 @@ export const {
   listCaptures: OPERATOR_LIST_CAPTURES,
   readCapture: OPERATOR_READ_CAPTURE,
   history: OPERATOR_HISTORY,
-} = servedCallsOf(v1.OperatorService, v1);
+} = operator;
 
 export const {
   members: CLUSTER_MEMBERS,
@@ -43,7 +50,7 @@ export const {
   transferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
   raiseFeatureLevel: CLUSTER_RAISE_FEATURE_LEVEL,
   saveSnapshot: CLUSTER_SAVE_SNAPSHOT,
-} = servedCallsOf(v1.ClusterService, v1);
+} = cluster;
 
 export const {
   register: SNAT_REGISTER,
@@ -53,8 +60,8 @@ export const {
   who: SNAT_WHO,
   usage: SNAT_USAGE,
   forecast: SNAT_FORECAST,
-} = servedCallsOf(v1.SnatService, v1);
+} = snat;
 
 export const MUX_FOLLOW = servedCallsOf(v1.MuxService, v1).follow;
 export const AGENT_FOLLOW = servedCallsOf(v1.AgentService, v1).follow;
-export const { forward: REPLICA_FORWARD, askCaptures: REPLICA_ASK_CAPTURES } = servedCallsOf(v1.ReplicaService, v1);
+export const REPLICA_FORWARD = replicas.forward;

@@ -1,13 +1,73 @@
 /**
- * Sends requests to the other replicas directly. Some facts, such as the streams of a MUX or host, are known to a few
- * replicas only.
+ * Asks the other replicas. A MUX or host has streams to only two replicas, so a question to it may take a detour:
+ *
+ *     caller --> this replica --streams--------------------------------------------> MUXes and hosts
+ *                             --the same request, with only_here--> other replicas --> MUXes and hosts
+ *
+ * `gather` merges the answers of both ways. Replicas of every release answer `only_here` (decision 63).
  */
 import type { Method } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 
+type Replica = Pick<ReplicaView, "config" | "env" | "members">;
+type RequestOf<Call> = Call extends Method<infer Request, unknown> ? Request : never;
+type ResponseOf<Call> = Call extends Method<unknown, infer Response> ? Response : never;
+
+/** Answers by a key that names their source, such as a host. A source that has not answered in time is missing. */
+export type Answers<Answer> = ReadonlyMap<string, Answer>;
+
+/** A question to MUXes or hosts, as other replicas take it. */
+export interface Question<Call extends Method<object, unknown>, Answer> {
+  readonly method: Call;
+  /** Time limit in ms for other replicas. It must exceed the time for which they wait for a MUX or host. */
+  readonly deadlineMs: number;
+  /** Returns the answers in the response of a replica, with their keys. */
+  readonly answersIn: (response: ResponseOf<Call>) => Iterable<readonly [string, Answer]>;
+  /** Joins two answers with the same key. Default: the first one counts, and that of this replica is the first. */
+  readonly merge?: (first: Answer, second: Answer) => Answer;
+  /** Removes from the request what is answered already. Default: other replicas get the whole request. */
+  readonly narrow?: (request: RequestOf<Call>, here: Answers<Answer>) => RequestOf<Call>;
+}
+
+interface Own<Answer> {
+  /** Answers over the streams to this replica. */
+  readonly here: Answers<Answer> | Promise<Answers<Answer>>;
+  /** True if these answers suffice, and no other replica is asked. Default: all are asked at the same time. */
+  readonly isComplete?: (here: Answers<Answer>) => boolean;
+}
+
+/** Returns the answers from here and, unless the request says `onlyHere`, from the other replicas. */
+export async function gather<Call extends Method<object, unknown>, Answer>(
+  replica: Replica,
+  { method, deadlineMs, answersIn, merge = (first) => first, narrow }: Question<Call, Answer>,
+  request: NoInfer<RequestOf<Call>> & { readonly onlyHere?: boolean | null },
+  { here, isComplete }: Own<NoInfer<Answer>>,
+): Promise<Answers<Answer>> {
+  if (request.onlyHere === true) return here;
+  const known = isComplete === undefined ? new Map<string, Answer>() : await here;
+  if (isComplete?.(known) === true) return known;
+  const passed = { ...(narrow?.(request, known) ?? request), onlyHere: true };
+  const [own, responses] = await Promise.all([here, askOtherReplicas(replica, method, passed, deadlineMs)]);
+  const answers = new Map(own);
+  for (const response of responses)
+    for (const [key, answer] of answersIn(response as ResponseOf<Call>)) {
+      const first = answers.get(key);
+      answers.set(key, first === undefined ? answer : merge(first, answer));
+    }
+  return answers;
+}
+
+/** Keys for questions to both MUXes and hosts: one server may be both, under one name. */
+export const keyOfMux = (name: string): string => `mux/${name}`;
+export const keyOfHost = (name: string): string => `host/${name}`;
+
+/** Answers of a single source; null: it has not answered. */
+export const answerOf = <Answer>(key: string, answer: Answer | null | undefined): Answers<Answer> =>
+  new Map(answer === null || answer === undefined ? [] : [[key, answer]]);
+
 /** Returns the responses that arrive within `deadlineMs`. Replicas that are down or slow are left out. */
 export async function askOtherReplicas<Request, Response>(
-  replica: Pick<ReplicaView, "config" | "env" | "members">,
+  replica: Replica,
   method: Method<Request, Response>,
   request: Request,
   deadlineMs: number,

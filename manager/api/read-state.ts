@@ -34,7 +34,7 @@ const LOOK_AGAIN_MS = 1_000;
 /**
  * Calls `answer`, which reads the state applied here. If it finds no such object, this replica may be behind: it reads
  * the newest state and calls `answer` again. Without a quorum it rejects with UNAVAILABLE, and the caller asks another
- * replica. If rights depend on the state, `answer` checks them (`own-requests.ts`): they were checked on the older one.
+ * replica.
  */
 export async function onNewestState<Answer>(
   replica: ReplicaView,
@@ -51,15 +51,17 @@ export async function onNewestState<Answer>(
 }
 
 /**
- * Waits for the newest state if no VIP has the address here, because this replica may be behind. Without a quorum, the
- * state here must do.
+ * Calls `answer`, after waiting for the newest state if the destination of the flow is no VIP here: this replica may be
+ * behind. Without a quorum, the state here must do.
  */
-export async function onceVipIsKnown(
+export async function onceVipIsKnown<Answer>(
   replica: ReplicaView,
   call: Pick<CallContext, "deadlineMs">,
-  text: string | null | undefined,
-): Promise<void> {
-  const address = parseIpAddress(text ?? "");
-  if (address === null || replica.state.vipAt(address) !== null) return;
-  await readPoint(replica, false, Math.min(LOOK_AGAIN_MS, call.deadlineMs / 2)).catch(() => undefined);
+  answer: () => Promise<Answer>,
+  { flow }: { readonly flow?: { readonly destination?: string | null } | null },
+): Promise<Answer> {
+  const address = parseIpAddress(flow?.destination ?? "");
+  if (address !== null && replica.state.vipAt(address) === null)
+    await readPoint(replica, false, Math.min(LOOK_AGAIN_MS, call.deadlineMs / 2)).catch(() => undefined);
+  return answer();
 }

@@ -9,13 +9,14 @@ import { forecast, stockPoints } from "../history/stock-trend.js";
 import { checkAddress } from "../projection/address-wire.js";
 import { checkProtocol } from "../projection/range-wire.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
-import type { PortReports } from "../projection/port-reports.js";
 import type { ReplicaView } from "../replica-view.js";
+import type { Parts } from "./parts.js";
 import type { SnatShare } from "../state/state-machine.js";
 import { FIRST_RANGE, PORTS_PER_RANGE, rangeOfPort, SNAT_PROTOCOLS } from "../state/snat/port-ranges.js";
-import { budget } from "./operator-service.js";
+import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
-import { askedOfOthers, type PortsOfShare } from "./ports-of-others.js";
+import { snat } from "./methods.js";
+import { gather, type Question } from "./other-replicas.js";
 import { pageOf, spaceOfPage } from "./snat-service.js";
 
 const PORT_MIN = FIRST_RANGE * PORTS_PER_RANGE;
@@ -29,161 +30,180 @@ const WINDOW_SECONDS = { min: 60, max: 2_592_000, default: 86_400 };
 const HORIZON_SECONDS = { min: 60, max: 31_536_000, default: 604_800 };
 
 type Interval = ananta.v1.SnatInterval.$Properties;
+type Share = ananta.v1.SnatShare.$Properties;
+type PortsOfShare = Pick<Share, "inUse" | "onHold" | "useAgeMs">;
 
-export class SnatReports {
-  readonly #replica: ReplicaView;
-  readonly #portReports: PortReports;
+const keyOf = ({ vip, protocol, tenant, dip }: Share): string => [vip, protocol, tenant, dip].join("/");
 
-  constructor(replica: ReplicaView, portReports: PortReports) {
-    this.#replica = replica;
-    this.#portReports = portReports;
-  }
+/** Port usage that hosts have reported. The newest report wins. */
+const PORT_USE: Question<typeof snat.usage, PortsOfShare> = {
+  method: snat.usage,
+  deadlineMs: 500, // the reports are in memory, so only a paused replica takes longer
+  answersIn: ({ shares }) =>
+    (shares ?? []).flatMap((share) => {
+      const { inUse, onHold, useAgeMs } = share;
+      if (typeof inUse !== "number" || typeof onHold !== "number") return [];
+      return [[keyOf(share), { inUse, onHold, useAgeMs: useAgeMs ?? 0 }] as const];
+    }),
+  merge: (one, other) => ((other.useAgeMs ?? 0) < (one.useAgeMs ?? 0) ? other : one),
+};
 
-  async who(
-    request: ananta.v1.SnatWhoRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.SnatWhoResponse.$Properties> {
-    const vip = checkAddress(request.vip, "vip");
-    const port = request.port ?? 0;
-    if (!(port >= PORT_MIN && port <= PORT_MAX))
-      throw new AnantaError(
-        "INVALID_ARGUMENT",
-        `port: ${port} is not a SNAT port; those are ${PORT_MIN} to ${PORT_MAX}`,
-      );
-    const protocols = request.protocol ? [checkProtocol(request.protocol, "protocol")] : SNAT_PROTOCOLS;
-    const atMs = request.atMs ?? 0;
-    const history = this.#history();
-    const { index, ageMs } = await readPoint(this.#replica, request.stale === true, budget(call));
-    const intervals: Interval[] = [];
-    for (const protocol of protocols) {
-      const space = { vip, protocol };
-      const range = rangeOfPort(port);
-      const now = await this.#now(history, space, range);
-      if (atMs === 0) intervals.push(...now);
-      else {
-        const owned = now.filter(({ state }) => state === "owned");
-        const past = await this.#past(history, space, range);
-        intervals.push(...[...owned, ...past].filter((interval) => covers(interval, atMs)));
-      }
+export async function who(
+  { replica }: Parts,
+  request: ananta.v1.SnatWhoRequest,
+  call: CallContext,
+): Promise<ananta.v1.SnatWhoResponse.$Properties> {
+  const vip = checkAddress(request.vip, "vip");
+  const port = request.port ?? 0;
+  if (!(port >= PORT_MIN && port <= PORT_MAX))
+    throw new AnantaError("INVALID_ARGUMENT", `port: ${port} is not a SNAT port; those are ${PORT_MIN} to ${PORT_MAX}`);
+  const protocols = request.protocol ? [checkProtocol(request.protocol, "protocol")] : SNAT_PROTOCOLS;
+  const atMs = request.atMs ?? 0;
+  const history = openHistory(replica);
+  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const intervals: Interval[] = [];
+  for (const protocol of protocols) {
+    const space = { vip, protocol };
+    const range = rangeOfPort(port);
+    const now = await ownersNow(replica, history, space, range);
+    if (atMs === 0) intervals.push(...now);
+    else {
+      const owned = now.filter(({ state }) => state === "owned");
+      const past = await pastOwners(history, space, range);
+      intervals.push(...[...owned, ...past].filter((interval) => covers(interval, atMs)));
     }
-    const gaps = atMs === 0 ? [] : history.gaps().filter((gap) => mayHide(gap, atMs));
-    return { intervals, gaps: gaps.map(wireGap), sinceMs: history.sinceMs ?? 0, index, ageMs };
   }
+  const gaps = atMs === 0 ? [] : history.gaps().filter((gap) => mayHide(gap, atMs));
+  return { intervals, gaps: gaps.map(wireGap), sinceMs: history.sinceMs ?? 0, index, ageMs };
+}
 
-  async usage(
-    request: ananta.v1.SnatSharesRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.SnatSharesResponse.$Properties> {
-    const vip = optionalAddress(request.vip, "vip");
-    const dip = optionalAddress(request.dip, "dip");
-    const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
-    const after = spaceOfPage(request.page ?? "");
-    const onlyHere = request.onlyHere === true;
-    const { index, ageMs } = await readPoint(this.#replica, onlyHere || request.stale === true, budget(call));
-    const { shares: found, end } = this.#replica.state.snatShares({ vip, dip, tenant }, after);
-    const shares = found.map((share) => ({
-      ...this.#useOf(share),
-      vip: share.vip,
-      protocol: share.protocol,
-      tenant: share.dip.tenant,
-      dip: share.dip.address,
-      host: share.host ?? "",
-      owned: share.owned * PORTS_PER_RANGE,
-      guaranteed: share.guaranteed * PORTS_PER_RANGE,
-      recalled: share.recalled * PORTS_PER_RANGE,
-      waiting: share.waiting * PORTS_PER_RANGE,
-      limit: share.limit * PORTS_PER_RANGE,
-    }));
-    const isKnown = shares.every(
-      ({ host, owned, useAgeMs }) => host === "" || owned === 0 || (useAgeMs ?? Infinity) < USE_FRESH_MS,
-    );
-    const told = isKnown || onlyHere ? shares : await askedOfOthers(this.#replica, request, shares);
-    return { shares: told, nextPage: pageOf(end), index, ageMs };
-  }
+export async function usage(
+  parts: Parts,
+  request: ananta.v1.SnatSharesRequest,
+  call: CallContext,
+): Promise<ananta.v1.SnatSharesResponse.$Properties> {
+  const { replica } = parts;
+  const vip = optionalAddress(request.vip, "vip");
+  const dip = optionalAddress(request.dip, "dip");
+  const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
+  const after = spaceOfPage(request.page ?? "");
+  const onlyHere = request.onlyHere === true;
+  const { index, ageMs } = await readPoint(replica, onlyHere || request.stale === true, budget(call));
+  const { shares: found, end } = replica.state.snatShares({ vip, dip, tenant }, after);
+  const shares = found.map((share) => ({
+    ...useOf(parts, share),
+    vip: share.vip,
+    protocol: share.protocol,
+    tenant: share.dip.tenant,
+    dip: share.dip.address,
+    host: share.host ?? "",
+    owned: share.owned * PORTS_PER_RANGE,
+    guaranteed: share.guaranteed * PORTS_PER_RANGE,
+    recalled: share.recalled * PORTS_PER_RANGE,
+    waiting: share.waiting * PORTS_PER_RANGE,
+    limit: share.limit * PORTS_PER_RANGE,
+  }));
+  const isKnown = shares.every(
+    ({ host, owned, useAgeMs }) => host === "" || owned === 0 || (useAgeMs ?? Infinity) < USE_FRESH_MS,
+  );
+  const here = new Map(PORT_USE.answersIn({ shares }));
+  const reports = await gather(replica, PORT_USE, request, { here, isComplete: () => isKnown });
+  return {
+    shares: shares.map((share) => ({ ...share, ...reports.get(keyOf(share)) })),
+    nextPage: pageOf(end),
+    index,
+    ageMs,
+  };
+}
 
-  /** Usage that the DIP's host has reported to this replica; empty without a report. */
-  #useOf({ vip, protocol, dip, host }: SnatShare): PortsOfShare {
-    const hostId = host === null ? null : (this.#replica.state.hostByName(host)?.hostId ?? null);
-    const use = hostId === null ? null : this.#portReports.find(hostId, { vip, protocol, dipId: dip.dipId });
-    return use === null ? {} : { inUse: use.inUse, onHold: use.onHold, useAgeMs: Math.round(use.ageMs) };
-  }
+/** Usage that the DIP's host has reported to this replica; empty without a report. */
+function useOf({ replica, agentStreams }: Parts, { vip, protocol, dip, host }: SnatShare): PortsOfShare {
+  const hostId = host === null ? null : (replica.state.hostByName(host)?.hostId ?? null);
+  const use = hostId === null ? null : agentStreams.portReports.find(hostId, { vip, protocol, dipId: dip.dipId });
+  return use === null ? {} : { inUse: use.inUse, onHold: use.onHold, useAgeMs: Math.round(use.ageMs) };
+}
 
-  async forecast(
-    request: ananta.v1.SnatForecastRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.SnatForecastResponse.$Properties> {
-    const vip = optionalAddress(request.vip, "vip");
-    const windowMs = seconds(request.windowSeconds, "window_seconds", WINDOW_SECONDS) * 1_000;
-    const horizonMs = seconds(request.horizonSeconds, "horizon_seconds", HORIZON_SECONDS) * 1_000;
-    const history = this.#history();
-    const { index, ageMs } = await readPoint(this.#replica, request.stale === true, budget(call));
-    const nowMs = this.#replica.env.clock.wallMs();
-    const past = stockPoints(await history.stockSince(nowMs - windowMs));
-    const forecasts = this.#replica.state
-      .snatUsage()
-      .filter((usage) => vip === null || usage.vip === vip)
-      .map(({ vip: address, protocol, owned, quarantined, free }) => {
-        const stock = owned + quarantined + free;
-        const points = [...(past.get(`${address}/${protocol}`) ?? []), { atMs: nowMs, taken: owned + quarantined }];
-        const { rangesPerHour, exhaustedInMs, vipsNeeded } = forecast(points, stock, horizonMs);
-        return {
-          vip: address,
-          protocol,
-          stock: stock * PORTS_PER_RANGE,
-          owned: owned * PORTS_PER_RANGE,
-          quarantined: quarantined * PORTS_PER_RANGE,
-          free: free * PORTS_PER_RANGE,
-          perHour: rangesPerHour * PORTS_PER_RANGE,
-          ...(exhaustedInMs === null ? {} : { exhaustedInSeconds: Math.floor(exhaustedInMs / 1_000) }),
-          vipsNeeded,
-          windowSeconds: Math.floor((nowMs - (points[0]?.atMs ?? nowMs)) / 1_000),
-        };
-      });
-    return { forecasts, index, ageMs };
-  }
+export async function forecastUsage(
+  { replica }: Parts,
+  request: ananta.v1.SnatForecastRequest,
+  call: CallContext,
+): Promise<ananta.v1.SnatForecastResponse.$Properties> {
+  const vip = optionalAddress(request.vip, "vip");
+  const windowMs = seconds(request.windowSeconds, "window_seconds", WINDOW_SECONDS) * 1_000;
+  const horizonMs = seconds(request.horizonSeconds, "horizon_seconds", HORIZON_SECONDS) * 1_000;
+  const history = openHistory(replica);
+  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const nowMs = replica.env.clock.wallMs();
+  const past = stockPoints(await history.stockSince(nowMs - windowMs));
+  const forecasts = replica.state
+    .snatUsage()
+    .filter((usage) => vip === null || usage.vip === vip)
+    .map(({ vip: address, protocol, owned, quarantined, free }) => {
+      const stock = owned + quarantined + free;
+      const points = [...(past.get(`${address}/${protocol}`) ?? []), { atMs: nowMs, taken: owned + quarantined }];
+      const { rangesPerHour, exhaustedInMs, vipsNeeded } = forecast(points, stock, horizonMs);
+      return {
+        vip: address,
+        protocol,
+        stock: stock * PORTS_PER_RANGE,
+        owned: owned * PORTS_PER_RANGE,
+        quarantined: quarantined * PORTS_PER_RANGE,
+        free: free * PORTS_PER_RANGE,
+        perHour: rangesPerHour * PORTS_PER_RANGE,
+        ...(exhaustedInMs === null ? {} : { exhaustedInSeconds: Math.floor(exhaustedInMs / 1_000) }),
+        vipsNeeded,
+        windowSeconds: Math.floor((nowMs - (points[0]?.atMs ?? nowMs)) / 1_000),
+      };
+    });
+  return { forecasts, index, ageMs };
+}
 
-  /** Current owner of the range, or its last owner during quarantine, with the start of the ownership. */
-  async #now(history: OwnershipHistory, space: Space, range: number): Promise<readonly Interval[]> {
-    const block = this.#replica.state
-      .snatBlocks(space)
-      .find((found) => found.range <= range && range < found.range + found.count);
-    if (block === undefined) return [];
-    if (block.state === "quarantined") {
-      const [last] = await this.#past(history, space, range);
-      if (last?.dip === block.dip.address) return [{ ...last, state: "quarantined" }];
-    }
-    return [
-      {
-        block: encodeBlock(block),
-        tenant: block.dip.tenant,
-        dip: block.dip.address,
-        fromMs: (await history.wallOf(block.grantedIndex)) ?? 0,
-        fromIndex: block.grantedIndex,
-        state: block.state,
-      },
-    ];
+/** Current owner of the range, or its last owner during quarantine, with the start of the ownership. */
+async function ownersNow(
+  replica: ReplicaView,
+  history: OwnershipHistory,
+  space: Space,
+  range: number,
+): Promise<readonly Interval[]> {
+  const block = replica.state
+    .snatBlocks(space)
+    .find((found) => found.range <= range && range < found.range + found.count);
+  if (block === undefined) return [];
+  if (block.state === "quarantined") {
+    const [last] = await pastOwners(history, space, range);
+    if (last?.dip === block.dip.address) return [{ ...last, state: "quarantined" }];
   }
+  return [
+    {
+      block: encodeBlock(block),
+      tenant: block.dip.tenant,
+      dip: block.dip.address,
+      fromMs: (await history.wallOf(block.grantedIndex)) ?? 0,
+      fromIndex: block.grantedIndex,
+      state: block.state,
+    },
+  ];
+}
 
-  async #past(history: OwnershipHistory, space: Space, range: number): Promise<readonly Interval[]> {
-    const owners = await history.ownersOf(space, range);
-    return owners.map((owner) => ({
-      block: encodeBlock({ ...space, range: owner.first, count: owner.count }),
-      tenant: owner.tenant,
-      dip: owner.dip,
-      fromMs: owner.fromMs ?? 0,
-      untilMs: owner.untilMs,
-      fromIndex: owner.fromIndex,
-      untilIndex: owner.untilIndex,
-      state: "ended",
-    }));
-  }
+async function pastOwners(history: OwnershipHistory, space: Space, range: number): Promise<readonly Interval[]> {
+  const owners = await history.ownersOf(space, range);
+  return owners.map((owner) => ({
+    block: encodeBlock({ ...space, range: owner.first, count: owner.count }),
+    tenant: owner.tenant,
+    dip: owner.dip,
+    fromMs: owner.fromMs ?? 0,
+    untilMs: owner.untilMs,
+    fromIndex: owner.fromIndex,
+    untilIndex: owner.untilIndex,
+    state: "ended",
+  }));
+}
 
-  #history(): OwnershipHistory {
-    const history = this.#replica.history();
-    const failure = history === null ? "it cannot be opened" : history.failure?.message;
-    if (history !== null && failure === undefined) return history;
-    throw new AnantaError("STORAGE_FAILED", `this replica has no ownership history: ${failure ?? ""}; ask another one`);
-  }
+function openHistory(replica: ReplicaView): OwnershipHistory {
+  const history = replica.history();
+  const failure = history === null ? "it cannot be opened" : history.failure?.message;
+  if (history !== null && failure === undefined) return history;
+  throw new AnantaError("STORAGE_FAILED", `this replica has no ownership history: ${failure ?? ""}; ask another one`);
 }
 
 const covers = ({ fromMs, untilMs }: Interval, atMs: number): boolean =>

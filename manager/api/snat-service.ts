@@ -12,156 +12,148 @@ import { checkProtocol } from "../projection/range-wire.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import { checkPorts, releasedBlocks } from "../projection/snat-requests.js";
 import type { ReplicaView } from "../replica-view.js";
+import type { Parts } from "./parts.js";
 import type { Command } from "../state/commands/commands.js";
-import type { CommandResult } from "../state/commands/results.js";
 import type { SnatFilter, SnatSpace } from "../state/state-machine.js";
 import { noPage } from "./objects/pages.js";
-import { budget, throwIfRefused, otherRequest } from "./operator-service.js";
+import { budget, committed } from "./commit.js";
 import { readPoint } from "./read-state.js";
 
-export class SnatService {
-  readonly #replica: ReplicaView;
+export async function register(
+  { replica }: Parts,
+  request: ananta.v1.RegisterRequest,
+  call: CallContext,
+): Promise<ananta.v1.RegisterResponse.$Properties> {
+  const name = checkName(request.host, "host");
+  const bootId = request.bootId ?? "";
+  if (!isHex128(bootId))
+    throw new AnantaError(
+      "INVALID_ARGUMENT",
+      `boot_id: "${bootId}" is not 32 hex digits; choose 128 random bits per start`,
+    );
+  const command = registration({ name, bootId }, request.dips ?? [], request.heldRanges ?? []);
+  const result = committed(
+    await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
+    "host-registered",
+  );
+  const { hostId, incarnation, refusedRanges } = result.value;
+  return {
+    hostId,
+    incarnation,
+    refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
+    index: result.index,
+  };
+}
 
-  constructor(replica: ReplicaView) {
-    this.#replica = replica;
-  }
+export async function allocate(
+  { replica }: Parts,
+  request: ananta.v1.AllocateRequest,
+  call: CallContext,
+): Promise<ananta.v1.AllocateResponse.$Properties> {
+  const command: Command = {
+    kind: "allocate-snat",
+    ...(await ownerOf(replica, request, call)),
+    protocol: checkProtocol(request.protocol, "protocol"),
+    ports: checkPorts(request.ports, "ports"),
+  };
+  const result = committed(
+    await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
+    "snat-allocated",
+  );
+  return { blocks: result.value.blocks.map(encodeBlock), index: result.index };
+}
 
-  async register(
-    request: ananta.v1.RegisterRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.RegisterResponse.$Properties> {
-    const name = checkName(request.host, "host");
-    const bootId = request.bootId ?? "";
-    if (!isHex128(bootId))
-      throw new AnantaError(
-        "INVALID_ARGUMENT",
-        `boot_id: "${bootId}" is not 32 hex digits; choose 128 random bits per start`,
-      );
-    const command = registration({ name, bootId }, request.dips ?? [], request.heldRanges ?? []);
-    const result = await this.#submit(request.origin, command, call);
-    if (!result.ok || result.value.kind !== "host-registered") throw otherRequest();
-    const { hostId, incarnation, refusedRanges } = result.value;
-    return {
-      hostId,
-      incarnation,
-      refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
-      index: result.index,
-    };
-  }
+export async function release(
+  { replica }: Parts,
+  request: ananta.v1.ReleaseRequest,
+  call: CallContext,
+): Promise<ananta.v1.ReleaseResponse.$Properties> {
+  const blocks = releasedBlocks(request.blocks ?? [], "blocks");
+  const command: Command = { kind: "release-snat", ...(await ownerOf(replica, request, call)), blocks };
+  const result = committed(
+    await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
+    "snat-released",
+  );
+  return { ranges: result.value.ranges, index: result.index };
+}
 
-  async allocate(
-    request: ananta.v1.AllocateRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.AllocateResponse.$Properties> {
-    const command: Command = {
-      kind: "allocate-snat",
-      ...(await this.#owner(request, call)),
-      protocol: checkProtocol(request.protocol, "protocol"),
-      ports: checkPorts(request.ports, "ports"),
-    };
-    const result = await this.#submit(request.origin, command, call);
-    if (!result.ok || result.value.kind !== "snat-allocated") throw otherRequest();
-    return { blocks: result.value.blocks.map(encodeBlock), index: result.index };
-  }
+export async function listPorts(
+  { replica }: Parts,
+  request: ananta.v1.ListSnatRequest,
+  call: CallContext,
+): Promise<ananta.v1.ListSnatResponse.$Properties> {
+  const filter = filterShape(request);
+  const after = spaceOfPage(request.page ?? "");
+  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { state } = replica;
+  const query: SnatFilter = {
+    ...(filter.vip === null ? {} : { vip: filter.vip }),
+    ...(filter.tenant === null ? {} : { tenant: filter.tenant }),
+    ...(filter.dip === null ? {} : { dip: dipIdOf(replica, filter.tenant ?? "default", filter.dip) }),
+  };
+  const { blocks: taken, end } = state.snatPage(query, after);
+  const blocks = taken.map((block) => ({
+    block: encodeBlock(block),
+    tenant: block.dip.tenant,
+    dip: block.dip.address,
+    host: block.host ?? "",
+    state: block.recalledSinceMs === null ? block.state : "recalled",
+    freeInSeconds: block.freeAtMs === null ? 0 : Math.max(0, Math.ceil((block.freeAtMs - state.clusterTimeMs) / 1_000)),
+  }));
+  return { blocks, nextPage: pageOf(end), index, ageMs };
+}
 
-  async release(
-    request: ananta.v1.ReleaseRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.ReleaseResponse.$Properties> {
-    const blocks = releasedBlocks(request.blocks ?? [], "blocks");
-    const command: Command = { kind: "release-snat", ...(await this.#owner(request, call)), blocks };
-    const result = await this.#submit(request.origin, command, call);
-    if (!result.ok || result.value.kind !== "snat-released") throw otherRequest();
-    return { ranges: result.value.ranges, index: result.index };
+/** Finds the host and the DIP of a request in the state applied here. `apply` checks them again. */
+async function ownerOf(
+  replica: ReplicaView,
+  request: {
+    readonly host?: string | null;
+    readonly incarnation?: number | null;
+    readonly tenant?: string | null;
+    readonly dip?: string | null;
+  },
+  call: CallContext,
+): Promise<{ readonly hostId: HostId; readonly incarnation: number; readonly dipId: DipId }> {
+  const name = checkName(request.host, "host");
+  const incarnation = request.incarnation ?? 0;
+  const address = checkAddress(request.dip, "dip");
+  const tenant = tenantOf(request.tenant, "tenant");
+  const look = () => {
+    const host = replica.state.hostByName(name);
+    const dipId = host?.dips.find((id) => {
+      const dip = replica.state.dip(id);
+      return dip?.address === address && dip.tenant === tenant;
+    });
+    return { host, dipId };
+  };
+  let { host, dipId } = look();
+  if (host === null || host.incarnation < incarnation || dipId === undefined) {
+    await readPoint(replica, false, budget(call)); // this replica may not have applied the registration yet
+    ({ host, dipId } = look());
   }
+  if (host === null) throw new AnantaError("NOT_FOUND", `host "${name}" is not registered; call Register first`);
+  if (dipId === undefined)
+    throw new AnantaError("PERMISSION_DENIED", `${address} (tenant "${tenant}") is not a DIP of host "${name}"`);
+  return { hostId: host.hostId, incarnation, dipId };
+}
 
-  async list(
-    request: ananta.v1.ListSnatRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.ListSnatResponse.$Properties> {
-    const filter = this.#filterShape(request);
-    const after = spaceOfPage(request.page ?? "");
-    const { index, ageMs } = await readPoint(this.#replica, request.stale === true, budget(call));
-    const { state } = this.#replica;
-    const query: SnatFilter = {
-      ...(filter.vip === null ? {} : { vip: filter.vip }),
-      ...(filter.tenant === null ? {} : { tenant: filter.tenant }),
-      ...(filter.dip === null ? {} : { dip: this.#dipId(filter.tenant ?? "default", filter.dip) }),
-    };
-    const { blocks: taken, end } = state.snatPage(query, after);
-    const blocks = taken.map((block) => ({
-      block: encodeBlock(block),
-      tenant: block.dip.tenant,
-      dip: block.dip.address,
-      host: block.host ?? "",
-      state: block.recalledSinceMs === null ? block.state : "recalled",
-      freeInSeconds:
-        block.freeAtMs === null ? 0 : Math.max(0, Math.ceil((block.freeAtMs - state.clusterTimeMs) / 1_000)),
-    }));
-    return { blocks, nextPage: pageOf(end), index, ageMs };
-  }
+/** Finds a DIP that has a host, or ports that rest since it left its host. */
+function dipIdOf(replica: ReplicaView, tenant: string, address: IpAddress): DipId {
+  const { state } = replica;
+  const dip = state.dipAt(tenant, address);
+  if (dip !== null && (dip.hostId !== null || state.snatBlocks({ dip: dip.dipId }).length > 0)) return dip.dipId;
+  throw new AnantaError("NOT_FOUND", `no host has the DIP ${address} of tenant "${tenant}"`);
+}
 
-  /** Finds the host and the DIP of a request in the state applied here. `apply` checks them again. */
-  async #owner(
-    request: {
-      readonly host?: string | null;
-      readonly incarnation?: number | null;
-      readonly tenant?: string | null;
-      readonly dip?: string | null;
-    },
-    call: CallContext,
-  ): Promise<{ readonly hostId: HostId; readonly incarnation: number; readonly dipId: DipId }> {
-    const name = checkName(request.host, "host");
-    const incarnation = request.incarnation ?? 0;
-    const address = checkAddress(request.dip, "dip");
-    const tenant = tenantOf(request.tenant, "tenant");
-    const look = () => {
-      const host = this.#replica.state.hostByName(name);
-      const dipId = host?.dips.find((id) => {
-        const dip = this.#replica.state.dip(id);
-        return dip?.address === address && dip.tenant === tenant;
-      });
-      return { host, dipId };
-    };
-    let { host, dipId } = look();
-    if (host === null || host.incarnation < incarnation || dipId === undefined) {
-      await readPoint(this.#replica, false, budget(call)); // this replica may not have applied the registration yet
-      ({ host, dipId } = look());
-    }
-    if (host === null) throw new AnantaError("NOT_FOUND", `host "${name}" is not registered; call Register first`);
-    if (dipId === undefined)
-      throw new AnantaError("PERMISSION_DENIED", `${address} (tenant "${tenant}") is not a DIP of host "${name}"`);
-    return { hostId: host.hostId, incarnation, dipId };
-  }
-
-  /** Finds a DIP that has a host, or ports that rest since it left its host. */
-  #dipId(tenant: string, address: IpAddress): DipId {
-    const { state } = this.#replica;
-    const dip = state.dipAt(tenant, address);
-    if (dip !== null && (dip.hostId !== null || state.snatBlocks({ dip: dip.dipId }).length > 0)) return dip.dipId;
-    throw new AnantaError("NOT_FOUND", `no host has the DIP ${address} of tenant "${tenant}"`);
-  }
-
-  #filterShape(request: ananta.v1.ListSnatRequest.$Properties): {
-    readonly vip: IpAddress | null;
-    readonly tenant: string | null;
-    readonly dip: IpAddress | null;
-  } {
-    const vip = (request.vip ?? "") === "" ? null : checkAddress(request.vip, "vip");
-    const tenant = (request.tenant ?? "") === "" ? null : checkName(request.tenant, "tenant");
-    const dip = (request.dip ?? "") === "" ? null : checkAddress(request.dip, "dip");
-    return { vip, tenant, dip };
-  }
-
-  async #submit(
-    origin: ananta.v1.Origin.$Properties | null | undefined,
-    command: Command,
-    call: CallContext,
-  ): Promise<CommandResult> {
-    const result = await this.#replica.submit({ origin: checkOrigin(origin), command }, budget(call));
-    throwIfRefused(result);
-    return result;
-  }
+function filterShape(request: ananta.v1.ListSnatRequest): {
+  readonly vip: IpAddress | null;
+  readonly tenant: string | null;
+  readonly dip: IpAddress | null;
+} {
+  const vip = (request.vip ?? "") === "" ? null : checkAddress(request.vip, "vip");
+  const tenant = (request.tenant ?? "") === "" ? null : checkName(request.tenant, "tenant");
+  const dip = (request.dip ?? "") === "" ? null : checkAddress(request.dip, "dip");
+  return { vip, tenant, dip };
 }
 
 /** Parses the (VIP, protocol) at which the previous page ended. */

@@ -1,18 +1,24 @@
-/** docs/security.md shows what each identity may do, as the Managers enforce it. */
+/** Generates the table of rights in docs/security.md: `npx vitest run test/tidy/rights.test.ts -u`. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { RIGHTS } from "../../manager/api/access/rights.js";
+import { ROWS } from "../../manager/api/services.js";
+import { RAFT_ACCESS } from "../../manager/api/tables/processes.js";
 
-const COLUMNS = ["operator", "viewer", "tenant", "host", "mux", "manager"] as const;
+const PAGE = "../../docs/security.md";
+const ROLES = ["operator", "viewer", "tenant", "host", "mux", "manager"] as const;
+const TABLE = /^\| action \|.*\n(?:\|.*\n)+/m;
 
-test("the table of rights is that of the code", () => {
-  const page = readFileSync(new URL("../../docs/security.md", import.meta.url), "utf8");
-  const rows = Object.values(RIGHTS).map(({ does, rights }) =>
-    `| ${[does, ...COLUMNS.map((role) => rights[role] ?? "")].join(" | ")} |`.replace(/ {2}/g, " "),
+const line = (cells: readonly string[]): string =>
+  `|${cells.map((cell) => (cell === "" ? " " : ` ${cell} `)).join("|")}|\n`;
+
+test("docs/security.md has the rights of every method", async () => {
+  const page = readFileSync(new URL(PAGE, import.meta.url), "utf8");
+  const header = ["action", "method", ...ROLES];
+  const rows = [...ROWS, ...RAFT_ACCESS].map(({ does, name, rights }) =>
+    line([does, `\`${name}\``, ...ROLES.map((role) => rights[role] ?? "")]),
   );
-  const table = [...new Set(rows)].join("\n");
-  const header = `| action | ${COLUMNS.join(" | ")} |\n|---${"|---".repeat(COLUMNS.length)}|\n`;
-  const [, found = ""] = /^\| action \|.*\n\|[-|]+\|\n((?:\|.*\n)+)/m.exec(page) ?? [];
-  expect(page).toContain(header);
-  expect(found.trimEnd()).toBe(table);
+  expect(page).toMatch(TABLE);
+  await expect(
+    page.replace(TABLE, [line(header), `${"|---".repeat(header.length)}|\n`, ...rows].join("")),
+  ).toMatchFileSnapshot(PAGE);
 });

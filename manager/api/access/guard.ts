@@ -1,113 +1,82 @@
 /**
- * Enforces `RIGHTS` on all calls to this replica, before any service sees them. Callers without an identity
- * (connections in plain text) may do everything, as in release 0.1.0; with the setting `tls: required` there are none.
+ * Enforces the rights of callers, before any handler sees their requests. Callers without an identity (connections in
+ * plain text) may do everything, as in release 0.1.0; with the setting `tls: required` there are none.
  */
 import { assert } from "../../../lib/core/assert.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Identity } from "../../../lib/core/identity.js";
-import {
-  bidi,
-  serverStream,
-  unary,
-  type Env,
-  type Handler,
-  type MessageStream,
-  type Network,
-} from "../../../lib/runtime/env.js";
-import type { StateMachine } from "../../state/state-machine.js";
-import { OWN_ANSWERS } from "./own-answers.js";
-import { OWN_REQUESTS, type Caller } from "./own-requests.js";
-import { RIGHTS, methodName, refused, rightTo } from "./rights.js";
-
-/** Limits of one method, without the types of its messages. */
-type AnyLimits = Readonly<Record<string, ((message: unknown, caller: Caller) => unknown) | undefined>>;
-const REQUESTS = OWN_REQUESTS as unknown as AnyLimits;
-const ANSWERS = OWN_ANSWERS as unknown as AnyLimits;
+import { bidi, type Handler, type Log, type MessageStream, type Network } from "../../../lib/runtime/env.js";
+import { type AnyAccess, type Caller, methodName, refused, rightTo } from "./rights.js";
 
 /** Maximum number of refusals that are remembered, more than misconfigured processes cause. */
 const REFUSALS_MAX = 256;
 
-interface GuardOptions {
-  readonly state: Pick<StateMachine, "objects">;
-  /** Called with each refusal. */
-  readonly refused: (error: unknown) => void;
+/** Limits the messages of one call to what its caller may ask and read. */
+interface Limit {
+  /** Throws PERMISSION_DENIED. */
+  request(request: unknown): unknown;
+  answer(answer: unknown): unknown;
 }
 
-/** The network of a Manager, whose servers enforce the rights of callers. Each refusal is logged once. */
-export function guardedNetwork({ network, log }: Pick<Env, "network" | "log">, state: GuardOptions["state"]): Network {
-  const known = new Set<string>();
-  const options: GuardOptions = {
-    state,
-    refused: (error) => {
-      // A process repeats a refused attempt every few seconds.
-      if (!(error instanceof AnantaError) || known.has(error.message)) return;
-      if (known.size >= REFUSALS_MAX) known.clear();
-      known.add(error.message);
-      log.warn("refused a caller without the right", { reason: error.message, method: String(error.facts["method"]) });
-    },
-  };
-  return {
-    serve: (address, handlers, serveOptions) =>
-      network.serve(
-        address,
-        handlers.map((handler) => guarded(handler, options)),
-        serveOptions,
-      ),
-    connect: (address, connectOptions) => network.connect(address, connectOptions),
-    probe: (address, timeoutMs) => network.probe(address, timeoutMs),
-  };
-}
+export class Guard {
+  readonly #state: Caller["state"];
+  readonly #log: Log;
+  /** Refusals that were logged. A process repeats a refused attempt every few seconds. */
+  readonly #logged = new Set<string>();
 
-function guarded(handler: Handler, { state, refused: noteRefusal }: GuardOptions): Handler {
-  const method = methodName(handler.method.path);
-  const row = RIGHTS[method];
-  assert(row !== undefined, `RIGHTS has a row for ${method}`);
-  const noted = <Result>(check: () => Result): Result => {
+  constructor(state: Caller["state"], log: Log) {
+    this.#state = state;
+    this.#log = log;
+  }
+
+  /** Returns null if the identity has no limit. Throws PERMISSION_DENIED if it may not call the method. */
+  limit(access: AnyAccess, identity: Identity | null): Limit | null {
+    if (identity === null) return null;
+    const right = this.#logging(() => rightTo(access, identity));
+    if (right === "all") return null;
+    const caller = { identity, method: access.name, state: this.#state };
+    if (right === "dry run")
+      return { request: (request) => this.#logging(() => dryRunOnly(request, caller)), answer: (answer) => answer };
+    assert(access.own !== undefined, "a method with the right own has a check for it");
+    return {
+      request: (request) => this.#logging(() => access.own?.(request, caller) ?? request),
+      answer: (answer) => access.ownAnswer?.(answer, caller) ?? answer,
+    };
+  }
+
+  /** Returns the stream with a check of each request. Throws PERMISSION_DENIED if its caller may not open it. */
+  stream<Out, In>(access: AnyAccess, stream: MessageStream<Out, In>): MessageStream<Out, In> {
+    const limit = this.limit(access, stream.identity);
+    return limit === null ? stream : limited(stream, limit);
+  }
+
+  /** Returns a network that serves only the streams of `accesses`, for parts that know nothing of rights. */
+  network(network: Network, accesses: readonly AnyAccess[]): Network {
+    const guarded = (handler: Handler): Handler => {
+      const access = accesses.find(({ name }) => name === methodName(handler.method.path));
+      assert(access !== undefined && handler.kind === "bidi", `${handler.method.path} is a stream with rights`);
+      return bidi(handler.method, (stream) => handler.handle(this.stream(access, stream)));
+    };
+    return {
+      serve: (address, handlers, options) => network.serve(address, handlers.map(guarded), options),
+      connect: (address, options) => network.connect(address, options),
+      probe: (address, timeoutMs) => network.probe(address, timeoutMs),
+    };
+  }
+
+  #logging<Result>(check: () => Result): Result {
     try {
       return check();
     } catch (caught) {
-      noteRefusal(caught);
+      if (caught instanceof AnantaError && !this.#logged.has(caught.message)) {
+        if (this.#logged.size >= REFUSALS_MAX) this.#logged.clear();
+        this.#logged.add(caught.message);
+        const facts = { reason: caught.message, method: String(caught.facts["method"]) };
+        this.#log.warn("refused a caller without the right", facts);
+      }
       throw caught;
     }
-  };
-  /** Returns the limit for requests of the identity. Throws PERMISSION_DENIED if it may not call the method. */
-  const limitFor = (identity: Identity | null): Limit | null => {
-    if (identity === null) return null;
-    const right = noted(() => rightTo(method, row, identity));
-    if (right === "all") return null;
-    const caller = { identity, method, state };
-    if (right === "dry run")
-      return { request: (request) => noted(() => dryRunOnly(request, caller)), answer: (answer) => answer };
-    const limit = REQUESTS[method];
-    assert(limit !== undefined, `OWN_REQUESTS has a limit for ${method}`);
-    return {
-      request: (request) => noted(() => limit(request, caller)),
-      answer: (answer) => (ANSWERS[method] === undefined ? answer : ANSWERS[method](answer, caller)),
-    };
-  };
-  switch (handler.kind) {
-    case "unary":
-      return unary(handler.method, async (request, call) => {
-        const limit = limitFor(call.identity);
-        if (limit === null) return handler.handle(request, call);
-        return limit.answer(await handler.handle(limit.request(request), call));
-      });
-    case "server-stream":
-      return serverStream(handler.method, (request, stream) => {
-        const limit = limitFor(stream.identity);
-        handler.handle(limit === null ? request : limit.request(request), stream);
-      });
-    case "bidi":
-      return bidi(handler.method, (stream) => {
-        const limit = limitFor(stream.identity);
-        handler.handle(limit === null ? stream : limited(stream, limit));
-      });
   }
-}
-
-interface Limit {
-  request(request: unknown): unknown;
-  answer(answer: unknown): unknown;
 }
 
 function dryRunOnly(request: unknown, { identity, method }: Caller): unknown {

@@ -7,120 +7,120 @@ import { parseFilter } from "../../../lib/packet/filter/parse-filter.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { checkName } from "../../projection/registration.js";
-import type { ReplicaView } from "../../replica-view.js";
+import type { Parts } from "../parts.js";
 import { actorOf, recordAction } from "../audit.js";
-import { type Answer, type AskPlaces, type Places } from "./ask-places.js";
+import { keyOfHost, keyOfMux } from "../other-replicas.js";
+import { type Answer, askPlaces, type Places } from "./ask-places.js";
 import { capturePlan, liveMuxes } from "./capture-places.js";
 
 const SECONDS_MAX = 604_800;
 const PACKET_BYTES = { min: 64, max: 65_535 };
-/** Maximum number of remembered readers. Each replica records a reader of a capture once. */
+/** Maximum number of remembered parts.captureReaders. Each replica records a reader of a capture once. */
 const READERS_MAX = 1_024;
 
 type Response = ananta.v1.CaptureResponse.$Properties;
 
-export class CaptureService {
-  readonly #replica: ReplicaView;
-  readonly #places: AskPlaces;
-  readonly #readers = new Set<string>();
+export async function startCapture(
+  parts: Parts,
+  request: ananta.v1.StartCaptureRequest,
+  call: CallContext,
+): Promise<Response> {
+  const name = checkName(request.name, "name");
+  const { filter = "", trigger = "" } = request;
+  parseFilter(filter ?? ""); // throws INVALID_ARGUMENT
+  if (trigger !== "" && trigger !== "rst")
+    throw new AnantaError("INVALID_ARGUMENT", `trigger: "${trigger ?? ""}" is not an event; use rst`);
+  const forSeconds = between(request.forSeconds ?? 0, "for_seconds", { min: 1, max: SECONDS_MAX });
+  const packetBytes = between(request.packetBytes || PACKET_BYTES.max, "packet_bytes", PACKET_BYTES);
+  const { subject, scope, ...places } = capturePlan(parts.replica.state, request);
+  const start = {
+    name,
+    about: [subject.kind.toLowerCase(), [subject.tenant, subject.name].filter(Boolean).join("/")].join(" "),
+    filter,
+    ...scope,
+    forMs: forSeconds * 1_000,
+    ring: request.ring === true || trigger !== "",
+    trigger,
+    packetBytes,
+  };
+  await refuseNameOfOther(parts, start, places);
+  // Recorded first: nobody reads packets without a trace, even if this replica fails now.
+  await recordAction(parts.replica, call, { action: "captured", subject });
+  return ask(parts, places, { start });
+}
 
-  constructor(replica: ReplicaView, places: AskPlaces) {
-    this.#replica = replica;
-    this.#places = places;
-  }
+/** Hosts that had no part in an earlier capture would accept its name. MUXes take part in all captures. */
+async function refuseNameOfOther(
+  parts: Parts,
+  { name, about }: { readonly name: string; readonly about: string },
+  { muxes }: Places,
+): Promise<void> {
+  const answers = await askPlaces(parts, { muxes, hosts: [] }, { list: true });
+  const known = [...answers.values()].flatMap(({ captures }) => captures ?? []);
+  if (known.some((other) => other.name === name && other.about !== about))
+    throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
+}
 
-  async start(request: ananta.v1.StartCaptureRequest.$Properties, call: CallContext): Promise<Response> {
-    const name = checkName(request.name, "name");
-    const { filter = "", trigger = "" } = request;
-    parseFilter(filter ?? ""); // throws INVALID_ARGUMENT
-    if (trigger !== "" && trigger !== "rst")
-      throw new AnantaError("INVALID_ARGUMENT", `trigger: "${trigger ?? ""}" is not an event; use rst`);
-    const forSeconds = between(request.forSeconds ?? 0, "for_seconds", { min: 1, max: SECONDS_MAX });
-    const packetBytes = between(request.packetBytes || PACKET_BYTES.max, "packet_bytes", PACKET_BYTES);
-    const { subject, scope, ...places } = capturePlan(this.#replica.state, request);
-    const start = {
-      name,
-      about: [subject.kind.toLowerCase(), [subject.tenant, subject.name].filter(Boolean).join("/")].join(" "),
-      filter,
-      ...scope,
-      forMs: forSeconds * 1_000,
-      ring: request.ring === true || trigger !== "",
-      trigger,
-      packetBytes,
-    };
-    await this.#refuseNameOfOther(start, places);
-    // Recorded first: nobody reads packets without a trace, even if this replica fails now.
-    await recordAction(this.#replica, call, { action: "captured", subject });
-    return this.#ask(places, { start });
-  }
+export async function stopCapture(
+  parts: Parts,
+  request: ananta.v1.StopCaptureRequest,
+  call: CallContext,
+): Promise<Response> {
+  const name = checkName(request.name, "name");
+  const { places } = await ask(parts, allPlaces(parts), { stop: name });
+  const has = ({ captures }: ananta.v1.CapturePlace.$Properties): boolean => (captures ?? []).length > 0;
+  const found = (places ?? []).filter((place) => has(place) || place.answered !== true);
+  if (!found.some(has)) throw new AnantaError("NOT_FOUND", `no MUX or host that answers has a capture "${name}"`);
+  await recordAction(parts.replica, call, { action: "stopped", subject: { kind: "Capture", tenant: "", name } });
+  return { places: found };
+}
 
-  /** Hosts that had no part in an earlier capture would accept its name. MUXes take part in all captures. */
-  async #refuseNameOfOther(
-    { name, about }: { readonly name: string; readonly about: string },
-    { muxes }: Places,
-  ): Promise<void> {
-    const answers = await this.#places.ask({ muxes, hosts: [] }, { list: true });
-    const known = [...answers.muxes.values()].flatMap(({ captures }) => captures ?? []);
-    if (known.some((other) => other.name === name && other.about !== about))
-      throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
-  }
+export function listCaptures(parts: Parts): Promise<Response> {
+  return ask(parts, allPlaces(parts), { list: true });
+}
 
-  async stop(request: ananta.v1.StopCaptureRequest.$Properties, call: CallContext): Promise<Response> {
-    const name = checkName(request.name, "name");
-    const { places } = await this.#ask(this.#all(), { stop: name });
-    const has = ({ captures }: ananta.v1.CapturePlace.$Properties): boolean => (captures ?? []).length > 0;
-    const found = (places ?? []).filter((place) => has(place) || place.answered !== true);
-    if (!found.some(has)) throw new AnantaError("NOT_FOUND", `no MUX or host that answers has a capture "${name}"`);
-    await recordAction(this.#replica, call, { action: "stopped", subject: { kind: "Capture", tenant: "", name } });
-    return { places: found };
-  }
+export async function readCapture(
+  parts: Parts,
+  request: ananta.v1.ReadCaptureRequest,
+  call: CallContext,
+): Promise<ananta.v1.ReadCaptureResponse.$Properties> {
+  const name = checkName(request.name, "name");
+  const place = checkName(request.place, "place");
+  if (request.kind !== "mux" && request.kind !== "host")
+    throw new AnantaError("INVALID_ARGUMENT", `kind: "${request.kind ?? ""}" is neither mux nor host`);
+  await recordReader(parts, name, call);
+  const isMux = request.kind === "mux";
+  const places = { muxes: isMux ? [place] : [], hosts: isMux ? [] : [place] };
+  const answers = await askPlaces(parts, places, { read: { name, from: request.from ?? 0 } });
+  const answer = answers.get(isMux ? keyOfMux(place) : keyOfHost(place));
+  if (answer === undefined) throw new AnantaError("UNAVAILABLE", `${request.kind} "${place}" does not answer`);
+  // The codes are those of an `AnantaError` there.
+  if (answer.code) throw new AnantaError(answer.code as ErrorCode, `${place}: ${answer.reason ?? ""}`);
+  return { packets: answer.packets ?? [], next: answer.next ?? 0, end: answer.end ?? 0 };
+}
 
-  list(): Promise<Response> {
-    return this.#ask(this.#all(), { list: true });
-  }
+async function recordReader(parts: Parts, name: string, call: CallContext): Promise<void> {
+  const key = `${name} ${actorOf(call)}`;
+  if (parts.captureReaders.has(key)) return;
+  if (parts.captureReaders.size >= READERS_MAX) parts.captureReaders.clear();
+  parts.captureReaders.add(key);
+  await recordAction(parts.replica, call, { action: "read", subject: { kind: "Capture", tenant: "", name } });
+}
 
-  async read(
-    request: ananta.v1.ReadCaptureRequest.$Properties,
-    call: CallContext,
-  ): Promise<ananta.v1.ReadCaptureResponse.$Properties> {
-    const name = checkName(request.name, "name");
-    const place = checkName(request.place, "place");
-    if (request.kind !== "mux" && request.kind !== "host")
-      throw new AnantaError("INVALID_ARGUMENT", `kind: "${request.kind ?? ""}" is neither mux nor host`);
-    await this.#recordReader(name, call);
-    const isMux = request.kind === "mux";
-    const places = { muxes: isMux ? [place] : [], hosts: isMux ? [] : [place] };
-    const answers = await this.#places.ask(places, { read: { name, from: request.from ?? 0 } });
-    const answer = (isMux ? answers.muxes : answers.hosts).get(place);
-    if (answer === undefined) throw new AnantaError("UNAVAILABLE", `${request.kind} "${place}" does not answer`);
-    // The codes are those of an `AnantaError` there.
-    if (answer.code) throw new AnantaError(answer.code as ErrorCode, `${place}: ${answer.reason ?? ""}`);
-    return { packets: answer.packets ?? [], next: answer.next ?? 0, end: answer.end ?? 0 };
-  }
+function allPlaces(parts: Parts): Places {
+  const { state } = parts.replica;
+  const hosts = state.hosts().flatMap(({ name, dips }) => (dips.length > 0 ? [name] : []));
+  return { muxes: liveMuxes(state), hosts };
+}
 
-  async #recordReader(name: string, call: CallContext): Promise<void> {
-    const key = `${name} ${actorOf(call)}`;
-    if (this.#readers.has(key)) return;
-    if (this.#readers.size >= READERS_MAX) this.#readers.clear();
-    this.#readers.add(key);
-    await recordAction(this.#replica, call, { action: "read", subject: { kind: "Capture", tenant: "", name } });
-  }
-
-  #all(): Places {
-    const { state } = this.#replica;
-    const hosts = state.hosts().flatMap(({ name, dips }) => (dips.length > 0 ? [name] : []));
-    return { muxes: liveMuxes(state), hosts };
-  }
-
-  async #ask(places: Places, question: ananta.v1.CaptureQuestion.$Properties): Promise<Response> {
-    const { muxes, hosts } = await this.#places.ask(places, question);
-    return {
-      places: [
-        ...places.muxes.map((name) => placeOf("mux", name, muxes.get(name))),
-        ...places.hosts.map((name) => placeOf("host", name, hosts.get(name))),
-      ],
-    };
-  }
+async function ask(parts: Parts, places: Places, question: ananta.v1.CaptureQuestion.$Properties): Promise<Response> {
+  const answers = await askPlaces(parts, places, question);
+  return {
+    places: [
+      ...places.muxes.map((name) => placeOf("mux", name, answers.get(keyOfMux(name)))),
+      ...places.hosts.map((name) => placeOf("host", name, answers.get(keyOfHost(name)))),
+    ],
+  };
 }
 
 const placeOf = (kind: string, name: string, answer: Answer | undefined): ananta.v1.CapturePlace.$Properties => ({

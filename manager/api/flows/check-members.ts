@@ -1,14 +1,10 @@
-/**
- * `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. A
- * host has streams to only two replicas, so the other replicas are asked about the rest.
- */
+/** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { AgentStreams } from "../../projection/agent-streams.js";
-import type { ReplicaView } from "../../replica-view.js";
+import type { Parts } from "../parts.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip, type PoolObject, protocolsOf, type VipObject } from "../../state/vip-map.js";
-import { OPERATOR_CHECK_MEMBERS } from "../methods.js";
-import { askOtherReplicas } from "../other-replicas.js";
+import { operator } from "../methods.js";
+import { gather, type Question } from "../other-replicas.js";
 import { checkFlow } from "./explain-flow.js";
 import type { FlowTuple } from "./flow-decision.js";
 import { natTarget, poolOf, type PoolPort, portsOfRule } from "./served-ports.js";
@@ -19,8 +15,6 @@ type FlowCheck = ananta.v1.FlowCheck.$Properties;
 
 /** Maximum number of members in one answer. Each costs connections to its machine. */
 const MEMBERS_MAX = 64;
-/** Time limit in ms for other replicas. A host answers its replica within 5 s or not at all. */
-const OTHERS_DEADLINE_MS = 6_000;
 
 const PROTOCOL_TCP = 6;
 
@@ -31,79 +25,66 @@ interface Target {
   readonly members: readonly PoolPort[];
 }
 
-export class CheckMembers {
-  readonly #replica: ReplicaView;
-  readonly #agentStreams: Pick<AgentStreams, "checkFlows">;
+const CHECKS: Question<typeof operator.checkMembers, Member> = {
+  method: operator.checkMembers,
+  deadlineMs: 6_000, // a host answers within 5 s
+  answersIn: ({ members }) => (members ?? []).filter(({ answered }) => answered).map((one) => [one.dip ?? "", one]),
+};
 
-  constructor(replica: ReplicaView, agentStreams: Pick<AgentStreams, "checkFlows">) {
-    this.#replica = replica;
-    this.#agentStreams = agentStreams;
-  }
-
-  async check(request: ananta.v1.CheckMembersRequest.$Properties): Promise<Response> {
-    const flow = checkFlow(request.flow ?? {});
-    const target = targetOf(this.#replica.state, flow);
-    if (target === null) return {};
-    const [here, others] = await Promise.all([
-      this.#askHosts(flow, target),
-      request.onlyHere === true
-        ? []
-        : askOtherReplicas(
-            this.#replica,
-            OPERATOR_CHECK_MEMBERS,
-            { flow: request.flow ?? {}, onlyHere: true },
-            OTHERS_DEADLINE_MS,
-          ),
-    ]);
-    const elsewhere = new Map(
-      others.flatMap(({ members }) => (members ?? []).filter(({ answered }) => answered === true)).map(byDip),
-    );
-    const { ref } = target.pool;
-    return {
-      rule: target.rule,
-      tenant: ref.tenant,
-      pool: ref.name,
-      members: here.map((member) => (member.answered === true ? member : (elsewhere.get(member.dip ?? "") ?? member))),
-      leftOut: Math.max(0, target.members.length - MEMBERS_MAX),
-    };
-  }
-
-  async #askHosts(flow: FlowTuple, { pool, members }: Target): Promise<readonly Member[]> {
-    const { state } = this.#replica;
-    const others = otherPorts(pool, flow.destinationPort);
-    const asked = members.slice(0, MEMBERS_MAX).map(({ dip, port }) => {
-      const place = state.dipAt(pool.ref.tenant, dip);
-      const ports = flow.protocol === PROTOCOL_TCP ? [...new Set([port, ...others])] : [];
-      const check: FlowCheck = { dipId: place?.dipId ?? 0, flow, connectPorts: ports };
-      return { dip, hostId: place?.hostId ?? null, ports, check };
-    });
-    const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer.$Properties>();
-    const hosts = new Set(asked.flatMap(({ hostId }) => hostId ?? []));
-    await Promise.all(
-      [...hosts].map(async (host) => {
-        const checks = asked.filter(({ hostId }) => hostId === host).map(({ check }) => check);
-        const done = await this.#agentStreams.checkFlows(host, checks);
-        for (const [at, answer] of (done ?? []).entries()) answers.set(checks[at] ?? {}, answer);
-      }),
-    );
-    return asked.map(({ dip, hostId, ports, check }): Member => {
-      const answer = answers.get(check);
-      const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
-      if (answer === undefined) return { dip, host, answered: false };
-      const connected = answer.connected ?? [];
-      return {
-        ...{ dip, host, answered: true, port: answer.port ?? 0, drop: answer.drop ?? "" },
-        ...{ packetsIn: answer.packetsIn ?? 0, packetsOut: answer.packetsOut ?? 0 },
-        dipPackets: answer.dipPackets ?? 0,
-        probeChanges: answer.probeChanges ?? [],
-        ...{ waiting: answer.waiting ?? 0, queueFull: answer.queueFull ?? 0 },
-        ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
-      };
-    });
-  }
+export async function checkMembers(parts: Parts, request: ananta.v1.CheckMembersRequest): Promise<Response> {
+  const flow = checkFlow(request.flow ?? {});
+  const target = targetOf(parts.replica.state, flow);
+  if (target === null) return {};
+  const asked = askHosts(parts, flow, target);
+  const here = asked.then((members) => new Map(CHECKS.answersIn({ members })));
+  const answers = await gather(parts.replica, CHECKS, request, { here });
+  const { ref } = target.pool;
+  return {
+    rule: target.rule,
+    tenant: ref.tenant,
+    pool: ref.name,
+    members: (await asked).map((member) => answers.get(member.dip ?? "") ?? member),
+    leftOut: Math.max(0, target.members.length - MEMBERS_MAX),
+  };
 }
 
-const byDip = (member: Member): readonly [string, Member] => [member.dip ?? "", member];
+async function askHosts(
+  { replica, agentStreams }: Parts,
+  flow: FlowTuple,
+  { pool, members }: Target,
+): Promise<Member[]> {
+  const { state } = replica;
+  const others = otherPorts(pool, flow.destinationPort);
+  const asked = members.slice(0, MEMBERS_MAX).map(({ dip, port }) => {
+    const place = state.dipAt(pool.ref.tenant, dip);
+    const ports = flow.protocol === PROTOCOL_TCP ? [...new Set([port, ...others])] : [];
+    const check: FlowCheck = { dipId: place?.dipId ?? 0, flow, connectPorts: ports };
+    return { dip, hostId: place?.hostId ?? null, ports, check };
+  });
+  const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer.$Properties>();
+  const hosts = new Set(asked.flatMap(({ hostId }) => hostId ?? []));
+  await Promise.all(
+    [...hosts].map(async (host) => {
+      const checks = asked.filter(({ hostId }) => hostId === host).map(({ check }) => check);
+      const done = await agentStreams.checkFlows(host, checks);
+      for (const [at, answer] of (done ?? []).entries()) answers.set(checks[at] ?? {}, answer);
+    }),
+  );
+  return asked.map(({ dip, hostId, ports, check }): Member => {
+    const answer = answers.get(check);
+    const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
+    if (answer === undefined) return { dip, host, answered: false };
+    const connected = answer.connected ?? [];
+    return {
+      ...{ dip, host, answered: true, port: answer.port ?? 0, drop: answer.drop ?? "" },
+      ...{ packetsIn: answer.packetsIn ?? 0, packetsOut: answer.packetsOut ?? 0 },
+      dipPackets: answer.dipPackets ?? 0,
+      probeChanges: answer.probeChanges ?? [],
+      ...{ waiting: answer.waiting ?? 0, queueFull: answer.queueFull ?? 0 },
+      ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
+    };
+  });
+}
 
 /** Finds the rule or inbound NAT port in the same order as MUXes do. SNAT ranges have no members. */
 function targetOf(state: StateMachine, flow: FlowTuple): Target | null {

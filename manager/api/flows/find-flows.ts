@@ -1,27 +1,24 @@
 /**
  * `ananta flow why`, `list` and `diff`: finds records of open and ended flows. Hosts keep them, and answer over the
- * streams on which they follow the Managers. A host has streams to only two replicas, so the other replicas are asked
- * as well. Nothing is written to the log.
+ * streams on which they follow the Managers. Nothing is written to the log.
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
 import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import type { AgentStreams } from "../../projection/agent-streams.js";
 import type { ReplicaView } from "../../replica-view.js";
+import type { Parts } from "../parts.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import { isVip } from "../../state/vip-map.js";
-import { OPERATOR_FIND_FLOWS } from "../methods.js";
-import { askOtherReplicas } from "../other-replicas.js";
+import { operator } from "../methods.js";
+import { gather, type Question } from "../other-replicas.js";
 import { checkFlow } from "./explain-flow.js";
 
-type Request = ananta.v1.FindFlowsRequest.$Properties;
+type Request = ananta.v1.FindFlowsRequest;
 type Response = ananta.v1.FindFlowsResponse.$Properties;
 type FlowRecord = ananta.v1.FlowRecord.$Properties;
 
-/** Time limit in ms for other replicas. Hosts answer a replica within 500 ms or not at all. */
-const OTHERS_DEADLINE_MS = 1_500;
 const LIMIT_DEFAULT = 100;
 const LIMIT_MAX = 1_000;
 /** Maximum number of searches at a time, since each one asks every host. */
@@ -38,137 +35,127 @@ interface Found {
   readonly reason: string;
 }
 
-export class FindFlows {
-  readonly #replica: ReplicaView;
-  readonly #agentStreams: AgentStreams;
-  /** Tenant of each search in progress; "": all tenants. */
-  readonly #searches: string[] = [];
+const RECORDS: Question<typeof operator.findFlows, Found> = {
+  method: operator.findFlows,
+  deadlineMs: 1_500, // a host answers within 500 ms
+  answersIn: ({ hosts, flows, hasMore }) =>
+    (hosts ?? [])
+      .filter(({ answered }) => answered)
+      .map(({ host }) => [
+        host ?? "",
+        { flows: (flows ?? []).filter((flow) => flow.host === host), hasMore: hasMore ?? false, reason: "" },
+      ]),
+  merge: (first, second) => (first.reason === "" ? first : second),
+};
 
-  constructor(replica: ReplicaView, agentStreams: AgentStreams) {
-    this.#replica = replica;
-    this.#agentStreams = agentStreams;
+export async function findFlows(parts: Parts, request: Request): Promise<Response> {
+  const { replica, flowSearches: searches } = parts;
+  const limit = checkLimit(request.limit ?? 0);
+  const { query, hosts } = queryOf(replica, request, limit);
+  const tenant = request.tenant ?? "";
+  const own = searches.filter((other) => other === tenant).length;
+  if (searches.length >= SEARCHES_MAX || (tenant !== "" && own >= TENANT_SEARCHES_MAX))
+    throw new AnantaError("STAGE_OVERLOADED", `${searches.length} searches for flows are in progress; try again`, {
+      retryAfterMs: RETRY_AFTER_MS,
+    });
+  searches.push(tenant);
+  try {
+    return await ask(parts, request, query, hosts, limit);
+  } finally {
+    searches.splice(searches.indexOf(tenant), 1);
   }
+}
 
-  async find(request: Request): Promise<Response> {
-    const limit = checkLimit(request.limit ?? 0);
-    const { query, hosts } = this.#question(request, limit);
-    const tenant = request.tenant ?? "";
-    const own = this.#searches.filter((other) => other === tenant).length;
-    if (this.#searches.length >= SEARCHES_MAX || (tenant !== "" && own >= TENANT_SEARCHES_MAX))
-      throw new AnantaError(
-        "STAGE_OVERLOADED",
-        `${this.#searches.length} searches for flows are in progress; try again`,
-        {
-          retryAfterMs: RETRY_AFTER_MS,
-        },
-      );
-    this.#searches.push(tenant);
-    try {
-      return await this.#ask(request, query, hosts, limit);
-    } finally {
-      this.#searches.splice(this.#searches.indexOf(tenant), 1);
-    }
-  }
+async function ask(
+  { replica, agentStreams }: Parts,
+  request: Request,
+  query: ananta.v1.FlowQuery.$Properties,
+  hosts: readonly Host[],
+  limit: number,
+): Promise<Response> {
+  const here = new Map<string, Found>();
+  const asked = new Set(hosts.map(({ hostId }) => hostId));
+  for (const [hostId, answer] of await agentStreams.findFlows(asked, query))
+    here.set(hostName(replica, hostId), {
+      flows: (answer?.flows ?? []).map((flow) => named(replica, flow, hostId)),
+      hasMore: answer?.hasMore ?? false,
+      reason: answer === null ? "its agent is older and keeps no records" : "",
+    });
+  const isComplete = (): boolean => hosts.every(({ name }) => here.has(name));
+  const found = await gather(replica, RECORDS, request, { here, isComplete });
+  const flows = [...found.values()].flatMap((one) => one.flows).sort((a, b) => lastEventMs(b) - lastEventMs(a));
+  return {
+    flows: flows.slice(0, limit),
+    hasMore: flows.length > limit || [...found.values()].some(({ hasMore }) => hasMore),
+    hosts: hosts.map(({ name }) => {
+      const reason = found.get(name)?.reason ?? "it answered no replica in time";
+      return { host: name, answered: reason === "", reason };
+    }),
+  };
+}
 
-  async #ask(
-    request: Request,
-    query: ananta.v1.FlowQuery.$Properties,
-    hosts: readonly Host[],
-    limit: number,
-  ): Promise<Response> {
-    const found = new Map<string, Found>();
-    const asked = new Set(hosts.map(({ hostId }) => hostId));
-    for (const [hostId, answer] of await this.#agentStreams.findFlows(asked, query))
-      found.set(this.#hostName(hostId), {
-        flows: (answer?.flows ?? []).map((flow) => this.#named(flow, hostId)),
-        hasMore: answer?.hasMore ?? false,
-        reason: answer === null ? "its agent is older and keeps no records" : "",
-      });
-    if (request.onlyHere !== true && hosts.some(({ name }) => !found.has(name))) await this.#askOthers(request, found);
-    const flows = [...found.values()].flatMap((one) => one.flows).sort((a, b) => lastEventMs(b) - lastEventMs(a));
-    return {
-      flows: flows.slice(0, limit),
-      hasMore: flows.length > limit || [...found.values()].some(({ hasMore }) => hasMore),
-      hosts: hosts.map(({ name }) => {
-        const reason = found.get(name)?.reason ?? "it answered no replica in time";
-        return { host: name, answered: reason === "", reason };
-      }),
-    };
-  }
+/** Converts names to ids, and selects the hosts that may have such flows. */
+function queryOf(
+  replica: ReplicaView,
+  request: Request,
+  limit: number,
+): { query: ananta.v1.FlowQuery.$Properties; hosts: readonly Host[] } {
+  const { state } = replica;
+  const { flow, protocol, fromMs, untilMs, state: flowState, failed } = request;
+  const tenant = request.tenant ?? "";
+  if ((fromMs ?? 0) > (untilMs || Infinity))
+    throw new AnantaError("INVALID_ARGUMENT", "until_ms: the period ends before it begins");
+  const dip = address(request.dip, "dip");
+  const placed = dip === null ? null : state.dipAt(tenant || "default", dip);
+  if (dip !== null && placed === null)
+    throw new AnantaError("NOT_FOUND", `DIP ${tenant || "default"}/${dip} is not known`);
+  const isOfTenant = (id: Host["dips"][number]): boolean => tenant === "" || state.dip(id)?.tenant === tenant;
+  const hosts = state.hosts().filter(({ dips }) => dips.some(isOfTenant));
+  // DIPs that have left their host are included, except for a tenant: its hosts may have machines of others.
+  const dipIds =
+    placed !== null ? [placed.dipId] : tenant === "" ? [] : hosts.flatMap(({ dips }) => dips.filter(isOfTenant));
+  const query = {
+    ...(flow ? { flow: checkFlow(flow) } : {}),
+    protocol: protocol ?? ananta.v1.Protocol.PROTOCOL_UNSPECIFIED,
+    vip: vipAddress(replica, request.vip),
+    dipIds,
+    remote: address(request.remote, "remote") ?? "",
+    fromMs: fromMs ?? 0,
+    untilMs: untilMs ?? 0,
+    state: flowState ?? ananta.v1.FlowState.FLOW_STATE_UNSPECIFIED,
+    failed: failed ?? false,
+    limit,
+  };
+  return { query, hosts };
+}
 
-  async #askOthers(request: Request, found: Map<string, Found>): Promise<void> {
-    const question = { ...request, onlyHere: true };
-    for (const answer of await askOtherReplicas(this.#replica, OPERATOR_FIND_FLOWS, question, OTHERS_DEADLINE_MS)) {
-      for (const { host, answered } of answer.hosts ?? []) {
-        const name = host ?? "";
-        if (answered !== true || found.get(name)?.reason === "") continue;
-        const flows = (answer.flows ?? []).filter((flow) => flow.host === name);
-        found.set(name, { flows, hasMore: answer.hasMore ?? false, reason: "" });
-      }
-    }
-  }
+/** Address of a VIP, which must exist. */
+function vipAddress(replica: ReplicaView, text: string | null | undefined): string {
+  const vip = address(text, "vip");
+  const isThis = (object: AnyStoredObject): boolean => isVip(object) && object.spec.address === vip;
+  if (vip === null || replica.state.objects("Vip", null).some(isThis)) return vip ?? "";
+  throw new AnantaError("NOT_FOUND", `no Vip has the address ${vip}`);
+}
 
-  /** Converts names to ids, and selects the hosts that may have such flows. */
-  #question(request: Request, limit: number): { query: ananta.v1.FlowQuery.$Properties; hosts: readonly Host[] } {
-    const { state } = this.#replica;
-    const { flow, protocol, fromMs, untilMs, state: flowState, failed } = request;
-    const tenant = request.tenant ?? "";
-    if ((fromMs ?? 0) > (untilMs || Infinity))
-      throw new AnantaError("INVALID_ARGUMENT", "until_ms: the period ends before it begins");
-    const dip = address(request.dip, "dip");
-    const placed = dip === null ? null : state.dipAt(tenant || "default", dip);
-    if (dip !== null && placed === null)
-      throw new AnantaError("NOT_FOUND", `DIP ${tenant || "default"}/${dip} is not known`);
-    const isOfTenant = (id: Host["dips"][number]): boolean => tenant === "" || state.dip(id)?.tenant === tenant;
-    const hosts = state.hosts().filter(({ dips }) => dips.some(isOfTenant));
-    // DIPs that have left their host are included, except for a tenant: its hosts may have machines of others.
-    const dipIds =
-      placed !== null ? [placed.dipId] : tenant === "" ? [] : hosts.flatMap(({ dips }) => dips.filter(isOfTenant));
-    const query = {
-      ...(flow ? { flow: checkFlow(flow) } : {}),
-      protocol: protocol ?? ananta.v1.Protocol.PROTOCOL_UNSPECIFIED,
-      vip: this.#vip(request.vip),
-      dipIds,
-      remote: address(request.remote, "remote") ?? "",
-      fromMs: fromMs ?? 0,
-      untilMs: untilMs ?? 0,
-      state: flowState ?? ananta.v1.FlowState.FLOW_STATE_UNSPECIFIED,
-      failed: failed ?? false,
-      limit,
-    };
-    return { query, hosts };
-  }
+/** Adds the names of objects, which hosts know only by their ids. */
+function named(replica: ReplicaView, flow: FlowRecord, hostId: HostId): FlowRecord {
+  const { state } = replica;
+  const dip = state.dip((flow.dipId ?? 0) as Parameters<typeof state.dip>[0]);
+  const vip = state.vip((flow.vipId ?? 0) as Parameters<typeof state.vip>[0]);
+  const { muxAddress } = flow;
+  const mux = state.muxes().find(({ address: ipv4, addressIpv6 }) => ipv4 === muxAddress || addressIpv6 === muxAddress);
+  return {
+    ...flow,
+    host: hostName(replica, hostId),
+    tenant: dip?.tenant ?? "",
+    dip: dip?.address ?? "",
+    vip: vip?.ref.name ?? "",
+    mux: muxAddress ? (mux?.name ?? "") : "",
+  };
+}
 
-  /** Address of a VIP, which must exist. */
-  #vip(text: string | null | undefined): string {
-    const vip = address(text, "vip");
-    const isThis = (object: AnyStoredObject): boolean => isVip(object) && object.spec.address === vip;
-    if (vip === null || this.#replica.state.objects("Vip", null).some(isThis)) return vip ?? "";
-    throw new AnantaError("NOT_FOUND", `no Vip has the address ${vip}`);
-  }
-
-  /** Adds the names of objects, which hosts know only by their ids. */
-  #named(flow: FlowRecord, hostId: HostId): FlowRecord {
-    const { state } = this.#replica;
-    const dip = state.dip((flow.dipId ?? 0) as Parameters<typeof state.dip>[0]);
-    const vip = state.vip((flow.vipId ?? 0) as Parameters<typeof state.vip>[0]);
-    const { muxAddress } = flow;
-    const mux = state
-      .muxes()
-      .find(({ address: ipv4, addressIpv6 }) => ipv4 === muxAddress || addressIpv6 === muxAddress);
-    return {
-      ...flow,
-      host: this.#hostName(hostId),
-      tenant: dip?.tenant ?? "",
-      dip: dip?.address ?? "",
-      vip: vip?.ref.name ?? "",
-      mux: muxAddress ? (mux?.name ?? "") : "",
-    };
-  }
-
-  #hostName(id: HostId): string {
-    return this.#replica.state.host(id)?.name ?? String(id);
-  }
+function hostName(replica: ReplicaView, id: HostId): string {
+  return replica.state.host(id)?.name ?? String(id);
 }
 
 function checkLimit(limit: number): number {

@@ -19,7 +19,7 @@ import { COMMAND_BYTES_MAX } from "../../stages/readable-command.js";
 import { refusal, type Submission } from "../../stages/submission.js";
 import { decodeResult, encodeCommand } from "./forwarded-command.js";
 import type { Leader } from "../../leader.js";
-import { REPLICA_FORWARD } from "../methods.js";
+import { replicas } from "../methods.js";
 
 type Up = ananta.v1.FollowerToLeader.$Properties;
 type Down = ananta.v1.LeaderToFollower.$Properties;
@@ -166,7 +166,7 @@ export class RemoteLeader implements Leader {
       this.#reopen = this.#options.replica.env.clock.setTimer(REOPEN_MS, () => this.#open());
       return;
     }
-    const stream = channel.open(REPLICA_FORWARD);
+    const stream = channel.open(replicas.forward);
     this.#stream = stream;
     this.#heardAtMs = this.#options.replica.env.clock.nowMs();
     this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));

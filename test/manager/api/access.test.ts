@@ -2,9 +2,10 @@
 import { beforeAll, describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ROLES, identityPath, parseIdentity, type Identity } from "../../../lib/core/identity.js";
-import { OWN_REQUESTS } from "../../../manager/api/access/own-requests.js";
-import { RIGHTS, methodName } from "../../../manager/api/access/rights.js";
+import { methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
+import { ROWS } from "../../../manager/api/services.js";
+import { RAFT_ACCESS } from "../../../manager/api/tables/processes.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
 import { callsOf } from "../../../lib/runtime/method.js";
@@ -21,6 +22,7 @@ const servicesOf = (wire: Readonly<Record<string, unknown>>, suffix: string): re
   );
 const API = servicesOf(ananta.v1, "Service");
 const RAFT = servicesOf(ananta.raft.v1, "Transport");
+const ACCESS = new Map([...ROWS, ...RAFT_ACCESS].map((access) => [access.name, access]));
 
 const identity = (path: string): Identity => parseIdentity(`spiffe://site/${path}`)!;
 const SOMEONE = {
@@ -84,9 +86,7 @@ beforeAll(async () => {
 
 describe("rights", () => {
   test("have one row for each method that a Manager serves", () => {
-    expect(Object.keys(RIGHTS).sort()).toEqual([...API, ...RAFT].map(({ path }) => methodName(path)).sort());
-    const limited = Object.entries(RIGHTS).filter(([, { rights }]) => Object.values(rights).includes("own"));
-    expect(limited.map(([name]) => name).sort()).toEqual(Object.keys(OWN_REQUESTS).sort());
+    expect([...ACCESS.keys()].sort()).toEqual([...API, ...RAFT].map(({ path }) => methodName(path)).sort());
   });
 
   test.each([...API, ...RAFT].map((method) => [methodName(method.path), method] as const))(
@@ -96,7 +96,7 @@ describe("rights", () => {
         const error = await attempt(SOMEONE[role], method, {});
         const refusal = error?.code === "PERMISSION_DENIED" ? error.message : "";
         // An empty request is a dry run of nothing, and names no object of others.
-        if (RIGHTS[name]?.rights[role] === undefined)
+        if (ACCESS.get(name)?.rights[role] === undefined)
           expect(refusal, role).toMatch(new RegExp(`^${identityPath(SOMEONE[role])} may not .+: that needs [a-z]+/`));
         else expect(refusal, role).not.toContain(`that needs ${role}/<`);
       }

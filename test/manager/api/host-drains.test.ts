@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { HostDrains } from "../../../manager/api/host-drains.js";
 import { HOST_DRAIN_LEVEL } from "../../../manager/state/commands/commands.js";
 import { CALL, edge, origins } from "../edge.js";
+import { apiOf } from "../edge-api.js";
 
 // The replica has just started: the leader drains the host, and this replica has not applied its registration.
 test.each([
@@ -17,8 +17,9 @@ test.each([
   const { machine } = scene.site;
   const hostByName: typeof machine.hostByName = (name) => (isBehind ? null : machine.hostByName(name));
   const state = Object.create(machine, { hostByName: { value: hostByName } }) as typeof machine;
-  const drains = new HostDrains({ ...scene.replica, state }, { countConnections: () => Promise.resolve(3) });
-  const done = await drains.drain({ origin: origins("desk")(), host: "host-1", reason: "reboot" }, CALL);
+  const agentStreams = { countConnections: () => Promise.resolve(3) };
+  const { operator } = apiOf(scene, { replica: { ...scene.replica, state }, agentStreams });
+  const done = await operator.drainHost({ origin: origins("desk")(), host: "host-1", reason: "reboot" }, CALL);
   expect(done).toMatchObject({ changed: true, connections });
   expect(machine.hostByName("host-1")?.drain).toBeDefined();
 });

@@ -3,10 +3,10 @@ import { describe, expect, test } from "vitest";
 import type { AnantaError } from "../../../lib/core/errors.js";
 import { objectPage } from "../../../manager/api/objects/pages.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
-import { SnatService } from "../../../manager/api/snat-service.js";
 import type { SnatSpace } from "../../../manager/state/state-machine.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { CALL, edge } from "../edge.js";
+import { apiOf } from "../edge-api.js";
 import { ip, pool, Site, smallSite, vip } from "../state/fixture.js";
 
 /** VIPs 198.51.100.2 and following, each with one port range per protocol. */
@@ -67,7 +67,7 @@ describe("the listing of SNAT ports", () => {
   });
 
   test("has only the ports of the tenant that is asked for", async () => {
-    const { site, replica } = edge();
+    const { site, ...scene } = edge();
     site.join("mux-1", "192.0.2.1");
     const dips = ["blue", "red"].map((tenant, at) => ({
       tenant,
@@ -82,7 +82,7 @@ describe("the listing of SNAT ports", () => {
       const [hostId, incarnation] = [site.machine.hostByName("host-1")!.hostId, 1];
       site.ok("snat-allocated", { kind: "allocate-snat", hostId, incarnation, dipId, protocol: 6, ports: 8 });
     }
-    const snat = new SnatService(replica);
+    const { snat } = apiOf(scene);
     const owners = async (tenant: string) =>
       (await snat.list({ stale: true, tenant }, CALL)).blocks?.map((one) => one.tenant);
     expect(await owners("")).toEqual(["blue", "red"]);
@@ -91,20 +91,20 @@ describe("the listing of SNAT ports", () => {
   });
 
   test("finds the resting ports of a machine that has left its host", async () => {
-    const { site, replica } = edge();
+    const { site, ...scene } = edge();
     site.join("mux-1", "192.0.2.1");
     site.register("host-1", ["10.0.0.1"]);
     site.configure(pool("web", ["10.0.0.1"]), vip("web", "198.51.100.1", { outbound: ["web"] }));
     site.allocate("10.0.0.1", 8);
     site.register("host-1", [], [], "restarted");
-    const snat = new SnatService(replica);
+    const { snat } = apiOf(scene);
     const { blocks } = await snat.list({ stale: true, dip: "10.0.0.1" }, CALL);
     expect(blocks).toMatchObject([{ dip: "10.0.0.1", host: "", state: "quarantined" }]);
   });
 
   test("refuses an invalid page", async () => {
-    const { replica } = edge();
-    const snat = new SnatService(replica);
+    const scene = edge();
+    const { snat } = apiOf(scene);
     for (const page of ["x", "198.51.100.1", "198.51.100.1/5", "198.51.100.300/6"])
       await expect(snat.list({ stale: true, page }, CALL)).rejects.toMatchObject({
         code: "INVALID_ARGUMENT",

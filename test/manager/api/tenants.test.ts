@@ -6,9 +6,10 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { parseIdentity } from "../../../lib/core/identity.js";
-import { RIGHTS, methodName } from "../../../manager/api/access/rights.js";
+import { methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
 import type { WireObject } from "../../../manager/api/objects/wire.js";
+import { ROWS } from "../../../manager/api/services.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import type { Method } from "../../../lib/runtime/env.js";
 import { answering } from "../../kit/fake-services.js";
@@ -142,10 +143,29 @@ describe("calls", () => {
     row(methods.SNAT_FORECAST, { vip: BANK_VIP }, /^accepted(?!.*203)/),
   ];
 
-  test("are all in the table", () => {
-    const open = Object.keys(RIGHTS).filter((name) => RIGHTS[name]?.rights.tenant !== undefined);
-    expect([...new Set(rows.map(([name]) => name))].sort()).toEqual(open.sort());
-  });
+  // These requests serve any method, also a new one: its encoder takes the fields that it knows.
+  const everything = { ...banks, vip: BANK_VIP, dip: SHARED, host: "secret-host", port: 2_000, reason: "test" };
+  const nested = { ref: banks, refs: [banks], flow: { ...flow, destination: BANK_VIP } };
+  const anyMethod = [
+    {},
+    { kind: "Vip" },
+    { ...everything, ...nested },
+    { ...everything, tenant: "" },
+    { ...everything, tenant: "shop" },
+  ];
+
+  test.each(ROWS.filter(({ rights }) => rights.tenant !== undefined))(
+    "$name neither shows nor changes the bank",
+    async ({ method }) => {
+      const changes = async () => (await as(OLGA, methods.OPERATOR_HISTORY, { tenant: "bank" })).changes;
+      const before = await changes();
+      for (const request of anyMethod) {
+        const text = await said(as(ANNA, method, { ...request, origin: origin() }));
+        if (text.startsWith("accepted")) expect(text, JSON.stringify(request)).not.toMatch(/bank|secret/);
+      }
+      expect(await changes()).toEqual(before);
+    },
+  );
 
   test.each(rows)("%s %j", async (_name, request, method, expected) => {
     const text = await said(as(ANNA, method, request));

@@ -1,19 +1,12 @@
 /** Section "Through the API" of docs/messages.md: requests that the API refuses, from any client. */
-import { OperatorService } from "../../../manager/api/operator-service.js";
-import { ClusterService } from "../../../manager/api/cluster-service.js";
-import { DnsZones } from "../../../manager/api/dns-zones.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
-import { ExplainFlow } from "../../../manager/api/flows/explain-flow.js";
-import { FindFlows } from "../../../manager/api/flows/find-flows.js";
-import { ResetFlows } from "../../../manager/api/flows/reset-flows.js";
-import { SnatReports } from "../../../manager/api/snat-reports.js";
-import { SnatService } from "../../../manager/api/snat-service.js";
 import { Watches } from "../../../manager/api/watch.js";
 import { wireApplyObject } from "../../../manager/api/objects/wire.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { SETTINGS } from "../dns/questions.js";
 import { CALL, edge, FakeStream, origins } from "../edge.js";
+import { apiOf } from "../edge-api.js";
 import { pool, vip } from "../state/fixture.js";
 import { provokeAll } from "./document.js";
 
@@ -21,18 +14,8 @@ type Scene = ReturnType<typeof scene>;
 
 function scene() {
   const made = edge();
-  const { replica, muxes, agents } = made;
-  return {
-    ...made,
-    service: new OperatorService(replica),
-    snat: new SnatService(replica),
-    reports: new SnatReports(replica, agents.portReports),
-    members: new ClusterService(replica),
-    explaining: new ExplainFlow(replica, muxes),
-    resetting: new ResetFlows(replica, muxes, agents),
-    finding: new FindFlows(replica, agents),
-    next: origins("desk"),
-  };
+  const { operator, snat, cluster } = apiOf(made);
+  return { ...made, service: operator, snat, members: cluster, next: origins("desk") };
 }
 
 const FLOW = {
@@ -56,11 +39,11 @@ const block = (range: number, count = 1) => ({ vip: "198.51.100.1", protocol: 6,
 const web = wireApplyObject(vip("web", "198.51.100.1"));
 
 /** Applies a mirror session in the year 2026. */
-function mirroring({ replica, next }: Scene, until: string): Promise<unknown> {
+function mirroring({ replica, next, ...made }: Scene, until: string): Promise<unknown> {
   // eslint-disable-next-line no-restricted-globals -- a constant
   const clock = { ...replica.env.clock, wallMs: () => Date.parse("2026-05-01T12:00:00Z") };
   const object = { metadata: { name: "watch" }, mirrorSession: { dip: "10.0.0.1", target: "10.0.0.2", until } };
-  const service = new OperatorService({ ...replica, env: { ...replica.env, clock } });
+  const service = apiOf({ ...made, replica: { ...replica, env: { ...replica.env, clock } } }).operator;
   return service.apply({ origin: next(), objects: [object] }, CALL);
 }
 
@@ -79,9 +62,12 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   "one request stores at most 2 MB, and this one has 2.4 MB; make several requests": ({ service, next }) =>
     service.apply({ origin: next(), dryRun: true, objects: manyRules() }, CALL),
   "objects[0] spec.address: 198.51.100.1 is in none of the prefixes that this site announces, 203.0.113.0/24; use an address of these, or add one to vipPrefixes of the Managers":
-    ({ replica, next }) => {
+    ({ replica, next, ...made }) => {
       const config = { ...replica.config, vipPrefixes: ["203.0.113.0/24"] };
-      return new OperatorService({ ...replica, config }).apply({ origin: next(), objects: [web] }, CALL);
+      return apiOf({ ...made, replica: { ...replica, config } }).operator.apply(
+        { origin: next(), objects: [web] },
+        CALL,
+      );
     },
   "objects[0] spec.until: 2020-01-01T00:00:00Z is over; use a time within the next 7 days": (scene) =>
     mirroring(scene, "2020-01-01T00:00:00Z"),
@@ -100,7 +86,7 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   "reason: 0 characters; say why, in 1 to 256": ({ service, next }) =>
     service.fenceHost({ origin: next(), host: "host-1", reason: " " }, CALL),
   "for_seconds: 10 is out of bounds; use 30 to 86400": ({ service, next }) =>
-    service.withdraw({ origin: next(), name: "web", reason: "test", forSeconds: 10 }, CALL),
+    service.withdrawVip({ origin: next(), name: "web", reason: "test", forSeconds: 10 }, CALL),
   // A client that starts numbering again in its old session would get the answer of another request. The new one is
   // refused.
   "origin: it belongs to an earlier request of another kind; count the sequence up for each request": async ({
@@ -150,31 +136,30 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
     scene.snat.release({ origin: scene.next(), ...owner(scene), blocks: [block(500)] }, CALL),
   "a range is named twice in one release": (scene) =>
     scene.snat.release({ origin: scene.next(), ...owner(scene), blocks: [block(128), block(128)] }, CALL),
-  "port: 80 is not a SNAT port; those are 1024 to 65535": ({ reports }) =>
-    reports.who({ vip: "198.51.100.1", port: 80 }, CALL),
-  "horizon_seconds: 5 is not in 60 to 31536000": ({ reports }) => reports.forecast({ horizonSeconds: 5 }, CALL),
+  "port: 80 is not a SNAT port; those are 1024 to 65535": ({ snat }) =>
+    snat.who({ vip: "198.51.100.1", port: 80 }, CALL),
+  "horizon_seconds: 5 is not in 60 to 31536000": ({ snat }) => snat.forecast({ horizonSeconds: 5 }, CALL),
   "node_id: 0 is not a node id, 1 to 65535": ({ members }) => members.addReplica({}, CALL),
   'raft_address: "here" is not of the form host:port': ({ members }) =>
     members.addReplica({ nodeId: 6, raftAddress: "here" }, CALL),
   "raft_address and api_address are both db:7000": ({ members }) =>
     members.addReplica({ nodeId: 6, raftAddress: "db:7000", apiAddress: "db:7000" }, CALL),
   "replacing: node 2 cannot replace itself": ({ members }) => members.promoteReplica({ nodeId: 2, replacing: 2 }, CALL),
-  'flow.source: "here" is not an IP address': ({ explaining }) =>
-    explaining.explain({ flow: { ...FLOW, source: "here" } }),
-  "flow: 2001:db8::1 and 203.0.113.10 are of two address families": ({ explaining }) =>
-    explaining.explain({ flow: { ...FLOW, source: "2001:db8::1" } }),
-  "until_ms: the period ends before it begins": ({ finding }) => finding.find({ fromMs: 2, untilMs: 1 }),
-  "limit: 5000 flows; use at most 1000": ({ finding }) => finding.find({ limit: 5_000 }),
-  "name a DIP or a VIP: without either, all flows of the site would end": ({ resetting }) => resetting.reset({}, CALL),
-  'dip: "10.1" is not an IP address': ({ resetting }) => resetting.reset({ dip: "10.1" }, CALL),
-  "DIP default/10.0.0.9 is not known": ({ resetting }) => resetting.reset({ dip: "10.0.0.9" }, CALL),
-  'vip: "web" is not an IP address': ({ resetting }) => resetting.reset({ vip: "web" }, CALL),
-  "no Vip has the address 203.0.113.99": ({ resetting }) => resetting.reset({ vip: "203.0.113.99" }, CALL),
-  "this Manager has no DNS server: its setting dns is missing": ({ replica }) =>
-    new DnsZones(replica, null).read({}, CALL),
-  'zone: "example.org" is none of this site; it has west.example.com and global.example.com': ({ replica }) => {
+  'flow.source: "here" is not an IP address': ({ service }) =>
+    service.explainFlow({ flow: { ...FLOW, source: "here" } }),
+  "flow: 2001:db8::1 and 203.0.113.10 are of two address families": ({ service }) =>
+    service.explainFlow({ flow: { ...FLOW, source: "2001:db8::1" } }),
+  "until_ms: the period ends before it begins": ({ service }) => service.findFlows({ fromMs: 2, untilMs: 1 }),
+  "limit: 5000 flows; use at most 1000": ({ service }) => service.findFlows({ limit: 5_000 }),
+  "name a DIP or a VIP: without either, all flows of the site would end": ({ service }) => service.resetFlows({}, CALL),
+  'dip: "10.1" is not an IP address': ({ service }) => service.resetFlows({ dip: "10.1" }, CALL),
+  "DIP default/10.0.0.9 is not known": ({ service }) => service.resetFlows({ dip: "10.0.0.9" }, CALL),
+  'vip: "web" is not an IP address': ({ service }) => service.resetFlows({ vip: "web" }, CALL),
+  "no Vip has the address 203.0.113.99": ({ service }) => service.resetFlows({ vip: "203.0.113.99" }, CALL),
+  "this Manager has no DNS server: its setting dns is missing": ({ service }) => service.dnsZone({}, CALL),
+  'zone: "example.org" is none of this site; it has west.example.com and global.example.com': (made) => {
     const dns = { config: dnsConfigOf(dnsSettings.parse(SETTINGS)), sources: [] };
-    return new DnsZones(replica, dns).read({ zone: "example.org" }, CALL);
+    return apiOf(made, { dns }).operator.dnsZone({ zone: "example.org" }, CALL);
   },
   "changes up to index 7 are no longer held; list again and watch from that index": ({ replica, site }) => {
     while (site.machine.appliedIndex < 7) site.applyObjects(pool(`p${site.machine.appliedIndex}`, []));

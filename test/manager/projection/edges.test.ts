@@ -5,13 +5,12 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { OperatorService } from "../../../manager/api/operator-service.js";
-import { SnatService } from "../../../manager/api/snat-service.js";
 import type { AgentStream } from "../../../manager/projection/agent-streams.js";
 import type { MuxStream } from "../../../manager/projection/mux-streams.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { CALL, FakeStream, bootIdOf, edge, origins } from "../edge.js";
+import { apiOf } from "../edge-api.js";
 
 const stream = () => new FakeStream<never, never>() as unknown as FakeStream<unknown, never>;
 const agentStream = () =>
@@ -122,8 +121,7 @@ describe("every API and stream", () => {
         submit({ origin: null, command: { kind: "tick" } });
         site.register("host-1", ["10.0.0.1"], [], bootIdOf("host-1"));
         const origin = { session: odd.session, sequence: odd.sequence };
-        const operator = new OperatorService(replica);
-        const snat = new SnatService(replica);
+        const { operator, snat } = apiOf({ replica, agents, muxes });
         const calls: (() => Promise<unknown>)[] = [
           () => operator.apply({ origin, objects: odd.objects }, CALL),
           () => operator.delete({ origin, refs: odd.refs }, CALL),
@@ -184,10 +182,10 @@ describe("every API and stream", () => {
     ["refs[0].tenant", { refs: [{ kind: "Vip", tenant: "Blue", name: "web" }] }],
     ["refs[0].name", { refs: [{ kind: "Vip", name: "web/1" }] }],
   ])("reports the field with an invalid name: %s", async (field, request) => {
-    const { replica, submitted } = edge();
+    const { submitted, ...scene } = edge();
     const before = submitted.length;
     const next = origins("client");
-    await expect(new OperatorService(replica).delete({ origin: next(), ...request }, CALL)).rejects.toMatchObject({
+    await expect(apiOf(scene).operator.delete({ origin: next(), ...request }, CALL)).rejects.toMatchObject({
       code: "INVALID_ARGUMENT",
       message: expect.stringContaining(field) as string,
     });
@@ -210,11 +208,12 @@ describe("every API and stream", () => {
     ["dips: 1025", { dips: Array.from({ length: 1_025 }, () => ({ address: "10.0.0.1" })) }],
     ["held_ranges: 16385", { heldRanges: Array.from({ length: 16_385 }, () => ({})) }],
   ])("of a registration names what it refuses: %s", async (field, request) => {
-    const { replica, submitted, agents, time, identity } = edge();
+    const scene = edge();
+    const { submitted, agents, time, identity } = scene;
     const before = submitted.length;
     const next = origins("client");
     await expect(
-      new SnatService(replica).register({ origin: next(), host: "host-1", bootId: bootIdOf("a"), ...request }, CALL),
+      apiOf(scene).snat.register({ origin: next(), host: "host-1", bootId: bootIdOf("a"), ...request }, CALL),
     ).rejects.toMatchObject({ code: "INVALID_ARGUMENT", message: expect.stringContaining(field) as string });
     if (!("host" in request)) {
       const agent = agentStream();
@@ -260,21 +259,21 @@ describe("every API and stream", () => {
     ["", "10.0.0.1"],
     ["10.7.7.7", "10.7.7.7"],
   ])("of a host accepts a locator of either family: %j", async (locator, stored) => {
-    const { replica, submitted } = edge();
+    const { submitted, ...scene } = edge();
     const origin = origins("client")();
     const dips = [{ address: "10.0.0.1", locator }];
-    await new SnatService(replica)
-      .register({ origin, host: "host-1", bootId: bootIdOf("a"), dips }, CALL)
+    await apiOf(scene)
+      .snat.register({ origin, host: "host-1", bootId: bootIdOf("a"), dips }, CALL)
       .catch(() => null);
     expect(submitted.at(-1)).toMatchObject({ command: { kind: "register-host", dips: [{ locator: stored }] } });
   });
 
   test("accepts at most 1,024 blocks in one release", async () => {
-    const { replica, site } = edge();
+    const { site, ...scene } = edge();
     site.register("host-1", ["10.0.0.1"]);
     const blocks = Array.from({ length: 1_025 }, () => ({ vip: "198.51.100.1", protocol: 6, range: 128, count: 1 }));
     const request = { origin: origins("client")(), host: "host-1", incarnation: 1, dip: "10.0.0.1", blocks };
-    await expect(new SnatService(replica).release(request, CALL)).rejects.toMatchObject({
+    await expect(apiOf(scene).snat.release(request, CALL)).rejects.toMatchObject({
       code: "INVALID_ARGUMENT",
       message: expect.stringContaining("blocks: 1025") as string,
     });

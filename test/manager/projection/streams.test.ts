@@ -1,11 +1,11 @@
 /** Streams of agents and MUXes: authorisation of their requests, and the reports that are kept. */
 import { describe, expect, test } from "vitest";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
-import { SnatService } from "../../../manager/api/snat-service.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { CALL, FakeStream, bootIdOf, edge, origins } from "../edge.js";
+import { apiOf } from "../edge-api.js";
 
 type Scene = ReturnType<typeof edge>;
 
@@ -176,7 +176,7 @@ test("a replica that does not know a new DIP yet reads the newest state before i
   scene.site.register("host-1", []);
   scene.onReadPoint(() => scene.site.register("host-1", ["10.0.0.1"]));
   const ask = { host: "host-1", incarnation: 1, dip: "10.0.0.1", protocol: 6, ports: 8, origin: origins("c")() };
-  await expect(new SnatService(scene.replica).allocate(ask, CALL)).rejects.not.toMatchObject({
+  await expect(apiOf(scene).snat.allocate(ask, CALL)).rejects.not.toMatchObject({
     code: "PERMISSION_DENIED",
   });
   expect(scene.readPoints).toBe(1);

@@ -1,0 +1,138 @@
+/** Handlers for what operators do to VIPs, MUXes and hosts, apart from changing objects. Each is one log entry. */
+import { AnantaError } from "../../lib/core/errors.js";
+import { needsLevel } from "../../lib/core/feature-level.js";
+import type { CallContext } from "../../lib/runtime/env.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { checkName } from "../projection/registration.js";
+import type { ReplicaView } from "../replica-view.js";
+import { type Command, HOST_DRAIN_LEVEL } from "../state/commands/commands.js";
+import { budget, commit } from "./commit.js";
+import { hostConnections } from "./flows/host-connections.js";
+import { whenMuxesHave } from "./in-force.js";
+import { refOf } from "./operator-service.js";
+import type { Parts } from "./parts.js";
+import { onNewestState, readPoint } from "./read-state.js";
+
+/** Maximum length in characters of the reason for a fence, a withdrawal or a drain. */
+const REASON_MAX = 256;
+
+export async function withdrawVip(
+  { replica }: Parts,
+  request: ananta.v1.WithdrawVipRequest,
+  call: CallContext,
+): Promise<ananta.v1.WithdrawVipResponse.$Properties> {
+  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant ?? "", name: request.name ?? "" }, "vip");
+  const reason = checkReason(request.reason);
+  const forSeconds = request.forSeconds ?? 0;
+  if (forSeconds !== 0 && (forSeconds < 30 || forSeconds > 86_400))
+    throw new AnantaError("INVALID_ARGUMENT", `for_seconds: ${forSeconds} is out of bounds; use 30 to 86400`);
+  const command: Command = { kind: "withdraw-vip", tenant, name, reason, forSeconds, isOverload: false };
+  const { index } = await commit(replica, request, call, command, "none");
+  return { index };
+}
+
+export async function restoreVip(
+  { replica }: Parts,
+  request: ananta.v1.RestoreVipRequest,
+  call: CallContext,
+): Promise<ananta.v1.RestoreVipResponse.$Properties> {
+  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant ?? "", name: request.name ?? "" }, "vip");
+  const { index } = await commit(replica, request, call, { kind: "restore-vip", tenant, name }, "none");
+  return { index };
+}
+
+export async function fenceHost(
+  { replica }: Parts,
+  request: ananta.v1.FenceHostRequest,
+  call: CallContext,
+): Promise<ananta.v1.FenceHostResponse.$Properties> {
+  const reason = checkReason(request.reason);
+  const command: Command = { kind: "fence-host", name: checkName(request.host, "host"), reason };
+  const { index, value } = await commit(replica, request, call, command, "host-fenced");
+  return { ranges: value.ranges, index };
+}
+
+export async function removeHost(
+  { replica }: Parts,
+  request: ananta.v1.RemoveRequest,
+  call: CallContext,
+): Promise<ananta.v1.RemoveResponse.$Properties> {
+  const name = checkName(request.name, "name");
+  const { index } = await commit(replica, request, call, { kind: "remove-host", name }, "none");
+  return { index };
+}
+
+export async function removeMux(
+  { replica }: Parts,
+  request: ananta.v1.RemoveRequest,
+  call: CallContext,
+): Promise<ananta.v1.RemoveResponse.$Properties> {
+  const name = checkName(request.name, "name");
+  const { index } = await commit(replica, request, call, { kind: "remove-mux", name }, "none");
+  return { index };
+}
+
+export async function drainMux(
+  { replica }: Parts,
+  request: ananta.v1.DrainMuxRequest,
+  call: CallContext,
+): Promise<ananta.v1.DrainMuxResponse.$Properties> {
+  const name = checkName(request.name, "name");
+  const reason = checkReason(request.reason);
+  const command: Command = { kind: "drain-mux", name, reason, force: request.force === true };
+  const { index, value, leftMs } = await commit(replica, request, call, command, "mux-drained");
+  const { changed, announcing } = value;
+  return { index, changed, announcing, inForce: await whenMuxesHave(replica, index, leftMs()) };
+}
+
+export async function undrainMux(
+  { replica }: Parts,
+  request: ananta.v1.UndrainMuxRequest,
+  call: CallContext,
+): Promise<ananta.v1.UndrainMuxResponse.$Properties> {
+  const command: Command = { kind: "undrain-mux", name: checkName(request.name, "name") };
+  const { index, value, leftMs } = await commit(replica, request, call, command, "mux-undrained");
+  const { changed, announcing } = value;
+  return { index, changed, announcing, inForce: await whenMuxesHave(replica, index, leftMs()) };
+}
+
+export async function drainHost(
+  parts: Parts,
+  request: ananta.v1.DrainHostRequest,
+  call: CallContext,
+): Promise<ananta.v1.DrainHostResponse.$Properties> {
+  const { replica } = parts;
+  const name = checkName(request.host, "host");
+  const command: Command = { kind: "drain-host", name, reason: checkReason(request.reason) };
+  await checkDrainLevel(replica, call);
+  const { index, value, leftMs } = await commit(replica, request, call, command, "host-drained");
+  const inForce = await whenMuxesHave(replica, index, leftMs());
+  // The host is drained, also if this replica is behind and does not know it yet.
+  const counting = onNewestState(replica, call, () => hostConnections(parts, { host: name }));
+  const connections = await counting.catch(() => ({ answered: false, open: 0 }));
+  return { index, changed: value.changed, inForce, connections };
+}
+
+export async function undrainHost(
+  { replica }: Parts,
+  request: ananta.v1.UndrainHostRequest,
+  call: CallContext,
+): Promise<ananta.v1.UndrainHostResponse.$Properties> {
+  const command: Command = { kind: "undrain-host", name: checkName(request.host, "host") };
+  await checkDrainLevel(replica, call);
+  const { index, value, leftMs } = await commit(replica, request, call, command, "host-undrained");
+  return { index, changed: value.changed, inForce: await whenMuxesHave(replica, index, leftMs()) };
+}
+
+async function checkDrainLevel(replica: ReplicaView, call: CallContext): Promise<void> {
+  const { state } = replica;
+  // This replica may not have applied the latest feature level yet.
+  if (state.featureLevel < HOST_DRAIN_LEVEL) await readPoint(replica, false, budget(call));
+  if (state.featureLevel < HOST_DRAIN_LEVEL) needsLevel("host drain", HOST_DRAIN_LEVEL, state.featureLevel);
+}
+
+function checkReason(text: string | null | undefined): string {
+  const reason = (text ?? "").trim();
+  if (reason !== "" && reason.length <= REASON_MAX) return reason;
+  throw new AnantaError("INVALID_ARGUMENT", `reason: ${reason.length} characters; say why, in 1 to ${REASON_MAX}`);
+}

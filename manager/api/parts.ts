@@ -1,0 +1,29 @@
+/** Parts of a replica that the handlers of its API use. */
+import type { ReplicaDns } from "../dns/replica-dns.js";
+import type { AgentStreams } from "../projection/agent-streams.js";
+import type { MuxStreams } from "../projection/mux-streams.js";
+import type { ReplicaView } from "../replica-view.js";
+import { TenantShares } from "./access/tenant-shares.js";
+
+export interface Parts extends ApiState {
+  readonly replica: ReplicaView;
+  readonly muxStreams: MuxStreams;
+  readonly agentStreams: AgentStreams;
+  /** Null: no DNS server is configured. */
+  readonly dns: Pick<ReplicaDns, "config" | "sources"> | null;
+}
+
+/** State that handlers keep between calls. It is not replicated. */
+interface ApiState {
+  readonly tenantShares: TenantShares;
+  /** Tenant of each search for flows in progress; "": all tenants. */
+  readonly flowSearches: string[];
+  /** Pairs of a capture and a reader that this replica has recorded. */
+  readonly captureReaders: Set<string>;
+}
+
+export const createApiState = ({ state }: ReplicaView): ApiState => ({
+  tenantShares: new TenantShares(state),
+  flowSearches: [],
+  captureReaders: new Set(),
+});
