@@ -65,6 +65,8 @@ export class ChaosSite {
   static async start(options: {
     readonly seed: number;
     readonly portsFrom: number;
+    /** False: processes reach the Managers directly, without the proxies that cut links. */
+    readonly cutsLinks: boolean;
     readonly onEvent: (text: string) => void;
   }): Promise<ChaosSite> {
     const temporary = temporaryFolder("chaos");
@@ -79,7 +81,7 @@ export class ChaosSite {
     const block = await freePortBlock(PORT_SPAN + 1 + LINKS_MAX, options.portsFrom);
     const portBase = block - 1;
     const plan = planSite(portBase);
-    const links = linksOf(plan, block + PORT_SPAN);
+    const links = options.cutsLinks ? linksOf(plan, block + PORT_SPAN) : [];
     const mesh = await ProxyMesh.start(links);
     const flags = preload(temporary.path, links);
     const diskOwner = plan.managers[env.random.below(plan.managers.length)]!.name; // below its length

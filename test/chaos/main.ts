@@ -35,7 +35,7 @@ async function run(options: Options): Promise<boolean> {
   const { minutes, seed, out, portsFrom, mode } = options;
   print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes} --seed ${seed})`);
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
-  const chaos = await ChaosSite.start({ seed, portsFrom, onEvent: note });
+  const chaos = await ChaosSite.start({ seed, portsFrom, onEvent: note, cutsLinks: mode !== "soak" });
   const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
   const hasFailed = result.violations > 0;
   if (hasFailed) print(`logs of all processes: ${chaos.keepLogs(join(out, `seed-${seed}-log`))}`);

@@ -42,6 +42,8 @@ export function workloadObjects(): readonly ApiObject[] {
 export interface WorkloadOptions {
   /** Time in ms from one request of a DIP for ports to the next, unless the answers take longer. */
   readonly grantIntervalMs: number;
+  /** True: all clients send at the same moments. Their requests share log entries, which saves processor time. */
+  readonly isInStep?: boolean;
   /** False only counts the operations: those of an hour would take gigabytes. */
   readonly keepsHistory: boolean;
 }
@@ -55,13 +57,15 @@ export class Workload {
   readonly #env: Env;
   readonly #api: ManagerApi;
   readonly #grantIntervalMs: number;
+  readonly #isInStep: boolean;
   #running: readonly Promise<void>[] = [];
   #stopping = false;
 
-  constructor(env: Env, api: ManagerApi, { grantIntervalMs, keepsHistory }: WorkloadOptions) {
+  constructor(env: Env, api: ManagerApi, { grantIntervalMs, keepsHistory, isInStep = false }: WorkloadOptions) {
     this.#env = env;
     this.#api = api;
     this.#grantIntervalMs = grantIntervalMs;
+    this.#isInStep = isInStep;
     this.recorder = new Recorder(() => env.clock.nowMs(), keepsHistory);
   }
 
@@ -91,7 +95,7 @@ export class Workload {
     const held: PortBlock[] = [];
     const owner = { host: HOST, incarnation, dip };
     const limits = { ...LIMITS, first: at % this.#api.endpoints.length };
-    await this.#pause((this.#grantIntervalMs * at) / (POOLS * DIPS_PER_POOL));
+    await this.#pauseOrStep((this.#grantIntervalMs * at) / (POOLS * DIPS_PER_POOL));
     for (let round = at; !this.#stopping; round++) {
       const nextMs = clock.nowMs() + this.#grantIntervalMs;
       const protocol = round % 2 === 0 ? "tcp" : "udp";
@@ -123,7 +127,7 @@ export class Workload {
         );
         if (released !== null) this.ledger.released(dip, returned, sentMs);
       }
-      await this.#pause(Math.max(0, nextMs - clock.nowMs()));
+      await this.#pauseOrStep(Math.max(0, nextMs - clock.nowMs()));
     }
   }
 
@@ -160,7 +164,7 @@ export class Workload {
           }),
         );
       }
-      await this.#pause(OPERATOR_PAUSE_MS);
+      await this.#pauseOrStep(OPERATOR_PAUSE_MS);
     }
   }
 
@@ -198,6 +202,11 @@ export class Workload {
       }
       return { kind: "listed", owners };
     });
+  }
+
+  #pauseOrStep(delayMs: number): Promise<void> {
+    const untilStepMs = this.#grantIntervalMs - (this.#env.clock.nowMs() % this.#grantIntervalMs);
+    return this.#pause(this.#isInStep ? untilStepMs : delayMs);
   }
 
   #pause(delayMs: number): Promise<void> {

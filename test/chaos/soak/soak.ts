@@ -16,17 +16,18 @@ const REQUESTS_PER_SECOND_MIN = 50;
 const JUDGED_MINUTES_MIN = 40;
 const SAMPLE_MS = 20_000;
 const PROGRESS_MS = 60_000;
-/** Time in ms between two grants to one DIP. With the operators and the visits, that gives about 80 requests/s. */
+/** Time in ms between two grants to one DIP. With the operators and the visits, that gives about 65 requests/s. */
 const GRANT_INTERVAL_MS = 600;
 
 /**
- * Lower bounds for the records that the defaults keep for hours of this load, so that the run shows their removal. All
+ * Lower bounds for the records and log entries that the defaults keep for long under this load, so that the run shows their removal. All
  * other settings are the defaults.
  */
 export const SOAK_SETTINGS = {
   ANANTA_HISTORY_RECORDS_MAX: "10000",
   ANANTA_AUDIT_RECORDS_MAX: "5000",
   ANANTA_FLOW_RECORDS: "1024",
+  ANANTA_SNAPSHOT_EVERY_ENTRIES: "1000",
 };
 
 interface Output {
@@ -42,7 +43,11 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
   await chaos.configure([...workloadObjects(), ...visitObjects()]);
   const settings = Object.entries(SOAK_SETTINGS).map((setting) => setting.join("="));
   say(`the site serves, with ${settings.join(" ")}; samples go to ${file}`);
-  const workload = new Workload(env, site.api, { grantIntervalMs: GRANT_INTERVAL_MS, keepsHistory: false });
+  const workload = new Workload(env, site.api, {
+    grantIntervalMs: GRANT_INTERVAL_MS,
+    keepsHistory: false,
+    isInStep: true,
+  });
   await workload.start();
   traffic.start();
 
