@@ -6,7 +6,7 @@
 //
 // test/tidy/imports.test.ts also checks the pure folders, without this tool.
 const pure =
-  "^(lib/(core|packet|dataplane)|manager/raft/core|manager/state|mux/dataplane|mux/fairness|mux/hosts|mux/peers|agent/dataplane)/|^agent/health/monitor\\.ts$";
+  "^(lib/(core|packet|dataplane|objects)|manager/raft/core|manager/state|mux/dataplane|mux/fairness|mux/hosts|mux/peers|agent/dataplane)/|^agent/health/monitor\\.ts$";
 
 module.exports = {
   forbidden: [
@@ -47,6 +47,32 @@ module.exports = {
       severity: "error",
       from: { path: "^lib/dataplane/" },
       to: { pathNot: "^lib/(core|packet|dataplane)/" },
+    },
+    {
+      name: "objects-import-core",
+      severity: "error",
+      from: { path: "^lib/objects/" },
+      to: { pathNot: "^lib/(core|objects)/" },
+    },
+    {
+      name: "documents-know-no-role",
+      severity: "error",
+      from: { path: "^lib/documents/" },
+      to: { path: "^(manager|mux|agent|cli|test)/|^lib/(?!core|objects|documents)" },
+    },
+    {
+      name: "cli-is-a-client",
+      comment:
+        "The command line talks to Managers through lib/client, and shares lib/objects and lib/documents with them.",
+      severity: "error",
+      from: { path: "^cli/" },
+      to: {
+        path: "^manager/",
+        pathNot: [
+          "^manager/settings\\.ts$", // site files contain the Managers' settings, and `snapshot` finds the data folder
+          "^manager/(raft/index|stopped-replica|history/history-backup)\\.ts$", // backups read and write that folder
+        ],
+      },
     },
     {
       name: "pure-imports-pure",
@@ -141,7 +167,9 @@ module.exports = {
       name: "wire-types-at-the-edge",
       comment: "Wire types are converted once, where messages arrive.",
       severity: "error",
-      from: { pathNot: "^(lib/runtime|lib/client|cli(?!/start)|test|proto)/|/(api|control|transport|projection)/" },
+      from: {
+        pathNot: "^(lib/(runtime|client|documents)|cli(?!/start)|test|proto)/|/(api|control|transport|projection)/",
+      },
       to: { path: "^proto/gen/" },
     },
     {

@@ -1,5 +1,5 @@
 /** Replicas, MUXes and hosts as tables and documents. */
-import { API_VERSION } from "../manager/api/objects/schema.js";
+import { API_VERSION } from "../lib/objects/kinds.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 import type { ClusterView } from "./cluster-view.js";
 import { listText } from "./objects/object-columns.js";

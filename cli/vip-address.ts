@@ -1,8 +1,7 @@
 /** Finds VIPs that are given on the command line by address or by name. */
 import { parseIpAddress } from "../lib/core/address.js";
 import { AnantaError } from "../lib/core/errors.js";
-import { DEFAULT_TENANT } from "../manager/api/objects/schema.js";
-import type { ObjectKind } from "../manager/state/objects.js";
+import { DEFAULT_TENANT, type ObjectKind } from "../lib/objects/kinds.js";
 import type { Client } from "../lib/client/client.js";
 import { operator } from "../lib/client/methods.js";
 

@@ -1,7 +1,7 @@
 /** `get --watch`: shows the current state, then changes in log order until Ctrl-C. */
 import type { Command } from "commander";
 import { watchObjects } from "../lib/client/watch.js";
-import { documentFromWire } from "../manager/api/objects/wire.js";
+import { documentFromWire } from "../lib/documents/wire.js";
 import type { ananta } from "../proto/gen/wire.js";
 import { type GetOptions, listsAllTenants } from "./reading.js";
 import type { Context } from "./context.js";

@@ -5,7 +5,7 @@ import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
 import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
 import { clusterId, logLevel } from "../lib/runtime/setting-parts.js";
 import { hostPort } from "../lib/runtime/settings.js";
-import { isPrefix } from "./api/objects/schema-values.js";
+import { isPrefix } from "../lib/core/prefix.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
 import { dnsConfigOf, dnsSettings } from "./dns/settings.js";
 import { AUDIT_SETTINGS } from "./history/change-history.js";

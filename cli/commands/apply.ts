@@ -2,8 +2,8 @@
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { wireApplyObject } from "../../manager/api/objects/wire.js";
-import type { ObjectRef } from "../../manager/state/objects.js";
+import { wireApplyObject } from "../../lib/documents/wire.js";
+import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import {

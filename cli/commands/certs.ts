@@ -7,7 +7,7 @@ import { isIP } from "node:net";
 import { join, resolve } from "node:path";
 import { ROLES, identityPath, identityUri, parseIdentity, type Identity } from "../../lib/core/identity.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { CertificateFacts } from "../certs/inspect.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";

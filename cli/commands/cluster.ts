@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaRow } from "../cluster-rows.js";
 import { buildText, type ClusterView, commonLevel, withoutLevel } from "../cluster-view.js";

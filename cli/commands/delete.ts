@@ -1,9 +1,8 @@
 /** `ananta delete TYPE NAME...` or `ananta delete -f FILE`: deletes all of the objects, or none. */
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
-import { formatProblem } from "../../manager/api/objects/schema-messages.js";
-import { DEFAULT_TENANT, KIND_WORDS, isKind } from "../../manager/api/objects/schema.js";
-import type { ObjectRef } from "../../manager/state/objects.js";
+import { formatProblem } from "../../lib/objects/problems.js";
+import { DEFAULT_TENANT, isKind, KIND_WORDS, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import {

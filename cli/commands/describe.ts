@@ -1,9 +1,9 @@
 /** `ananta describe TYPE NAME`: shows all details of one object for people. */
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
-import { DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
-import type { SimpleField } from "../../manager/state/fields.js";
-import { VIP_FIELDS } from "../../manager/state/vip-fields.js";
+import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
+import type { Fields } from "../../lib/objects/fields.js";
+import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
 import { clusterListings } from "../cluster-tables.js";
 import type { Context } from "../context.js";
@@ -11,7 +11,7 @@ import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import type { ApiObject } from "../../lib/client/object-client.js";
-import { labelText, protocolText, statusCell } from "../objects/object-columns.js";
+import { labelText, ownCells, protocolText, statusCell } from "../objects/object-columns.js";
 import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/resource-types.js";
 import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";
 import { STALE, reportAge, surveyedView, warnIfNoObjects } from "../reading.js";
@@ -70,18 +70,25 @@ async function describeObject(context: Context, { type }: Target, name: string, 
     ["Changed at", `index ${status?.updatedIndex ?? 0}`],
   ];
   const scene = { context, client, tenant: ref.tenant, stale, object };
-  const own =
-    kind === "Vip"
-      ? await describeVip(scene, head)
-      : kind === "BackendPool"
-        ? await describePool(scene, head)
-        : kind === "GlobalEndpoint"
-          ? describeGlobal(scene, head)
-          : kind === "MirrorSession"
-            ? await describeMirror(scene, head)
-            : describeRules(scene, head);
-  return own + conditions(context, object);
+  return (await (DESCRIBERS[kind] ?? describeColumns)(scene, head)) + conditions(context, object);
 }
+
+type Describer = (scene: Scene, head: readonly (readonly [string, Cell])[]) => string | Promise<string>;
+
+/** A kind without a row is described by its columns. */
+const DESCRIBERS: Readonly<Partial<Record<ObjectKind, Describer>>> = {
+  Vip: describeVip,
+  BackendPool: describePool,
+  Tenant: describeRules,
+  SecurityGroup: describeRules,
+  GlobalEndpoint: describeGlobal,
+  MirrorSession: describeMirror,
+};
+
+const describeColumns: Describer = ({ context, object }, head) => {
+  const cells = [...ownCells(object, "columns", true), ...ownCells(object, "wideColumns", true)];
+  return renderFields([...head, ...cells.map(([title, cell]) => [readable(title), cell] as const)], context.paint);
+};
 
 interface Scene {
   readonly context: Context;
@@ -195,15 +202,12 @@ async function describeVip(
 }
 
 /** Simple fields whose value differs from the default. */
-function writtenFields(
-  fields: Readonly<Record<string, SimpleField>>,
-  spec: object,
-): readonly (readonly [string, Cell])[] {
+function writtenFields(fields: Fields, spec: object): readonly (readonly [string, Cell])[] {
   const values = new Map<string, unknown>(Object.entries(spec));
   return Object.entries(fields).flatMap(([name, field]): readonly (readonly [string, Cell])[] => {
     const value = values.get(name);
     if (typeof value !== "string" || value === "") return [];
-    return field.kind === "choice" && value === field.default ? [] : [[titleOf(name), value]];
+    return value === field.default ? [] : [[titleOf(name), value]];
   });
 }
 

@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { protocolText } from "../objects/object-columns.js";

@@ -1,9 +1,10 @@
 /** `ananta explain TYPE[.FIELD]`: shows the fields of a manifest, from its schema. */
 import { nearest } from "../../lib/core/nearest.js";
 import { Command } from "commander";
-import { describeField, type Field } from "../../manager/api/objects/schema-fields.js";
-import { jsonSchema, jsonSchemaOf } from "../../manager/api/objects/json-schema.js";
-import { API_VERSION, KINDS, SCHEMAS } from "../../manager/api/objects/schema.js";
+import { describeField, type Field } from "../../lib/documents/schema-fields.js";
+import { jsonSchema, jsonSchemaOf } from "../../lib/documents/json-schema.js";
+import { API_VERSION, KINDS } from "../../lib/objects/kinds.js";
+import { SCHEMAS } from "../../lib/documents/schema.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { objectType, resourceType } from "../objects/resource-types.js";

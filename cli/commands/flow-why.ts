@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import type { Client } from "../../lib/client/client.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { type Flow, formatFlow, parseFlow } from "../five-tuple.js";

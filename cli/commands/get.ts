@@ -1,7 +1,7 @@
 /** `ananta get TYPE [NAME...]`: lists objects and processes, one per line. */
 import { Command } from "commander";
-import { DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
-import { documentFromWire } from "../../manager/api/objects/wire.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { documentFromWire } from "../../lib/documents/wire.js";
 import { clusterListings } from "../cluster-tables.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";

@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { RESOURCE_TYPES, parseTargets, type Target } from "../objects/resource-types.js";

@@ -1,7 +1,7 @@
 /** `ananta path show`: how clients get to a service, how far it is, and what crosses regions. */
 import { Command } from "commander";
 import type { ApiObject } from "../../lib/client/object-client.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ClusterView } from "../cluster-view.js";
 import type { Context } from "../context.js";
 import { namedService } from "../named-service.js";

@@ -7,10 +7,9 @@
  */
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { API_VERSION, validateDocument } from "../../manager/api/objects/schema.js";
-import { documentFromWire, wireApplyObject } from "../../manager/api/objects/wire.js";
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
-import { objectKey, type ObjectKind } from "../../manager/state/objects.js";
+import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
+import { validateDocument } from "../../lib/documents/schema.js";
+import { documentFromWire, wireApplyObject } from "../../lib/documents/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { collect, shortName, printWarnings } from "../objects/changing.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";

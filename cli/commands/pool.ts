@@ -1,6 +1,6 @@
 /** `ananta pool health`: shows the state of pool members, and its reason. */
 import { Command } from "commander";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { ApiObject } from "../../lib/client/object-client.js";

@@ -5,7 +5,7 @@ import type { ApiObject } from "../../lib/client/object-client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { namedService } from "../named-service.js";
 import { serviceProblem } from "../objects/object-columns.js";

@@ -2,7 +2,7 @@
 import { Command, Option } from "commander";
 import { given } from "../../lib/core/present.js";
 import { parseIpAddress } from "../../lib/core/address.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { snat } from "../../lib/client/methods.js";
 import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
 import type { ConnectionOptions } from "../connection.js";

@@ -6,7 +6,7 @@
 import { Command, Option } from "commander";
 import { join } from "node:path";
 import { nodeId } from "../../lib/core/brands.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import {
   readSnapshotFile,
   writeSnapshotFile,

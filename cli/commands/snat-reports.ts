@@ -1,7 +1,7 @@
 /** `ananta snat who`, `usage` and `forecast`: reports about source-NAT ports. */
 import { Command } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { parseSeconds } from "../terminal/durations.js";

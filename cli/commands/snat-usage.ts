@@ -5,7 +5,7 @@
  */
 import type { Command } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { snat } from "../../lib/client/methods.js";

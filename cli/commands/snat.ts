@@ -1,6 +1,6 @@
 /** `ananta snat`, and `snat list`, which shows the owners of source-NAT ports. */
 import { Command } from "commander";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";

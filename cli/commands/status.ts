@@ -4,7 +4,7 @@
  */
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import { clusterListings, type Listings } from "../cluster-tables.js";
 import { buildText, type ClusterView, commonLevel } from "../cluster-view.js";
 import type { Context } from "../context.js";

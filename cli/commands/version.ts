@@ -1,6 +1,6 @@
 /** `ananta version`: shows the versions of this program and of each replica. */
 import { Command } from "commander";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";

@@ -3,7 +3,7 @@
  * fault.
  */
 import { Command } from "commander";
-import { API_VERSION, DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Client } from "../../lib/client/client.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";

@@ -1,6 +1,6 @@
 /** `ananta vip`: shows what a VIP serves (`vip-show`), and withdraws it from the routers for a limited time. */
 import { Command } from "commander";
-import { DEFAULT_TENANT } from "../../manager/api/objects/schema.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { formatDuration, parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";

@@ -2,8 +2,7 @@
  * Divides a large set of objects into steps, each of which one request can hold. Objects come after those that they
  * name, so that the site is valid after every step.
  */
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
-import { OBJECT_KINDS, objectKey } from "../../manager/state/objects.js";
+import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../lib/objects/kinds.js";
 
 /** Maximum number of objects in one Apply request (operator.proto). */
 export const OBJECTS_MAX = 1_000;

@@ -2,9 +2,8 @@
  * Functions shared by the commands that change something: options, outcomes, and waiting until MUXes use the change.
  */
 import { AnantaError } from "../../lib/core/errors.js";
-import { listed } from "../../manager/api/objects/listed.js";
-import { DEFAULT_TENANT, isKind } from "../../manager/api/objects/schema.js";
-import type { ObjectRef } from "../../manager/state/objects.js";
+import { listed } from "../../lib/core/listed.js";
+import { DEFAULT_TENANT, isKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { sleep } from "../../lib/client/watch.js";

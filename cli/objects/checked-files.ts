@@ -5,8 +5,8 @@
 import type { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
-import { levelProblems, problemsError } from "../../manager/api/objects/request-problems.js";
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
+import { levelProblems, problemsError } from "../../lib/documents/request-problems.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { surveyedView } from "../reading.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";

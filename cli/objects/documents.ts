@@ -21,7 +21,7 @@ import {
 } from "yaml";
 import { isMisread, unifyLineEnds } from "../../lib/core/file-text.js";
 import { DEPTH_MAX, scanJson } from "../../lib/core/json-text.js";
-import type { PathKey } from "../../manager/api/objects/schema-messages.js";
+import type { PathKey } from "../../lib/objects/problems.js";
 import { copiedPart, type SyntaxProblem, syntaxProblem } from "./yaml-problems.js";
 import { isMergeKey, YamlValues } from "./yaml-values.js";
 

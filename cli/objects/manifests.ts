@@ -1,13 +1,7 @@
 /** Reads manifests: files with any number of objects, each with its place for messages. */
-import {
-  formatProblem,
-  parsePath,
-  show,
-  type PathKey,
-  type Problem,
-} from "../../manager/api/objects/schema-messages.js";
-import { API_VERSION, DEFAULT_TENANT, validateDocument } from "../../manager/api/objects/schema.js";
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
+import { formatProblem, parsePath, type PathKey, type Problem, show } from "../../lib/objects/problems.js";
+import { API_VERSION, type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { validateDocument } from "../../lib/documents/schema.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { Files } from "../terminal/shell.js";
 import { type ReadDocument, VALUES_MAX, readDocuments } from "./documents.js";

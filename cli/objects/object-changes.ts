@@ -4,9 +4,9 @@
  * List items are matched by their identity (a member by its DIP, a rule by its name, a plain value by itself). Removing
  * one from the middle is therefore one change and does not shift the items behind it.
  */
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
-import { isEqual } from "../../manager/state/equal.js";
-import type { PoolMember } from "../../manager/state/objects.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
+import { isEqual } from "../../lib/core/equal.js";
+import type { PoolMember } from "../../lib/objects/backend-pool.js";
 import { isRecord } from "./manifests.js";
 
 export interface FieldChange {

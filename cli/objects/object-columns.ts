@@ -1,13 +1,13 @@
-/** Columns of the tables of stored objects. */
-import type { ObjectKind } from "../../manager/state/objects.js";
-import { protocolName } from "../../manager/api/objects/wire.js";
+/** Tables of stored objects. The definition of each kind has its columns. */
+import type { ShownStatus } from "../../lib/objects/definition.js";
+import { definitionOf, type ObjectKind } from "../../lib/objects/kinds.js";
+import { protocolName, shownSpec, wireKind } from "../../lib/documents/wire.js";
 import type { ApiObject } from "../../lib/client/object-client.js";
 import { stateCell } from "../terminal/style.js";
 import type { Cell } from "../terminal/table.js";
 
 /** Maximum number of items in a table cell; `-o wide` shows all. */
 const LISTED_MAX = 3;
-const PORTS_PER_RANGE = 8;
 
 export interface ColumnChoice {
   readonly wide: boolean;
@@ -15,50 +15,62 @@ export interface ColumnChoice {
   readonly tenant: boolean;
 }
 
-const COLUMNS: Readonly<Record<ObjectKind, { readonly own: readonly string[]; readonly wide: string }>> = {
-  Vip: { own: ["ADDRESS", "PORTS", "SNAT"], wide: "POOLS" },
-  BackendPool: { own: ["MEMBERS", "HOSTED", "UP", "MAX"], wide: "DIPS" },
-  Tenant: { own: ["WEIGHT", "MAX-VIPS"], wide: "ADDRESS-SPACES" },
-  SecurityGroup: { own: ["RULES"], wide: "PEERS" },
-  GlobalEndpoint: { own: ["DNS-NAME", "ROUTING", "UP", "ANSWER"], wide: "ENDPOINTS" },
-  MirrorSession: { own: ["DIP", "TARGET", "UNTIL"], wide: "VNI" },
-};
-
 export function objectHeader(kind: ObjectKind, choice: ColumnChoice): readonly string[] {
-  const { own, wide } = COLUMNS[kind];
-  const last = [wide, "GENERATION", "INDEX", "LABELS"];
-  return [...(choice.tenant ? ["TENANT"] : []), "NAME", ...own, "STATUS", ...(choice.wide ? last : [])];
+  const { columns, wideColumns } = definitionOf(kind);
+  const last = [...Object.keys(wideColumns), "GENERATION", "INDEX", "LABELS"];
+  return [
+    ...(choice.tenant ? ["TENANT"] : []),
+    "NAME",
+    ...Object.keys(columns),
+    "STATUS",
+    ...(choice.wide ? last : []),
+  ];
 }
 
 export function objectRow(object: ApiObject, choice: ColumnChoice): readonly Cell[] {
   const { metadata, status } = object;
-  const wideEnd: readonly Cell[] = [metadata?.generation ?? 0, status?.updatedIndex ?? 0, labelText(metadata?.labels)];
-  const own = cellsOf(object, choice.wide);
+  const cells = (which: "columns" | "wideColumns") => ownCells(object, which, choice.wide).map(([, cell]) => cell);
+  const wideEnd = [metadata?.generation ?? 0, status?.updatedIndex ?? 0, labelText(metadata?.labels)];
   return [
     ...(choice.tenant ? [metadata?.tenant ?? ""] : []),
     metadata?.name ?? "",
-    ...own.narrow,
+    ...cells("columns"),
     statusCell(object),
-    ...(choice.wide ? [own.wide, ...wideEnd] : []),
+    ...(choice.wide ? [...cells("wideColumns"), ...wideEnd] : []),
   ];
 }
 
-function cellsOf(object: ApiObject, wide: boolean): { readonly narrow: readonly Cell[]; readonly wide: Cell } {
-  const { vip, backendPool, tenant, securityGroup, globalEndpoint, mirrorSession } = object;
-  if (vip) return vipCells(object, wide);
-  if (backendPool) return poolCells(object, wide);
-  if (globalEndpoint) return globalCells(object, wide);
-  if (mirrorSession) {
-    const { dip, target, until, vni } = mirrorSession;
-    return { narrow: [dip ?? "", target ?? "", until ?? ""], wide: vni ?? 0 };
-  }
-  if (tenant) {
-    const limit = tenant.maxVips ? tenant.maxVips : "none";
-    return { narrow: [tenant.weight ?? 0, limit], wide: listText(tenant.addressSpaces ?? [], true) };
-  }
-  const rules = securityGroup?.rules ?? [];
-  return { narrow: [rules.length], wide: listText([...new Set(rules.map(({ peer }) => peer ?? ""))], true) };
+/** Cells of the columns that the object's kind defines, with their titles. */
+export function ownCells(
+  object: ApiObject,
+  which: "columns" | "wideColumns",
+  wide: boolean,
+): readonly (readonly [title: string, Cell])[] {
+  const kind = wireKind(object);
+  if (kind === undefined) return [];
+  const [spec, status] = [shownSpec(kind, object), shownStatus(object)];
+  return Object.entries(definitionOf(kind)[which]).map(([title, column]) => {
+    const value = column(spec, status);
+    return [title, typeof value === "object" ? listText(value, wide) : value];
+  });
 }
+
+const shownStatus = ({ status }: ApiObject): ShownStatus => ({
+  snat: (status?.snat ?? []).map((usage) => ({
+    protocol: protocolText(usage.protocol),
+    ownedRanges: usage.ownedRanges ?? 0,
+  })),
+  members: (status?.members ?? []).map(({ dip, host, health }) => ({
+    dip: dip ?? "",
+    host: host ?? "",
+    health: health ?? "",
+  })),
+  endpoints: (status?.endpoints ?? []).map(({ name, health, answered }) => ({
+    name: name ?? "",
+    health: health ?? "",
+    answered: answered ?? false,
+  })),
+});
 
 /** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost". */
 export function statusCell({ status }: ApiObject): Cell {
@@ -77,44 +89,6 @@ export function serviceProblem({ status }: ApiObject): string | null {
     ({ type, status: isMet }) => isMet !== true && type !== "SnatPortsShared",
   );
   return failing === undefined ? null : failing.message || failing.reason || "it is not ready";
-}
-
-function vipCells({ vip, status }: ApiObject, wide: boolean) {
-  const ports = (vip?.rules ?? []).map(({ port, protocol }) => `${port ?? 0}/${protocolText(protocol)}`);
-  const pools = [...(vip?.rules ?? []).map(({ pool }) => pool ?? ""), ...(vip?.outbound?.pools ?? [])];
-  const owned = (status?.snat ?? []).map(
-    ({ protocol, ownedRanges }) => `${(ownedRanges ?? 0) * PORTS_PER_RANGE}/${protocolText(protocol)}`,
-  );
-  const snat = vip?.outbound ? owned.join(",") || "on" : "";
-  return { narrow: [vip?.address ?? "", listText(ports, wide), snat], wide: listText([...new Set(pools)], true) };
-}
-
-function poolCells({ backendPool, status }: ApiObject, wide: boolean) {
-  const members = backendPool?.members ?? [];
-  const listed = new Set(members.map(({ dip }) => dip));
-  // the others have left the pool and are draining
-  const known = (status?.members ?? []).filter(({ dip }) => listed.has(dip));
-  const hosted = known.filter(({ host }) => host).length;
-  const up = known.filter(({ health }) => health === "up").length;
-  const dips = members.map(({ dip, port }) => (port ? `${dip ?? ""}:${port}` : (dip ?? "")));
-  return {
-    narrow: [members.length, `${hosted}/${members.length}`, `${up}/${members.length}`, backendPool?.maxMembers ?? 0],
-    wide: listText(dips, wide),
-  };
-}
-
-function globalCells({ globalEndpoint, status }: ApiObject, wide: boolean) {
-  const endpoints = status?.endpoints ?? [];
-  const up = endpoints.filter(({ health }) => health === "up").length;
-  const answered = endpoints.filter((endpoint) => endpoint.answered).map(({ name }) => name ?? "");
-  const { dnsName, routing } = globalEndpoint ?? {};
-  return {
-    narrow: [dnsName ?? "", routing ?? "", `${up}/${endpoints.length}`, listText(answered, wide) || "none"],
-    wide: listText(
-      endpoints.map(({ name, health }) => `${name ?? ""}:${health ?? ""}`),
-      true,
-    ),
-  };
 }
 
 export const protocolText = (protocol: number | null | undefined): string => String(protocolName(protocol) ?? "?");

@@ -1,6 +1,7 @@
 /** Types that `get`, `describe` and `delete` accept, with the names and abbreviations that users type. */
 import { nearest } from "../../lib/core/nearest.js";
-import type { ObjectKind } from "../../manager/state/objects.js";
+import { definitionOf, KINDS, type ObjectKind } from "../../lib/objects/kinds.js";
+import { alternatives } from "../../lib/objects/problems.js";
 import { UsageError } from "../terminal/exit-codes.js";
 
 export interface ResourceType {
@@ -12,21 +13,29 @@ export interface ResourceType {
   readonly isObject: boolean;
 }
 
+const pluralOf = (kind: ObjectKind): string => `${kind.toLowerCase()}s`;
+
 export const RESOURCE_TYPES: readonly ResourceType[] = [
-  { name: "vip", kind: "Vip", aliases: ["vips"], isObject: true },
-  { name: "backendpool", kind: "BackendPool", aliases: ["backendpools", "pool", "pools"], isObject: true },
-  { name: "tenant", kind: "Tenant", aliases: ["tenants"], isObject: true },
-  { name: "securitygroup", kind: "SecurityGroup", aliases: ["securitygroups", "sg", "sgs"], isObject: true },
-  { name: "globalendpoint", kind: "GlobalEndpoint", aliases: ["globalendpoints", "ge"], isObject: true },
-  { name: "mirrorsession", kind: "MirrorSession", aliases: ["mirrorsessions", "ms"], isObject: true },
+  ...KINDS.map((kind) => {
+    const aliases = [pluralOf(kind), ...definitionOf(kind).aliases.toSorted()];
+    return { name: kind.toLowerCase(), kind, aliases, isObject: true };
+  }),
   { name: "mux", kind: "Mux", aliases: ["muxes"], isObject: false },
   { name: "host", kind: "Host", aliases: ["hosts"], isObject: false },
   { name: "replica", kind: "Replica", aliases: ["replicas"], isObject: false },
 ];
 
-export const TYPE_WORDS =
-  "vips, backendpools (pools), tenants, securitygroups (sg), globalendpoints (ge), mirrorsessions (ms), muxes, hosts, " +
-  "replicas";
+/** Text such as "vips, backendpools (pools), ..., replicas". */
+export const TYPE_WORDS = [
+  ...KINDS.map((kind) => {
+    const [short] = definitionOf(kind).aliases;
+    return short === undefined ? pluralOf(kind) : `${pluralOf(kind)} (${short})`;
+  }),
+  "muxes, hosts, replicas",
+].join(", ");
+
+/** Text such as "vips, backendpools, ... and mirrorsessions". */
+export const OBJECT_TYPE_WORDS = alternatives(KINDS.map(pluralOf), "and");
 
 export type ObjectType = ResourceType & { readonly kind: ObjectKind };
 
@@ -45,9 +54,7 @@ export function resourceType(word: string): ResourceType {
 
 export function objectType(type: ResourceType, verb: string): ObjectType {
   if (type.isObject) return type as ObjectType;
-  throw new UsageError(
-    `a ${type.name} cannot be ${verb}; only vips, backendpools, tenants, securitygroups, globalendpoints and mirrorsessions can`,
-  );
+  throw new UsageError(`a ${type.name} cannot be ${verb}; only ${OBJECT_TYPE_WORDS} can`);
 }
 
 export interface Target {

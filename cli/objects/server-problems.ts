@@ -1,6 +1,6 @@
 /** Problems that a replica found in the objects of a request: index in the request, path and message. */
 import type { AnantaError } from "../../lib/core/errors.js";
-import type { Problem } from "../../manager/api/objects/schema-messages.js";
+import type { Problem } from "../../lib/objects/problems.js";
 import { isRecord } from "./manifests.js";
 
 export interface ServerProblem extends Problem {

@@ -2,9 +2,10 @@
  * [pure] SNAT ports after a change. For each VIP with outbound that the change affects, directly or through a pool: how
  * many ports a DIP gets before and after it, and how many VIPs the guaranteed minimum needs.
  */
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
-import type { BackendPoolSpec, VipSpec } from "../../manager/state/objects.js";
-import { type SnatArithmetic, snatArithmetic } from "../../manager/state/snat/arithmetic.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
+import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
+import type { VipSpec } from "../../lib/objects/vip.js";
+import { type SnatArithmetic, snatArithmetic } from "../../lib/objects/snat-arithmetic.js";
 
 export interface SnatPlan {
   readonly tenant: string;

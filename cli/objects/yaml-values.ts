@@ -5,7 +5,7 @@
  */
 import { type Alias, isAlias, isMap, isNode, isScalar, isSeq, type YAMLMap } from "yaml";
 import { DEPTH_MAX } from "../../lib/core/json-text.js";
-import { isMapping } from "../../manager/api/objects/schema-values.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
 import type { SyntaxProblem } from "./yaml-problems.js";
 
 export interface Converted {

@@ -6,7 +6,7 @@ import type { z } from "zod";
 import { agentSettings } from "../../agent/settings.js";
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { isMapping } from "../../manager/api/objects/schema-values.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
 import type { Role, Router, Server, Settings, Site } from "./site-schema.js";

@@ -1,9 +1,8 @@
 /** Checks of a site that concern several of its parts, and the settings of its processes. */
 import { nearest } from "../../lib/core/nearest.js";
-import type { PathKey, Problem } from "../../manager/api/objects/schema-messages.js";
-import { formatPath } from "../../manager/api/objects/schema-messages.js";
-import { problemsOf } from "../../manager/api/objects/schema-problems.js";
-import { findTwins, isMapping } from "../../manager/api/objects/schema-values.js";
+import { formatPath, type PathKey, type Problem } from "../../lib/objects/problems.js";
+import { problemsOf } from "../../lib/documents/schema-problems.js";
+import { findTwins, isMapping } from "../../lib/objects/unchecked.js";
 import { ROLE_FACTS, routersOf, serversWith, settingsOf } from "./process-settings.js";
 import { ROLES, type Role, type Server, type Site } from "./site-schema.js";
 

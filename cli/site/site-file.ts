@@ -1,6 +1,6 @@
 /** Reads a site file and reports all its problems, each with line and column. */
-import { problemsOf, withoutNulls } from "../../manager/api/objects/schema-problems.js";
-import { isMapping } from "../../manager/api/objects/schema-values.js";
+import { problemsOf, withoutNulls } from "../../lib/documents/schema-problems.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
 import { parseManifest, problemLine, type ManifestObject, type ProblemLine } from "../objects/manifests.js";
 import { checkSite } from "./site-checks.js";
 import { siteSchema, type Site } from "./site-schema.js";

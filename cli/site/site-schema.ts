@@ -12,8 +12,8 @@ import {
   mapping,
   name,
   shortText,
-} from "../../manager/api/objects/schema-values.js";
-import { show } from "../../manager/api/objects/schema-messages.js";
+} from "../../lib/documents/schema-values.js";
+import { show } from "../../lib/objects/problems.js";
 import { TLS_MODES } from "../../lib/runtime/node/tls/settings.js";
 
 export const ROLES = ["manager", "mux", "host"] as const;

@@ -1,7 +1,7 @@
 /** Output formats (`-o`). JSON and YAML include apiVersion and kind, so that the objects can be applied again. */
 import { Option } from "commander";
 import { stringify } from "yaml";
-import { API_VERSION } from "../../manager/api/objects/schema.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 
 export type Format = "table" | "wide" | "json" | "yaml" | "name";
 export const FORMATS: readonly Format[] = ["table", "wide", "json", "yaml", "name"];

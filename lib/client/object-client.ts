@@ -1,19 +1,17 @@
 /** The objects that operators write: VIPs, backend pools, tenants and others. */
 import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
 import { AnantaError } from "../core/errors.js";
+import type { ObjectKind } from "../objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { Client, type CallOptions } from "./client.js";
 import { operator } from "./methods.js";
 import { watchObjects, type WatchListener, type WatchRequest } from "./watch.js";
 
-/**
- * One object with its name in `metadata`, and one of `vip`, `backendPool`, `tenant`, `securityGroup`, `globalEndpoint`
- * and `mirrorSession`.
- */
+/** One object with its name in `metadata`, and its spec in the field of its kind, such as `backendPool`. */
 export type ApiObject = ananta.v1.Object.$Properties;
 /** Protocols of a VIP's rules. */
 export const { RuleProtocol } = ananta.v1;
-export type ObjectKind = "Vip" | "BackendPool" | "Tenant" | "SecurityGroup" | "GlobalEndpoint" | "MirrorSession";
+export type { ObjectKind };
 
 export interface ObjectName {
   readonly kind: ObjectKind;

@@ -10,7 +10,7 @@ import type { Channel, Clock } from "../runtime/env.js";
 import { operator } from "./methods.js";
 
 export interface WatchRequest {
-  /** "Vip", "BackendPool", "Tenant", "SecurityGroup", "GlobalEndpoint" or "MirrorSession". */
+  /** Kind of the objects, such as "Vip". */
   readonly kind: string;
   /** Default: all tenants. */
   readonly tenant?: string;

@@ -41,3 +41,9 @@ export function prefixContains(prefix: Prefix, address: IpAddress): boolean {
 
 /** Prefix that contains only `address`: "/32" or "/128". */
 export const hostPrefix = (address: IpAddress): string => `${address}/${address.includes(":") ? 128 : 32}`;
+
+/** True for a prefix in canonical form. */
+export function isPrefix(text: string): boolean {
+  const parsed = parsePrefix(text);
+  return parsed !== null && formatPrefix(parsed) === text;
+}

@@ -2,7 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
-import { canonicalName } from "../dns/dns-name.js";
+import { canonicalName } from "../../lib/documents/dns-name.js";
 import { linesOf, linesOfTop, namesOf } from "../dns/master-file.js";
 import type { Parts } from "./parts.js";
 import { budget } from "./commit.js";

@@ -1,5 +1,5 @@
 /** Finds VIPs with a pool whose members are all down, for `ananta status`. */
-import type { PoolObject } from "../state/vip-map.js";
+import type { PoolObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isPool, isVip } from "../state/vip-map.js";
 import { memberStatus } from "./objects/status.js";

@@ -5,7 +5,8 @@
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { ReplicaView } from "../replica-view.js";
-import { isForMuxes, objectKey } from "../state/objects.js";
+import { isForMuxes } from "../state/kinds/index.js";
+import { objectKey } from "../../lib/objects/kinds.js";
 import type { ObjectOutcome } from "../state/commands/results.js";
 import { isPending } from "../state/vip-map.js";
 

@@ -27,12 +27,12 @@ import { muxItemKey } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
-import { type ObjectRef, objectKey } from "../state/objects.js";
+import { KINDS, objectKey, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import type { Mux } from "../state/hosts-and-muxes.js";
 import { kindOf } from "./operator-service.js";
-import { KINDS } from "./objects/schema.js";
+import { specField } from "../../lib/documents/wire.js";
 import { phaseOf, wireObject } from "./objects/status.js";
 import { type Change, isKept, type JournalRecord, SENT_PER_TURN, Watcher, type WatchStream } from "./watcher.js";
 
@@ -295,20 +295,7 @@ const notReached = (from: LogIndex, newest: LogIndex): AnantaError =>
   );
 
 /** Event content for a deleted object that is no longer in the state: only its name. */
-function bare(ref: ObjectRef): ananta.v1.Object.$Properties {
-  const metadata = { tenant: ref.tenant, name: ref.name };
-  switch (ref.kind) {
-    case "Vip":
-      return { metadata, vip: {} };
-    case "BackendPool":
-      return { metadata, backendPool: {} };
-    case "Tenant":
-      return { metadata, tenant: {} };
-    case "SecurityGroup":
-      return { metadata, securityGroup: {} };
-    case "GlobalEndpoint":
-      return { metadata, globalEndpoint: {} };
-    case "MirrorSession":
-      return { metadata, mirrorSession: {} };
-  }
-}
+const bare = ({ kind, tenant, name }: ObjectRef): ananta.v1.Object.$Properties => ({
+  metadata: { tenant, name },
+  [specField(kind)]: {},
+});

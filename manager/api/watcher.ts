@@ -7,7 +7,8 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MessageStream, Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { AnyStoredObject, ObjectKind, ObjectRef } from "../state/objects.js";
+import type { AnyStoredObject } from "../state/objects.js";
+import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
 import { wireObject } from "./objects/status.js";
 
 type Event = ananta.v1.WatchEvent.$Properties;

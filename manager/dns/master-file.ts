@@ -3,7 +3,7 @@
  * choose by weight: it has all addresses of a name, or its first alias.
  */
 import type { Answer } from "dns-packet";
-import { isWithin } from "./dns-name.js";
+import { isWithin } from "../../lib/documents/dns-name.js";
 import type { NameAnswer, NameSource } from "./name-source.js";
 import { addressRecord, cnameRecord, nameServerRecords, soaRecord } from "./records.js";
 import { type Zone, ZONE_TTL_SECONDS } from "./zone.js";

@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { ipAddress } from "../../lib/runtime/setting-parts.js";
 import { hostPort } from "../../lib/runtime/settings.js";
-import { canonicalName, isWithin } from "./dns-name.js";
+import { canonicalName, isWithin } from "../../lib/documents/dns-name.js";
 import type { DnsConfig, Zone } from "./zone.js";
 
 /** Longest zone in characters, so that "VIP.TENANT.ZONE" fits into a name with labels of 63 characters. */

@@ -3,7 +3,8 @@
  * have the short name "web.ZONE". Names of VIPs and tenants are always labels of DNS (state/objects.ts).
  */
 import type { AppliedBatch } from "../state/commands/results.js";
-import type { AnyStoredObject, ObjectRef } from "../state/objects.js";
+import type { AnyStoredObject } from "../state/objects.js";
+import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isVip } from "../state/vip-map.js";
 import type { NameAnswer, NameSource } from "./name-source.js";

@@ -7,7 +7,7 @@
  * records but with names below it exists, too (RFC 8020).
  */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { isWithin } from "./dns-name.js";
+import { isWithin } from "../../lib/documents/dns-name.js";
 import type { NameAnswer, NameRecord, NameSource } from "./name-source.js";
 import { RCODE, TYPE } from "./query.js";
 import * as records from "./records.js";

@@ -2,7 +2,7 @@
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { Command, SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch, CommandResult, ObjectOutcome } from "../state/commands/results.js";
-import { objectKey } from "../state/objects.js";
+import { objectKey } from "../../lib/objects/kinds.js";
 import type { StateMachine } from "../state/state-machine.js";
 
 export interface Change {

@@ -12,7 +12,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
 import type { Env, ServiceConnection } from "../../lib/runtime/env.js";
-import type { EndpointCheck } from "../state/regions/global-endpoint.js";
+import type { EndpointCheck } from "../../lib/objects/global-endpoint.js";
 import { isInPrefixes } from "./foreign-addresses.js";
 
 /** Maximum number of bytes that are read of an answer. Its status comes first. */

@@ -5,7 +5,7 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { StateMachine } from "../state/state-machine.js";
-import { isTenant } from "../state/vip-map.js";
+import { isOfKind } from "../state/vip-map.js";
 
 export type AddressFacts = Pick<StateMachine, "dipAtLocator" | "object" | "tenantsAt" | "vipAt">;
 
@@ -32,7 +32,7 @@ export function foreignAddress(address: IpAddress, tenant: string, state: Addres
   // Any tenant can name any address in a pool, so that alone must not end the checks of a public one.
   if (!isInPrefixes(address, PRIVATE)) return null;
   const object = state.object({ kind: "Tenant", tenant, name: tenant });
-  const spaces = object !== null && isTenant(object) ? object.spec.addressSpaces : [];
+  const spaces = isOfKind("Tenant", object) ? object.spec.addressSpaces : [];
   if (isInPrefixes(address, spaces)) return null;
   // The default tenant is that of the site's own operators, whose other regions have private addresses, too.
   if (spaces.length > 0 && tenant !== "default") return `outside the addressSpaces of tenant ${tenant}`;

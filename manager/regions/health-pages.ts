@@ -5,7 +5,8 @@
 import type { Clock } from "../../lib/runtime/env.js";
 import type { HealthPages } from "../../lib/runtime/health-http.js";
 import type { StateMachine } from "../state/state-machine.js";
-import { isVip, type VipObject } from "../state/vip-map.js";
+import { isVip } from "../state/vip-map.js";
+import type { VipObject } from "../state/objects.js";
 import { vipHealth } from "./vip-health.js";
 
 /** Time in ms for which a page is kept, so that a flood of requests does not read the state each time. */

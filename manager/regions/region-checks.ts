@@ -12,9 +12,9 @@ import type { IpAddress, NodeId } from "../../lib/core/brands.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import { afterResult, type EndpointResult } from "../state/regions/endpoint-health.js";
-import type { GlobalEndpointSpec, RegionalEndpoint } from "../state/regions/global-endpoint.js";
+import type { GlobalEndpointSpec, RegionalEndpoint } from "../../lib/objects/global-endpoint.js";
 import type { StateMachine } from "../state/state-machine.js";
-import type { GlobalEndpointObject, VipObject } from "../state/vip-map.js";
+import type { Stored, VipObject } from "../state/objects.js";
 import { CheckShares } from "./check-shares.js";
 import { type CheckerOptions, checkEndpoint } from "./endpoint-check.js";
 import { type AddressFacts, foreignAddress } from "./foreign-addresses.js";
@@ -54,7 +54,7 @@ export class RegionChecks {
   readonly #targets = new Map<string, Target>();
   #revision = -1;
   /** GlobalEndpoints whose checks are assigned. */
-  #objects: readonly GlobalEndpointObject[] = [];
+  #objects: readonly Stored<"GlobalEndpoint">[] = [];
   #consider: Timer | null = null;
   #isStopped = false;
 

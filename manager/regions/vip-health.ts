@@ -5,7 +5,7 @@
 import type { PoolId } from "../../lib/core/brands.js";
 import { MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import type { StateMachine } from "../state/state-machine.js";
-import type { VipObject } from "../state/vip-map.js";
+import type { VipObject } from "../state/objects.js";
 
 /** Number of members that a pool needs to serve. */
 const MEMBERS_NEEDED = 1;

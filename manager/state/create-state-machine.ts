@@ -17,7 +17,7 @@ import { endWithdrawals } from "./apply/withdrawals.js";
 import { type Command, type CommandBatch, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
 import { hostsOf } from "./configuration.js";
 import { lentPorts } from "./snat/lent-ports.js";
-import type { ObjectRef } from "./objects.js";
+import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { poolItems, vipItems } from "./views/item-sources.js";
 import { byNumber } from "./order.js";
 import type { Quarantine } from "./snat/port-space.js";
@@ -128,7 +128,7 @@ export function createStateMachine(): InspectableStateMachine {
     },
     vip: (id) => state.objects.vipById(id),
     vipAt: (address) => state.objects.vipAt(address),
-    globalEndpoints: () => state.objects.allGlobalEndpoints(),
+    globalEndpoints: () => state.objects.all("GlobalEndpoint"),
     globalEndpointNamed: (dnsName) => state.objects.globalEndpointNamed(dnsName),
     get regionRevision() {
       return state.regions.revision;
@@ -262,7 +262,7 @@ function objectsOfMuxKeys({ objects, dips }: State, keys: Iterable<string>): rea
     else if (kind === "pool") pools.add(Number(id) as PoolId);
     else if (kind === "vip" || kind === "rule" || kind === "nat") vips.add(Number(id) as VipId);
   }
-  const mirrors = moved.size === 0 ? [] : [...objects.allMirrorSessions()];
+  const mirrors = moved.size === 0 ? [] : objects.sorted("MirrorSession");
   return [
     ...[...vips].flatMap((id) => objects.vipById(id)?.ref ?? []),
     ...[...pools].flatMap((id) => objects.poolById(id)?.ref ?? []),

@@ -4,9 +4,9 @@
  * has noted therefore never leads to another machine meanwhile.
  */
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import type { NatPort } from "./objects.js";
-import { portsIn } from "./snat/port-text.js";
-import { type VipMap, type VipObject, versionsOf } from "./vip-map.js";
+import type { NatPort, VipObject } from "./objects.js";
+import { portsIn } from "../../lib/core/ports.js";
+import { versionsOf, type VipMap } from "./vip-map.js";
 
 /**
  * Returns the assignments after a change of the VIP or of a pool that it names. A member without a free port is left

@@ -1,276 +1,91 @@
 /**
- * Reads specs from JSON in the log and in snapshots, with fields by name. The result has exactly these fields in this
- * order, so that equal specs have equal bytes. The codecs have no other list of the fields.
+ * Reads specs from JSON in the log and in snapshots, with fields by name. The result has exactly the fields of the
+ * definition (lib/objects) in a fixed order, so that equal specs have equal bytes.
  *
  * Every reader gets the feature level of its input, and refuses fields of a higher level with FAILED_PRECONDITION.
  */
-import type { Port } from "../../lib/core/brands.js";
 import { needsLevel } from "../../lib/core/feature-level.js";
-import { address, integer, list, malformed, text } from "./commands/command-fields.js";
-import type { SimpleField } from "./fields.js";
-import {
-  type BackendPoolSpec,
-  type HealthProbe,
-  type InboundNatRule,
-  OBJECT_KINDS,
-  type ObjectKind,
-  type ObjectSpec,
-  type PoolMember,
-  type SecurityGroupSpec,
-  type SecurityRule,
-  type TenantSpec,
-  type VipOutbound,
-  type VipOverload,
-  type VipRule,
-  type VipSpec,
-} from "./objects.js";
-import { MIRROR_SESSION_LEVEL, type MirrorSessionSpec } from "./mirrors/mirror-session.js";
-import {
-  type EndpointCheck,
-  GLOBAL_ENDPOINT_LEVEL,
-  type GlobalEndpointSpec,
-  type RegionalEndpoint,
-} from "./regions/global-endpoint.js";
-import { VIP_FIELDS, type VipFields } from "./vip-fields.js";
+import type { ChoiceForm, Field, Fields } from "../../lib/objects/fields.js";
+import { definitionOf, OBJECT_KINDS, type ObjectKind, type ObjectSpec } from "../../lib/objects/kinds.js";
+import { levelOf } from "../../lib/objects/levels.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
+import { address, count, integer, list, malformed, text } from "./commands/command-fields.js";
 
-type Reader<Value> = (value: unknown, name: string, level: number) => Value;
-type Readers<Value> = { readonly [Name in keyof Value]-?: Reader<Value[Name]> };
+type Reader = (value: unknown, name: string, level: number) => unknown;
 
-function record<Value>(fields: Readers<Value>): Reader<Value> {
-  const names = Object.keys(fields) as (keyof Value & string)[];
+function readerOf(field: Field): Reader {
+  const read = formReader(field);
   return (value, name, level) => {
-    if (typeof value !== "object" || value === null || Array.isArray(value)) malformed(`${name} is not an object`);
-    const given = value as Readonly<Record<string, unknown>>;
-    for (const key of Object.keys(given)) if (!Object.hasOwn(fields, key)) malformed(`${name}.${key} is not known`);
-    const read: Partial<Value> = {};
-    for (const key of names) {
-      const field = fields[key](given[key], `${name}.${key}`, level);
-      if (field !== undefined) read[key] = field;
+    if (value === null && field.absent === null) return null;
+    // An unused field of a later level is left out, and needs no level.
+    if (field.level !== undefined && (value === undefined || (value === "" && field.type === "text"))) return undefined;
+    const needed = levelOf(field, value);
+    return level < needed ? needsLevel(name, needed, level) : read(value, name, level);
+  };
+}
+
+function formReader(field: Field): Reader {
+  switch (field.type) {
+    case "integer":
+    case "numberChoice":
+      return count; // only checks that the number can be stored: `apply` reports invalid values
+    case "port":
+      return (value, name) => integer(value, 0, 65_535, name);
+    case "choice": {
+      const words = storedWords(field);
+      return (value, name) => oneOf(words, value, name);
     }
-    return read as Value;
-  };
+    case "flag":
+      return (value, name) => (typeof value === "boolean" ? value : malformed(`${name} is not a flag`));
+    case "address":
+      return address;
+    case "text":
+    case "name":
+    case "prefix":
+    case "ports":
+    case "dnsName":
+    case "host":
+      return text;
+    case "list": {
+      const read = readerOf(field.item);
+      return (value, name, level) => list(value, name, (item) => read(item, name, level));
+    }
+    case "record":
+      return recordReader(field.fields, field.storedFirst ?? []);
+  }
 }
 
-const oneOf =
-  <const Value extends string>(...values: readonly Value[]) =>
-  (value: unknown, name: string): Value =>
-    values.find((candidate) => candidate === value) ?? malformed(`${name} is not one of ${values.join(", ")}`);
+/** A field of a later level never stores its default. */
+const storedWords = (field: Field & ChoiceForm): readonly string[] =>
+  field.words.filter((word) => field.level === undefined || word !== field.default);
 
-const whole =
-  (min: number, max: number): Reader<number> =>
-  (value, name) =>
-    integer(value, min, max, name);
+const oneOf = <Word extends string>(words: readonly Word[], value: unknown, name: string): Word =>
+  words.find((word) => word === value) ?? malformed(`${name} is not one of ${words.join(", ")}`);
 
-const port: Reader<Port> = (value, name) => integer(value, 0, 65_535, name) as Port;
-const flag: Reader<boolean> = (value, name) =>
-  typeof value === "boolean" ? value : malformed(`${name} is not a flag`);
-const texts: Reader<readonly string[]> = (value, name) => list(value, name, (item) => text(item, name));
-const nullable =
-  <Value>(read: Reader<Value>): Reader<Value | null> =>
-  (value, name, level) =>
-    value === null ? null : read(value, name, level);
-const listOf =
-  <Value>(read: Reader<Value>): Reader<readonly Value[]> =>
-  (value, name, level) =>
-    list(value, name, (item) => read(item, name, level));
-/** Only checks that the number can be stored. `apply` reports invalid values. */
-const amount = whole(0, Number.MAX_SAFE_INTEGER);
-
-/** Reader of a simple field. An absent one is left out and needs no feature level. */
-function simple(field: SimpleField): Reader<unknown> {
-  if (field.kind === "choice") return oneOf(...field.values);
+function recordReader(fields: Fields, first: readonly string[]): Reader {
+  const keys = [...new Set([...first, ...Object.keys(fields)])];
+  const readers = keys.map((key) => [key, readerOf(fields[key]!)] as const); // `first` names fields
   return (value, name, level) => {
-    if (value === undefined || value === "") return undefined;
-    return level < field.level ? needsLevel(name, field.level, level) : text(value, name);
+    if (!isMapping(value)) malformed(`${name} is not an object`);
+    for (const key of Object.keys(value)) if (!Object.hasOwn(fields, key)) malformed(`${name}.${key} is not known`);
+    const record: Record<string, unknown> = {};
+    for (const [key, read] of readers) {
+      const field = read(value[key], `${name}.${key}`, level);
+      if (field !== undefined) record[key] = field;
+    }
+    return record;
   };
 }
 
-const simpleFields = <Values>(fields: Readonly<Record<string, SimpleField>>): Readers<Values> =>
-  Object.fromEntries(Object.entries(fields).map(([name, field]) => [name, simple(field)])) as Readers<Values>;
-
-/** First feature level with `reach` of a VIP and `regionNetworks` of a tenant. Absent fields need no level. */
-const REACH_LEVEL = 4;
-
-const reach: Reader<"region" | undefined> = (value, name, level) => {
-  if (value === undefined) return undefined;
-  return level < REACH_LEVEL ? needsLevel(name, REACH_LEVEL, level) : oneOf("region")(value, name);
-};
-
-const networks: Reader<readonly string[] | undefined> = (value, name, level) => {
-  if (value === undefined) return undefined;
-  return level < REACH_LEVEL ? needsLevel(name, REACH_LEVEL, level) : texts(value, name, level);
-};
-
-export const readTenant = record<TenantSpec>({
-  weight: amount,
-  addressSpaces: texts,
-  maxVips: amount,
-  maxRulesPerVip: amount,
-  regionNetworks: networks,
-});
-
-const securityRule = record<SecurityRule>({
-  direction: oneOf("in", "out"),
-  protocol: oneOf("tcp", "udp", "icmp", "all"),
-  ports: texts,
-  peer: text,
-  action: oneOf("allow", "deny"),
-  priority: amount,
-});
-
-export const readGroup = record<SecurityGroupSpec>({ rules: listOf(securityRule) });
-
-const member = record<PoolMember>({
-  dip: address,
-  port,
-  weight: amount,
-  role: oneOf("primary", "backup"),
-  adminState: oneOf("none", "up", "down"),
-});
-
-const probe = record<HealthProbe>({
-  protocol: oneOf("tcp", "http", "https", "udp"),
-  port,
-  intervalSeconds: amount,
-  timeoutSeconds: amount,
-  healthyThreshold: amount,
-  unhealthyThreshold: amount,
-  path: text,
-  host: text,
-  expectedStatus: texts,
-  send: text,
-  expect: text,
-});
-
-export const readPool = record<BackendPoolSpec>({
-  members: listOf(member),
-  maxMembers: amount,
-  failoverPercent: amount,
-  allDown: oneOf("failOpen", "drop"),
-  tcpOnDown: oneOf("persist", "reset"),
-  drainTimeoutSeconds: amount,
-  probe: nullable(probe),
-  securityGroups: texts,
-});
-
-const rule = record<VipRule>({
-  name: text,
-  protocol: oneOf("tcp", "udp", "tcp_udp", "all"),
-  port,
-  pool: text,
-  backendPort: port,
-  distribution: oneOf("fiveTuple", "clientIpProtocol", "clientIp"),
-  floatingIp: flag,
-  idleSeconds: amount,
-  idleReset: flag,
-  fastpath: flag,
-});
-
-const inboundNat = record<InboundNatRule>({
-  name: text,
-  protocol: oneOf("tcp", "udp"),
-  ports: text,
-  pool: text,
-  backendPort: port,
-});
-
-const outbound = record<VipOutbound>({
-  pools: texts,
-  minPorts: amount,
-  maxPorts: amount,
-  selection: oneOf("spread", "paired"),
-  udpMapping: oneOf("addressPortDependent", "endpointIndependent"),
-  tcpIdleSeconds: amount,
-  udpIdleSeconds: amount,
-  idleReset: flag,
-  onExhaustion: oneOf("reset", "drop"),
-  queueSeconds: amount,
-});
-
-export const readVip = record<VipSpec>({
-  address,
-  ...simpleFields<VipFields>(VIP_FIELDS),
-  reach,
-  securityGroups: texts,
-  overload: record<VipOverload>({ action: oneOf("blackhole", "none"), restoreAfterSeconds: amount }),
-  rules: listOf(rule),
-  inboundNat: listOf(inboundNat),
-  outbound: nullable(outbound),
-});
-
-const endpointCheck = record<EndpointCheck>({
-  protocol: oneOf("tcp", "http", "https"),
-  address: text,
-  port: amount,
-  path: text,
-  host: text,
-  expectedStatus: texts,
-});
-
-const regionalEndpoint = record<RegionalEndpoint>({
-  name: text,
-  address: text,
-  priority: amount,
-  weight: amount,
-  adminState: oneOf("none", "up", "down"),
-  checks: listOf(endpointCheck),
-});
-
-const globalEndpoint = record<GlobalEndpointSpec>({
-  dnsName: text,
-  ttlSeconds: amount,
-  routing: oneOf("priority", "weight", "roundTrip"),
-  intervalSeconds: amount,
-  toleratedFailures: amount,
-  timeoutSeconds: amount,
-  recoverySeconds: amount,
-  allDown: oneOf("failOpen", "noAnswer"),
-  checks: listOf(endpointCheck),
-  endpoints: listOf(regionalEndpoint),
-});
-
-export const readGlobalEndpoint: Reader<GlobalEndpointSpec> = (value, name, level) =>
-  level < GLOBAL_ENDPOINT_LEVEL
-    ? needsLevel("kind GlobalEndpoint", GLOBAL_ENDPOINT_LEVEL, level)
-    : globalEndpoint(value, name, level);
-
-const mirrorSession = record<MirrorSessionSpec>({
-  dip: address,
-  target: address,
-  until: text,
-  vni: amount,
-  packetBytes: amount,
-  packetsPerSecond: amount,
-});
-
-export const readMirrorSession: Reader<MirrorSessionSpec> = (value, name, level) =>
-  level < MIRROR_SESSION_LEVEL
-    ? needsLevel("kind MirrorSession", MIRROR_SESSION_LEVEL, level)
-    : mirrorSession(value, name, level);
-
-const kindOf = oneOf(...OBJECT_KINDS);
+const READERS = new Map(OBJECT_KINDS.map((kind) => [kind, readerOf(definitionOf(kind).spec)]));
 
 export function readKind(value: unknown, name: string, level: number): ObjectKind {
-  const kind = kindOf(value, name);
-  if (kind === "GlobalEndpoint" && level < GLOBAL_ENDPOINT_LEVEL)
-    needsLevel(`kind ${kind}`, GLOBAL_ENDPOINT_LEVEL, level);
-  if (kind === "MirrorSession" && level < MIRROR_SESSION_LEVEL) needsLevel(`kind ${kind}`, MIRROR_SESSION_LEVEL, level);
-  return kind;
+  const kind = oneOf(OBJECT_KINDS, value, name);
+  const needed = definitionOf(kind).level;
+  return level < needed ? needsLevel(`kind ${kind}`, needed, level) : kind;
 }
 
 export function readSpec(kind: ObjectKind, value: unknown, level: number): ObjectSpec {
-  switch (kind) {
-    case "Tenant":
-      return { kind, spec: readTenant(value, "spec", level) };
-    case "SecurityGroup":
-      return { kind, spec: readGroup(value, "spec", level) };
-    case "BackendPool":
-      return { kind, spec: readPool(value, "spec", level) };
-    case "Vip":
-      return { kind, spec: readVip(value, "spec", level) };
-    case "GlobalEndpoint":
-      return { kind, spec: readGlobalEndpoint(value, "spec", level) };
-    case "MirrorSession":
-      return { kind, spec: readMirrorSession(value, "spec", level) };
-  }
+  const read = READERS.get(readKind(kind, "kind", level))!; // every kind has one
+  return { kind, spec: read(value, "spec", level) } as ObjectSpec;
 }

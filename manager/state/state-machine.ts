@@ -11,14 +11,15 @@ import type { Drain } from "./drain-table.js";
 import type { DownMember } from "./health-table.js";
 import type { Host, Mux } from "./hosts-and-muxes.js";
 import type { LentPorts } from "./snat/lent-ports.js";
-import type { AnyStoredObject, Dip, ObjectKind, ObjectRef, VipSpec } from "./objects.js";
+import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
+import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import type { VipSpec } from "../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import type { SessionVerdict } from "./sessions.js";
 import type { StateCapture } from "./snapshot/snapshot-writer.js";
 import type { Fence } from "./state.js";
 import type { ViewCapture } from "./views/view-capture.js";
 import type { EndpointHealth } from "./regions/endpoint-health.js";
-import type { GlobalEndpointObject, VipObject } from "./vip-map.js";
 import type { PoolView } from "./views/item-sources.js";
 import type { OverloadBackoff } from "./overload-backoff.js";
 import type { Withdrawal } from "./withdrawals.js";
@@ -92,9 +93,9 @@ export interface StateMachine {
   readonly vipCount: number;
   vip(id: VipId): VipObject | null;
   vipAt(address: IpAddress): VipObject | null;
-  globalEndpoints(): Iterable<GlobalEndpointObject>;
+  globalEndpoints(): Iterable<Stored<"GlobalEndpoint">>;
   /** `dnsName` as in the spec: in lower case, without the last dot. */
-  globalEndpointNamed(dnsName: string): GlobalEndpointObject | null;
+  globalEndpointNamed(dnsName: string): Stored<"GlobalEndpoint"> | null;
   /** Number that changes with every GlobalEndpoint, and with the health of its endpoints. */
   readonly regionRevision: number;
   /** Health of an endpoint of a GlobalEndpoint; null: it was never checked. */

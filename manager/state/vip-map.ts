@@ -6,46 +6,22 @@
  */
 import { assert } from "../../lib/core/assert.js";
 import type { IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
-import { isEqual } from "./equal.js";
-import {
-  type AnyStoredObject,
-  type ObjectKind,
-  type ObjectRef,
-  type StoredGlobalEndpoint,
-  type StoredGroup,
-  type StoredMirrorSession,
-  type StoredPool,
-  type StoredTenant,
-  type StoredVip,
-  TENANT_DEFAULTS,
-  type TenantSpec,
-  type VipRule,
-  type VipSpec,
-  objectKey,
-} from "./objects.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { FIRST_RANGE, portsIn, rangeOfPort, type SnatProtocol } from "../../lib/core/ports.js";
+import { KINDS, objectKey, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
+import { TENANT_DEFAULTS, type TenantSpec } from "../../lib/objects/tenant.js";
+import { protocolNumber, protocolsOf, type VipSpec } from "../../lib/objects/vip.js";
+import type { AnyStoredObject, PoolObject, Stored, VipObject } from "./objects.js";
 import { byText } from "./order.js";
-import { portsIn } from "./snat/port-text.js";
-import { FIRST_RANGE, type SnatProtocol, rangeOfPort } from "./snat/port-ranges.js";
 
-export type PoolObject = StoredPool & { readonly deleting: boolean };
-export type VipObject = StoredVip & { readonly deleting: boolean };
-export type GroupObject = StoredGroup & { readonly deleting: boolean };
-export type TenantObject = StoredTenant & { readonly deleting: boolean };
-export type GlobalEndpointObject = StoredGlobalEndpoint & { readonly deleting: boolean };
-export type MirrorSessionObject = StoredMirrorSession & { readonly deleting: boolean };
-
+export const isOfKind = <Kind extends ObjectKind>(kind: Kind, object: AnyStoredObject | null): object is Stored<Kind> =>
+  object?.ref.kind === kind;
 export const isPool = (object: AnyStoredObject): object is PoolObject => object.ref.kind === "BackendPool";
 export const isVip = (object: AnyStoredObject): object is VipObject => object.ref.kind === "Vip";
 
 /** True if the VIP is internal now, or was in the version that MUXes use. */
 export const isInternalVip = ({ spec, active }: VipObject): boolean =>
   spec.scope === "internal" || active?.scope === "internal";
-export const isGroup = (object: AnyStoredObject): object is GroupObject => object.ref.kind === "SecurityGroup";
-export const isTenant = (object: AnyStoredObject): object is TenantObject => object.ref.kind === "Tenant";
-export const isGlobalEndpoint = (object: AnyStoredObject): object is GlobalEndpointObject =>
-  object.ref.kind === "GlobalEndpoint";
-export const isMirrorSession = (object: AnyStoredObject): object is MirrorSessionObject =>
-  object.ref.kind === "MirrorSession";
 
 /**
  * True between the two entries of a change. Compared by value, because one entry may activate a change and store the
@@ -53,236 +29,167 @@ export const isMirrorSession = (object: AnyStoredObject): object is MirrorSessio
  */
 export const isPending = (object: AnyStoredObject): boolean => object.deleting || !isEqual(object.spec, object.active);
 
-/** IANA protocol numbers; 0 stands for every protocol. */
-export function protocolsOf(protocol: VipRule["protocol"]): readonly (0 | SnatProtocol)[] {
-  switch (protocol) {
-    case "tcp":
-      return [6];
-    case "udp":
-      return [17];
-    case "tcp_udp":
-      return [6, 17];
-    case "all":
-      return [0];
-  }
-}
+/**
+ * False for an activation alone, which does not change which DIPs may get ports. Skipping that work avoids a loop over
+ * all members of a VIP's pools.
+ */
+export const isSpecNew = (object: AnyStoredObject, before: AnyStoredObject | null): boolean =>
+  before?.spec !== object.spec || before.deleting !== object.deleting;
 
-export const protocolNumber = (protocol: "tcp" | "udp"): SnatProtocol => (protocol === "tcp" ? 6 : 17);
+/** Objects of one kind. */
+interface Table {
+  readonly byKey: Map<string, AnyStoredObject>;
+  /** The objects in order of their keys; null: not sorted since the last change. */
+  sorted: readonly AnyStoredObject[] | null;
+}
 
 export class VipMap {
   nextPoolId = 1;
   nextVipId = 1;
-  private readonly byKey = new Map<string, AnyStoredObject>();
-  // In order of id, because ids only grow and a changed object keeps its place.
-  private readonly pools = new Map<PoolId, PoolObject>();
-  private readonly vips = new Map<VipId, VipObject>();
+  readonly #tables = Object.fromEntries(
+    KINDS.map((kind): [ObjectKind, Table] => [kind, { byKey: new Map(), sorted: null }]),
+  ) as Readonly<Record<ObjectKind, Table>>;
+  readonly #pending = new Map<string, AnyStoredObject>();
+  // Indexes for look-ups that are too frequent for a search. Pools and VIPs are in order of id, because ids only grow
+  // and a changed object keeps its place.
+  readonly #pools = new Map<PoolId, PoolObject>();
+  readonly #vips = new Map<VipId, VipObject>();
   /** The few of them that all hosts know, so that a change of one VIP need not look at all. */
-  private readonly internal = new Map<VipId, VipObject>();
-  private readonly tenants = new Map<string, TenantObject>();
-  private readonly groups = new Map<string, GroupObject>();
-  private readonly globalEndpoints = new Map<string, GlobalEndpointObject>();
-  private mirrorSessions: ReadonlyMap<string, MirrorSessionObject> = new Map();
-  private readonly byDnsName = new Map<string, GlobalEndpointObject>();
-  private readonly byAddress = new Map<IpAddress, VipObject>();
+  readonly #internal = new Map<VipId, VipObject>();
+  readonly #tenants = new Map<string, Stored<"Tenant">>();
+  readonly #byDnsName = new Map<string, Stored<"GlobalEndpoint">>();
+  readonly #byAddress = new Map<IpAddress, VipObject>();
   /** VIPs that name the pool in rules or outbound, in either version. */
-  private readonly users = new Map<PoolId, Set<VipId>>();
-  private readonly pending = new Set<string>();
-  private rules = 0;
-  private members = 0;
+  readonly #users = new Map<PoolId, Set<VipId>>();
+  #rules = 0;
+  #members = 0;
 
-  get(ref: ObjectRef): AnyStoredObject | null {
-    return this.byKey.get(objectKey(ref)) ?? null;
+  get<Kind extends ObjectKind>(ref: ObjectRef & { readonly kind: Kind }): Stored<Kind> | null {
+    return (this.#tables[ref.kind].byKey.get(objectKey(ref)) as Stored<Kind> | undefined) ?? null;
+  }
+
+  /** All objects of a kind. Their order differs between replicas, so no result may depend on it. */
+  all<Kind extends ObjectKind>(kind: Kind): Iterable<Stored<Kind>> {
+    return this.#tables[kind].byKey.values() as Iterable<Stored<Kind>>;
+  }
+
+  /** All objects of a kind in order of their keys, which is the same on a replica that started from a snapshot. */
+  sorted<Kind extends ObjectKind>(kind: Kind): readonly Stored<Kind>[] {
+    const table: Table = this.#tables[kind];
+    table.sorted ??= [...table.byKey].sort(([a], [b]) => byText(a, b)).map(([, object]) => object);
+    return table.sorted as readonly Stored<Kind>[];
   }
 
   pool(tenant: string, name: string): PoolObject | null {
-    const object = this.byKey.get(objectKey({ kind: "BackendPool", tenant, name }));
-    return object !== undefined && isPool(object) ? object : null;
+    return this.get({ kind: "BackendPool", tenant, name });
   }
 
-  group(tenant: string, name: string): GroupObject | null {
-    return this.groups.get(`${tenant}/${name}`) ?? null;
+  group(tenant: string, name: string): Stored<"SecurityGroup"> | null {
+    return this.get({ kind: "SecurityGroup", tenant, name });
   }
 
   /** Settings of the tenant, or the defaults without a stored object. */
   tenantSpec(tenant: string): TenantSpec {
-    return this.tenants.get(tenant)?.spec ?? TENANT_DEFAULTS;
+    return this.#tenants.get(tenant)?.spec ?? TENANT_DEFAULTS;
   }
 
   /** Settings of the tenant that MUXes use. */
   activeTenant(tenant: string): TenantSpec {
-    return this.tenants.get(tenant)?.active ?? TENANT_DEFAULTS;
+    return this.#tenants.get(tenant)?.active ?? TENANT_DEFAULTS;
   }
 
   poolById(id: PoolId): PoolObject | null {
-    return this.pools.get(id) ?? null;
+    return this.#pools.get(id) ?? null;
   }
 
   vipById(id: VipId): VipObject | null {
-    return this.vips.get(id) ?? null;
+    return this.#vips.get(id) ?? null;
   }
 
   vipAt(address: IpAddress): VipObject | null {
-    return this.byAddress.get(address) ?? null;
+    return this.#byAddress.get(address) ?? null;
   }
 
-  allTenants(): Iterable<TenantObject> {
-    return this.tenants.values();
-  }
-
-  allGroups(): Iterable<GroupObject> {
-    return this.groups.values();
-  }
-
-  allGlobalEndpoints(): Iterable<GlobalEndpointObject> {
-    return this.globalEndpoints.values();
-  }
-
-  /**
-   * All sessions in order of their keys. Refusals and rows of hosts depend on the order, so a replica that starts from
-   * a snapshot must have the same one.
-   */
-  allMirrorSessions(): Iterable<MirrorSessionObject> {
-    return this.mirrorSessions.values();
-  }
-
-  globalEndpointNamed(dnsName: string): GlobalEndpointObject | null {
-    return this.byDnsName.get(dnsName) ?? null;
+  globalEndpointNamed(dnsName: string): Stored<"GlobalEndpoint"> | null {
+    return this.#byDnsName.get(dnsName) ?? null;
   }
 
   get vipCount(): number {
-    return this.vips.size;
+    return this.#vips.size;
   }
 
   get poolCount(): number {
-    return this.pools.size;
+    return this.#pools.size;
   }
 
   allPools(): Iterable<PoolObject> {
-    return this.pools.values();
+    return this.#pools.values();
   }
 
   allVips(): Iterable<VipObject> {
-    return this.vips.values();
+    return this.#vips.values();
   }
 
   /** VIPs with internal scope, in order of id. */
   internalVips(): readonly VipObject[] {
-    return [...this.internal.values()].sort((a, b) => a.vipId - b.vipId);
+    return [...this.#internal.values()].sort((a, b) => a.vipId - b.vipId);
   }
 
   /** Objects in order of (tenant, name). */
-  list(kind: ObjectKind, tenant: string | null): readonly AnyStoredObject[] {
-    const tables = {
-      Tenant: this.tenants,
-      SecurityGroup: this.groups,
-      BackendPool: this.pools,
-      Vip: this.vips,
-      GlobalEndpoint: this.globalEndpoints,
-      MirrorSession: this.mirrorSessions,
-    };
-    const all: AnyStoredObject[] = [...tables[kind].values()];
-    return all
+  list<Kind extends ObjectKind>(kind: Kind, tenant: string | null): readonly Stored<Kind>[] {
+    return [...this.all(kind)]
       .filter((object) => tenant === null || object.ref.tenant === tenant)
       .sort((a, b) => byText(a.ref.tenant, b.ref.tenant) || byText(a.ref.name, b.ref.name));
   }
 
   /** VIPs that name the pool in either version, in order of id. */
   usersOf(pool: PoolId): readonly VipObject[] {
-    const users = this.users.get(pool);
+    const users = this.#users.get(pool);
     if (users === undefined) return [];
-    return [...users].sort((a, b) => a - b).map((id) => this.mustVip(id));
+    return [...users].sort((a, b) => a - b).map((id) => this.#mustVip(id));
   }
 
   /** Objects that are between the two entries of a change. */
   pendingObjects(): readonly AnyStoredObject[] {
-    return [...this.pending].sort(byText).map((key) => {
-      const object = this.byKey.get(key);
-      assert(object !== undefined, "a pending object is stored");
-      return object;
-    });
+    return [...this.#pending].sort(([a], [b]) => byText(a, b)).map(([, object]) => object);
   }
 
   /** Number of rules for which MUX tables need room: for each VIP the larger number of its two versions. */
   get ruleCount(): number {
-    return this.rules;
+    return this.#rules;
   }
 
   /** Number of pool members for which MUX tables need room: for each pool the larger number of its two versions. */
   get memberCount(): number {
-    return this.members;
+    return this.#members;
   }
 
   /** Inserts an object or replaces the stored version. */
   put(object: AnyStoredObject): void {
     const key = objectKey(object.ref);
-    const before = this.byKey.get(key);
-    this.byKey.set(key, object);
-    if (isPending(object)) this.pending.add(key);
-    else this.pending.delete(key);
-    if (isPool(object)) {
-      if (before !== undefined && isPool(before)) this.members -= membersToHold(before);
-      this.members += membersToHold(object);
-      this.pools.set(object.poolId, object);
-      return;
-    }
-    if (isTenant(object)) {
-      this.tenants.set(object.ref.name, object);
-      return;
-    }
-    if (isGroup(object)) {
-      this.groups.set(`${object.ref.tenant}/${object.ref.name}`, object);
-      return;
-    }
-    if (isGlobalEndpoint(object)) {
-      if (before !== undefined) this.forgetDnsName(before);
-      this.globalEndpoints.set(key, object);
-      this.byDnsName.set(object.spec.dnsName, object);
-      return;
-    }
-    if (isMirrorSession(object)) {
-      const sessions = [...new Map(this.mirrorSessions).set(key, object)];
-      this.mirrorSessions = new Map(sessions.sort(([a], [b]) => byText(a, b))); // few, and seldom changed
-      return;
-    }
-    assert(isVip(object), "an object of another kind is a VIP");
-    if (before !== undefined && isVip(before)) this.unlinkVip(before);
-    this.vips.set(object.vipId, object);
-    if (isInternalVip(object)) this.internal.set(object.vipId, object);
-    else this.internal.delete(object.vipId);
-    this.byAddress.set(object.spec.address, object);
-    this.rules += rulesToHold(object);
-    for (const pool of this.poolsNamedBy(object)) {
-      let users = this.users.get(pool.poolId);
-      if (users === undefined) {
-        users = new Set();
-        this.users.set(pool.poolId, users);
-      }
-      users.add(object.vipId);
-    }
+    const table = this.#tables[object.ref.kind];
+    const before = table.byKey.get(key);
+    table.byKey.set(key, object);
+    table.sorted = null;
+    if (isPending(object)) this.#pending.set(key, object);
+    else this.#pending.delete(key);
+    if (before !== undefined) this.#unlink(before);
+    this.#link(object);
   }
 
   /** Removes an object. No VIP may name a removed pool. */
   remove(object: AnyStoredObject): void {
     const key = objectKey(object.ref);
-    this.byKey.delete(key);
-    this.pending.delete(key);
-    if (isTenant(object)) this.tenants.delete(object.ref.name);
-    else if (isGroup(object)) this.groups.delete(`${object.ref.tenant}/${object.ref.name}`);
-    else if (isMirrorSession(object))
-      this.mirrorSessions = new Map([...this.mirrorSessions].filter(([known]) => known !== key));
-    else if (isGlobalEndpoint(object)) {
-      this.globalEndpoints.delete(key);
-      this.forgetDnsName(object);
-    } else if (isPool(object)) {
-      this.members -= membersToHold(object);
-      assert((this.users.get(object.poolId)?.size ?? 0) === 0, "a pool that is removed has no users");
-      this.pools.delete(object.poolId);
-      this.users.delete(object.poolId);
-    } else if (isVip(object)) {
-      this.unlinkVip(object);
-      this.vips.delete(object.vipId);
-      this.internal.delete(object.vipId);
-    }
+    const table = this.#tables[object.ref.kind];
+    table.byKey.delete(key);
+    table.sorted = null;
+    this.#pending.delete(key);
+    this.#unlink(object);
+    if (isVip(object)) this.#vips.delete(object.vipId);
+    if (!isPool(object)) return;
+    assert((this.#users.get(object.poolId)?.size ?? 0) === 0, "a pool that is removed has no users");
+    this.#pools.delete(object.poolId);
+    this.#users.delete(object.poolId);
   }
 
   /** Pools that either version of the VIP names, each once. A pool is stored before a VIP that names it. */
@@ -299,7 +206,7 @@ export class VipMap {
   /** Ranges with a port of the VIP's rules or inbound NAT, in either version. */
   ruleRanges(address: IpAddress, protocol: SnatProtocol): ReadonlySet<number> {
     const ranges = new Set<number>();
-    const vip = this.byAddress.get(address);
+    const vip = this.#byAddress.get(address);
     if (vip === undefined) return ranges;
     for (const spec of versionsOf(vip)) {
       for (const rule of spec.rules) {
@@ -316,22 +223,42 @@ export class VipMap {
     return ranges;
   }
 
-  private unlinkVip(vip: VipObject): void {
-    this.byAddress.delete(vip.spec.address);
-    this.rules -= rulesToHold(vip);
-    for (const pool of this.poolsNamedBy(vip)) this.users.get(pool.poolId)?.delete(vip.vipId);
+  /** Enters an object into the indexes. */
+  #link(object: AnyStoredObject): void {
+    if (isOfKind("Tenant", object)) this.#tenants.set(object.ref.name, object);
+    else if (isOfKind("GlobalEndpoint", object)) this.#byDnsName.set(object.spec.dnsName, object);
+    else if (isPool(object)) {
+      this.#pools.set(object.poolId, object);
+      this.#members += membersToHold(object);
+    } else if (isVip(object)) {
+      this.#vips.set(object.vipId, object);
+      if (isInternalVip(object)) this.#internal.set(object.vipId, object);
+      this.#byAddress.set(object.spec.address, object);
+      this.#rules += rulesToHold(object);
+      for (const { poolId } of this.poolsNamedBy(object))
+        this.#users.set(poolId, (this.#users.get(poolId) ?? new Set<VipId>()).add(object.vipId));
+    }
   }
 
-  /** Another object may have taken over the name in the same entry. */
-  private forgetDnsName(object: AnyStoredObject): void {
-    if (!isGlobalEndpoint(object)) return;
-    const owner = this.byDnsName.get(object.spec.dnsName);
-    if (owner?.ref.tenant === object.ref.tenant && owner.ref.name === object.ref.name)
-      this.byDnsName.delete(object.spec.dnsName);
+  /** Takes an object out of the indexes. A pool or VIP keeps its place in the order of ids. */
+  #unlink(object: AnyStoredObject): void {
+    if (isOfKind("Tenant", object)) this.#tenants.delete(object.ref.name);
+    else if (isOfKind("GlobalEndpoint", object)) {
+      // Another object may have taken over the name in the same entry.
+      const owner = this.#byDnsName.get(object.spec.dnsName);
+      if (owner !== undefined && objectKey(owner.ref) === objectKey(object.ref))
+        this.#byDnsName.delete(object.spec.dnsName);
+    } else if (isPool(object)) this.#members -= membersToHold(object);
+    else if (isVip(object)) {
+      this.#internal.delete(object.vipId);
+      this.#byAddress.delete(object.spec.address);
+      this.#rules -= rulesToHold(object);
+      for (const { poolId } of this.poolsNamedBy(object)) this.#users.get(poolId)?.delete(object.vipId);
+    }
   }
 
-  private mustVip(id: VipId): VipObject {
-    const vip = this.vips.get(id);
+  #mustVip(id: VipId): VipObject {
+    const vip = this.#vips.get(id);
     assert(vip !== undefined, "a VIP that uses a pool is stored");
     return vip;
   }

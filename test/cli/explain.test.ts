@@ -2,8 +2,9 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { checkManifests, parseManifest, type ManifestObject } from "../../cli/objects/manifests.js";
-import { describeField, type Field } from "../../manager/api/objects/schema-fields.js";
-import { KINDS, SCHEMAS } from "../../manager/api/objects/schema.js";
+import { describeField, type Field } from "../../lib/documents/schema-fields.js";
+import { KINDS } from "../../lib/objects/kinds.js";
+import { SCHEMAS } from "../../lib/documents/schema.js";
 import { FakeSite } from "./fake-site.js";
 
 const here = (path: string): URL => new URL(`../../${path}`, import.meta.url);

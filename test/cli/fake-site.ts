@@ -5,8 +5,8 @@
 import { cluster, operator, snat } from "../../lib/client/methods.js";
 import { runCli } from "../../cli/program.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { objectsFromWire, wireApplyObject } from "../../manager/api/objects/wire.js";
-import type { ApplyObject } from "../../manager/state/commands/commands.js";
+import { objectsFromWire, wireApplyObject } from "../../lib/documents/wire.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { type Clock, serverStream, unary, type Handler, type Method } from "../../lib/runtime/env.js";
 import type { Trial } from "../../lib/runtime/service-client.js";

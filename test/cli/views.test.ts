@@ -1,8 +1,7 @@
 /** Output of `ananta describe`, `status`, `snat list`, `flow` and `version`. */
 import { describe, expect, it } from "vitest";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { SimpleField } from "../../manager/state/fields.js";
-import { VIP_FIELDS } from "../../manager/state/vip-fields.js";
+import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import { FakeSite } from "./fake-site.js";
 import { siteWithWeb } from "./site-with-web.js";
 
@@ -23,17 +22,14 @@ describe("describe", () => {
     expect(out).toContain("  10.1.0.4   host-1   tcp        owned         16\n");
   });
 
-  it.each(Object.entries<SimpleField>(VIP_FIELDS))(
-    "shows %s of a VIP unless it has the default",
-    async (name, field) => {
-      const site = await siteWithWeb(`describe ${name}`);
-      const value = field.kind === "text" ? "For people" : field.values.find((word) => word !== field.default);
-      const shown = new RegExp(`^${name.replace(/[A-Z]/g, " $&")}: +${value ?? ""}$`, "im");
-      expect((await site.run("describe vip web")).out).not.toMatch(shown);
-      site.put({ metadata: { name: "web" }, vip: { address: "203.0.113.10", [name]: value } });
-      expect((await site.run("describe vip web")).out).toMatch(shown);
-    },
-  );
+  it.each(Object.entries(VIP_FIELDS))("shows %s of a VIP unless it has the default", async (name, field) => {
+    const site = await siteWithWeb(`describe ${name}`);
+    const value = field.type === "choice" ? field.words.find((word) => word !== field.default) : "For people";
+    const shown = new RegExp(`^${name.replace(/[A-Z]/g, " $&")}: +${value ?? ""}$`, "im");
+    expect((await site.run("describe vip web")).out).not.toMatch(shown);
+    site.put({ metadata: { name: "web" }, vip: { address: "203.0.113.10", [name]: value } });
+    expect((await site.run("describe vip web")).out).toMatch(shown);
+  });
 
   it("shows a pool with its members and its users", async () => {
     const site = await siteWithWeb("describe pool");

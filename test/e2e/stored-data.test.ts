@@ -11,7 +11,7 @@ import { afterAll, expect, test } from "vitest";
 import { LevelStorage } from "../../manager/raft/storage/level-storage.js";
 import { decodeBatch } from "../../manager/state/commands/command-codec.js";
 import { createStateMachine } from "../../manager/state/index.js";
-import { OBJECT_KINDS } from "../../manager/state/objects.js";
+import { OBJECT_KINDS } from "../../lib/objects/kinds.js";
 import { createNodeDisk } from "../../lib/runtime/node/disk.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 

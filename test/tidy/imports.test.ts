@@ -16,6 +16,7 @@ const purePlaces = [
   "lib/core/",
   "lib/packet/",
   "lib/dataplane/",
+  "lib/objects/",
   "manager/raft/core/",
   "manager/state/",
   "mux/dataplane/",
@@ -32,6 +33,7 @@ const narrower: readonly (readonly [string, readonly string[]])[] = [
   ["lib/core/", ["lib/core/"]],
   ["lib/packet/", ["lib/core/", "lib/packet/"]],
   ["lib/dataplane/", ["lib/core/", "lib/packet/", "lib/dataplane/"]],
+  ["lib/objects/", ["lib/core/", "lib/objects/"]],
   ["manager/raft/core/", ["lib/core/", "manager/raft/core/"]],
 ];
 

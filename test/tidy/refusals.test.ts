@@ -13,6 +13,8 @@ const ROOT = new URL("../../", import.meta.url);
 /** Sources with messages about users' mistakes; folders end with "/". */
 const SOURCES = [
   "cli/",
+  "lib/documents/",
+  "lib/objects/",
   "manager/api/",
   "manager/api/flows/",
   "manager/api/objects/",
@@ -24,6 +26,7 @@ const SOURCES = [
   "manager/projection/snat-requests.ts",
   "manager/stages/snat-management.ts",
   "manager/state/apply/",
+  "manager/state/kinds/",
 ];
 /** Codes that mean "this is wrong", not "not now" or "not here". */
 const MISTAKES: ReadonlySet<string> = new Set([
@@ -85,7 +88,11 @@ function messagesOf(file: string): readonly Made[] {
       if (called === "error" && given.length === 2) note(given[0]);
     } else if (ts.isPropertyAssignment(node)) {
       const name = node.name.getText();
-      if (name === "message" || (name === "error" && ts.isArrowFunction(node.initializer))) note(node.initializer);
+      if (
+        ["message", "ifEmpty", "ifTooMany"].includes(name) ||
+        (name === "error" && ts.isArrowFunction(node.initializer))
+      )
+        note(node.initializer);
     } else if (ts.isShorthandPropertyAssignment(node) && node.name.text === "message") note(node.name);
     ts.forEachChild(node, visit);
   };

@@ -6,7 +6,7 @@ import { Client, type CallOptions, type ReplicaStatus } from "../../../lib/clien
 import { operator, snat } from "../../../lib/client/methods.js";
 import type { ApiObject } from "../../../lib/client/object-client.js";
 import { hex } from "../../../lib/core/hex.js";
-import { protocolName } from "../../../manager/api/objects/wire.js";
+import { protocolName } from "../../../lib/documents/wire.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { Env, Method } from "../../../lib/runtime/env.js";
 

@@ -5,12 +5,11 @@
  *   the global zone    any name that is not the zone's own, not of a tenant by its label, and neither above nor below a
  *                      name of another tenant: whoever answers _acme-challenge.NAME gets certificates for NAME
  */
-import { isWithin } from "../../dns/dns-name.js";
+import { isWithin } from "../../../lib/documents/dns-name.js";
 import type { Zone } from "../../dns/zone.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
+import { type ApplyObject, DEFAULT_TENANT } from "../../../lib/objects/kinds.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { DEFAULT_TENANT } from "../objects/schema.js";
-import type { RequestProblem } from "../objects/request-problems.js";
+import type { RequestProblem } from "../../../lib/documents/request-problems.js";
 
 type Facts = Pick<StateMachine, "globalEndpointNamed" | "globalEndpoints" | "object" | "objects">;
 

@@ -6,68 +6,16 @@
  * Each replica checks its own requests before they enter the log, so requests at several replicas at the same moment
  * can exceed a share together.
  */
-import { INTERNAL_VIPS_MAX, MEMBERS_MAX, POOLS_MAX, VIPS_MAX } from "../../state/apply/limits.js";
-import { CHECKS_MAX, checksOf } from "../../state/apply/regions.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
-import type { AnyStoredObject, ObjectKind, ObjectSpec } from "../../state/objects.js";
+import type { RequestProblem } from "../../../lib/documents/request-problems.js";
+import { type ApplyObject, KINDS, type ObjectKind, type ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { SharedResource } from "../../state/kinds/behaviour.js";
+import { behaviourOf } from "../../state/kinds/index.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { ruleRows } from "../../state/vip-map.js";
-import type { RequestProblem } from "../objects/request-problems.js";
 
 type Facts = Pick<StateMachine, "muxes" | "object" | "objects" | "tenantWeight">;
+type Resource = SharedResource<ObjectSpec["spec"]> & { readonly kind: ObjectKind };
 
-/** Rules that a MUX holds by default, for a site in which none is live. */
-const RULES_DEFAULT = 65_536;
-/** Security groups fill no table of the whole site, but the memory of the Managers. */
-const GROUPS_MAX = 32_768;
-const GROUP_RULES_MAX = 262_144;
-
-interface Resource {
-  readonly noun: string;
-  readonly kind: ObjectKind;
-  readonly limit: (state: Facts) => number;
-  /** Amount that an object of `kind` takes. */
-  readonly amount: (spec: ObjectSpec["spec"]) => number;
-}
-
-const resource = <Kind extends ObjectKind>(
-  noun: string,
-  kind: Kind,
-  limit: Resource["limit"],
-  amount: (spec: Extract<ObjectSpec, { kind: Kind }>["spec"]) => number,
-): Resource => ({ noun, kind, limit, amount: amount as Resource["amount"] });
-
-function rulesMax(state: Facts): number {
-  const live = state.muxes().filter((mux) => mux.state === "live");
-  return live.length === 0 ? RULES_DEFAULT : Math.min(...live.map(({ capacity }) => capacity.rules));
-}
-
-const one = (): number => 1;
-const RESOURCES: readonly Resource[] = [
-  resource("VIPs", "Vip", () => VIPS_MAX, one),
-  resource(
-    "internal VIPs",
-    "Vip",
-    () => INTERNAL_VIPS_MAX,
-    ({ scope }) => Number(scope === "internal"),
-  ),
-  resource("rules", "Vip", rulesMax, ruleRows),
-  resource("pools", "BackendPool", () => POOLS_MAX, one),
-  resource(
-    "members",
-    "BackendPool",
-    () => MEMBERS_MAX,
-    ({ members }) => members.length,
-  ),
-  resource("security groups", "SecurityGroup", () => GROUPS_MAX, one),
-  resource(
-    "rules of security groups",
-    "SecurityGroup",
-    () => GROUP_RULES_MAX,
-    ({ rules }) => rules.length,
-  ),
-  resource("checks of endpoints", "GlobalEndpoint", () => CHECKS_MAX, checksOf),
-];
+const RESOURCES = KINDS.flatMap((kind) => behaviourOf(kind).shared.map((shared): Resource => ({ ...shared, kind })));
 
 /** A request of a tenant that this replica has admitted and not yet answered. */
 interface Claim {
@@ -96,7 +44,8 @@ export class TenantShares {
       const own = sum(held.map((one) => (one.tenant === tenant ? one.amount : 0)));
       const others = sum(held.map(({ amount }) => amount)) - own;
       const weight = this.#state.tenantWeight(tenant);
-      const share = Math.max(0, Math.floor(((shared.limit(this.#state) - others) * weight) / (weight + 1)));
+      const limit = typeof shared.limit === "number" ? shared.limit : shared.limit(this.#state.muxes());
+      const share = Math.max(0, Math.floor(((limit - others) * weight) / (weight + 1)));
       if (own <= share) return [];
       const object = objects.findLastIndex((wanted) => this.#growth(shared, [wanted]) > 0);
       const message = `tenant ${tenant} would have ${own} ${shared.noun}, and its share of the site is ${share}; remove some, or ask an operator of the site`;
@@ -117,10 +66,10 @@ export class TenantShares {
   /** Amount that the objects would add to the stored ones. It is 0 once they are stored. */
   #growth(shared: Resource, objects: readonly ApplyObject[]): number {
     const ofKind = objects.filter(({ ref }) => ref.kind === shared.kind);
-    return sum(ofKind.map(({ ref, object }) => shared.amount(object.spec) - amountOf(shared, this.#state.object(ref))));
+    return sum(ofKind.map(({ ref, object }) => amountOf(shared, object) - amountOf(shared, this.#state.object(ref))));
   }
 }
 
-const amountOf = ({ amount }: Resource, stored: AnyStoredObject | null): number =>
-  stored === null ? 0 : amount(stored.spec);
+const amountOf = (shared: Resource, object: Pick<ObjectSpec, "spec"> | null): number =>
+  object === null ? 0 : (shared.amount?.(object.spec) ?? 1);
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0);

@@ -2,7 +2,9 @@
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { Parts } from "../parts.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { isVip, type PoolObject, protocolsOf, type VipObject } from "../../state/vip-map.js";
+import { isVip } from "../../state/vip-map.js";
+import type { PoolObject, VipObject } from "../../state/objects.js";
+import { protocolsOf } from "../../../lib/objects/vip.js";
 import { operator } from "../methods.js";
 import { gather, type Question } from "../other-replicas.js";
 import { checkFlow } from "./explain-flow.js";

@@ -17,9 +17,10 @@ import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { createPacketHeader } from "../../../lib/packet/header.js";
-import type { AnyStoredObject, VipRule } from "../../state/objects.js";
+import type { AnyStoredObject, VipObject } from "../../state/objects.js";
+import { protocolsOf, type VipRule } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { type VipObject, isPool, isVip, protocolsOf } from "../../state/vip-map.js";
+import { isPool, isVip } from "../../state/vip-map.js";
 import { natTarget } from "./served-ports.js";
 
 export interface FlowTuple extends FiveTuple {

@@ -1,7 +1,9 @@
 /** [pure] Ports of machines that rules and inbound NAT lead to, from the newest configuration. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { isPool, isVip, type PoolObject, protocolNumber, protocolsOf, type VipObject } from "../../state/vip-map.js";
+import { isPool, isVip } from "../../state/vip-map.js";
+import type { PoolObject, VipObject } from "../../state/objects.js";
+import { protocolNumber, protocolsOf } from "../../../lib/objects/vip.js";
 
 type Rule = VipObject["spec"]["rules"][number];
 

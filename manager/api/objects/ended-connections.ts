@@ -2,12 +2,13 @@
  * Warnings about open connections that a change or deletion of objects ends. All other edits leave connections alone
  * (docs/configuration.md).
  */
-import type { ApplyObject } from "../../state/commands/commands.js";
-import type { BackendPoolSpec, ObjectRef, VipSpec } from "../../state/objects.js";
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { portsIn } from "../../state/snat/port-text.js";
+import { portsIn } from "../../../lib/core/ports.js";
 import { isPool, isVip } from "../../state/vip-map.js";
-import { listed } from "./listed.js";
+import { listed } from "../../../lib/core/listed.js";
 
 type NatRule = VipSpec["inboundNat"][number];
 

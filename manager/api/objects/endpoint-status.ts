@@ -1,14 +1,17 @@
 /** Status of a GlobalEndpoint: the health of its endpoints, and which of them clients are sent to. */
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { EndpointHealth } from "../../state/regions/endpoint-health.js";
-import type { RegionalEndpoint } from "../../state/regions/global-endpoint.js";
+import type { RegionalEndpoint } from "../../../lib/objects/global-endpoint.js";
 import { candidates } from "../../state/regions/routing.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import type { GlobalEndpointObject } from "../../state/vip-map.js";
+import type { Stored } from "../../state/objects.js";
 
 export type EndpointStatus = ananta.v1.EndpointStatus.$Properties;
 
-export function endpointStatus({ ref, spec }: GlobalEndpointObject, state: StateMachine): readonly EndpointStatus[] {
+export function endpointStatus(
+  { ref, spec }: Stored<"GlobalEndpoint">,
+  state: StateMachine,
+): readonly EndpointStatus[] {
   const healthOf = (endpoint: string): EndpointHealth | null => state.endpointHealth(ref.tenant, ref.name, endpoint);
   const answered = candidates(spec, healthOf);
   return spec.endpoints.map((endpoint) => {

@@ -6,13 +6,12 @@
  * that it sends.
  */
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
-import type { ObjectSpec } from "../../state/objects.js";
+import type { ApplyObject, ObjectSpec } from "../../../lib/objects/kinds.js";
 import { readSpec } from "../../state/spec-readers.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { displayName } from "../../state/apply/object-request.js";
-import { levelProblems } from "./request-problems.js";
-import { documentFromWire, type WireObject } from "./wire.js";
+import { levelProblems } from "../../../lib/documents/request-problems.js";
+import { documentFromWire, type WireObject } from "../../../lib/documents/wire.js";
 
 /** Maximum number of warnings about kept fields. */
 const WARNINGS_MAX = 5;

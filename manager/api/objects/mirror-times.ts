@@ -3,10 +3,10 @@
  * check runs for each request.
  */
 import { parseUtcTime } from "../../../lib/core/utc-time.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { isMirrorSession } from "../../state/vip-map.js";
-import { problemsError, type RequestProblem } from "./request-problems.js";
+import { isOfKind } from "../../state/vip-map.js";
+import { problemsError, type RequestProblem } from "../../../lib/documents/request-problems.js";
 
 const DAYS_MAX = 7;
 const DAY_MS = 86_400_000;
@@ -21,7 +21,7 @@ export function checkMirrorTimes(
     if (object.kind !== "MirrorSession") return [];
     const { until } = object.spec;
     const stored = state.object(ref);
-    if (stored !== null && isMirrorSession(stored) && stored.spec.until === until) return [];
+    if (isOfKind("MirrorSession", stored) && stored.spec.until === until) return [];
     const leftMs = (parseUtcTime(until) ?? 0) - wallMs;
     if (leftMs > 0 && leftMs <= DAYS_MAX * DAY_MS) return [];
     const why = leftMs <= 0 ? "is over" : `is more than ${DAYS_MAX} days ahead`;

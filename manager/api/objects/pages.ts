@@ -6,7 +6,8 @@
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { byText } from "../../state/order.js";
-import type { AnyStoredObject, ObjectRef } from "../../state/objects.js";
+import type { AnyStoredObject } from "../../state/objects.js";
+import type { ObjectRef } from "../../../lib/objects/kinds.js";
 
 /** Size of a page in bytes: some hundred VIPs, whose status takes about ten milliseconds to compute. */
 const PAGE_BYTES = 1 << 16;

@@ -6,57 +6,61 @@ import type { IpAddress } from "../../../lib/core/brands.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { isSilentText, silentText } from "../../stages/host-watch.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
+import type { ApplyObject, ObjectKind, ObjectSpec } from "../../../lib/objects/kinds.js";
 import type { Drain } from "../../state/drain-table.js";
 import type { LentPort } from "../../state/snat/lent-ports.js";
-import { type AnyStoredObject, type Dip, isForMuxes, type ObjectSpec } from "../../state/objects.js";
+import type { AnyStoredObject, Dip, PoolObject, Stored, VipObject } from "../../state/objects.js";
+import { isForMuxes } from "../../state/kinds/index.js";
 import { PORTS_PER_RANGE, formatBlock, protocolName } from "../../state/snat/port-ranges.js";
 import { forgottenAtMs, type OverloadBackoff } from "../../state/overload-backoff.js";
 import type { SnatUsage, StateMachine } from "../../state/state-machine.js";
-import {
-  type GlobalEndpointObject,
-  type GroupObject,
-  type MirrorSessionObject,
-  type PoolObject,
-  type TenantObject,
-  type VipObject,
-  isGlobalEndpoint,
-  isMirrorSession,
-  isPending,
-  isPool,
-  isVip,
-} from "../../state/vip-map.js";
+import { isPending } from "../../state/vip-map.js";
 import { endpointStatus, type EndpointStatus } from "./endpoint-status.js";
-import { listed } from "./listed.js";
-import { type WireObject, wireSpec } from "./wire.js";
+import { listed } from "../../../lib/core/listed.js";
+import { type WireObject, wireSpec } from "../../../lib/documents/wire.js";
 
 type Condition = ananta.v1.Condition.$Properties;
 type Member = ananta.v1.MemberStatus.$Properties;
 
+/** Status of a kind besides its phase. `conditions` come after "Ready". */
+type OwnStatus = Omit<ananta.v1.ObjectStatus.$Properties, "phase" | "updatedIndex">;
+
+/** A kind without a row has only its phase and the condition "Ready". */
+const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state: StateMachine) => OwnStatus } = {
+  Vip: (vip, state) => ({
+    conditions: [
+      announcement(vip, state),
+      ...vipService(vip, state),
+      ...rulesInForce(vip, state),
+      ...portsShared(vip, state),
+    ],
+    snat: vip.spec.outbound === null ? [] : state.snatUsageOf(vip.spec.address).map(wireUsage),
+    natPorts: vip.natPorts.map((assigned) => ({ ...assigned })),
+  }),
+  BackendPool: (pool, state) => {
+    const members = memberStatus(pool, state);
+    return { conditions: [service(members)], members };
+  },
+  GlobalEndpoint: (object, state) => {
+    const endpoints = [...endpointStatus(object, state)];
+    return { conditions: [answerable(endpoints)], endpoints };
+  },
+  MirrorSession: (session, state) => ({ conditions: [mirrorable(session, state)] }),
+};
+
 /** Returns a stored object with its status. O(its members, or the pools that its rules name). */
 export function wireObject(object: AnyStoredObject, state: StateMachine, muxSafeIndex: number): WireObject {
-  const { tenant, name } = object.ref;
-  const members = isPool(object) ? memberStatus(object, state) : [];
-  const endpoints = isGlobalEndpoint(object) ? endpointStatus(object, state) : [];
+  const { kind, tenant, name } = object.ref;
+  const statusOf = OWN_STATUS[kind] as ((object: AnyStoredObject, state: StateMachine) => OwnStatus) | undefined;
+  const own = statusOf?.(object, state) ?? {};
   return {
     metadata: { tenant, name, labels: { ...object.labels }, generation: object.generation },
-    ...wireSpec(specOf(object)),
+    ...wireSpec({ kind, spec: object.spec } as ObjectSpec),
     status: {
       phase: phaseOf(object, muxSafeIndex),
       updatedIndex: object.updatedIndex,
-      conditions: isGlobalEndpoint(object)
-        ? [holds("Ready"), answerable(endpoints)]
-        : isMirrorSession(object)
-          ? [holds("Ready"), mirrorable(object, state)]
-          : conditionsOf(object, state, muxSafeIndex, members),
-      ...(isVip(object)
-        ? {
-            snat: object.spec.outbound === null ? [] : state.snatUsageOf(object.spec.address).map(wireUsage),
-            natPorts: object.natPorts.map((assigned) => ({ ...assigned })),
-          }
-        : {}),
-      ...(isPool(object) ? { members } : {}),
-      ...(isGlobalEndpoint(object) ? { endpoints: [...endpoints] } : {}),
+      ...own,
+      conditions: [readiness(object, state, muxSafeIndex), ...(own.conditions ?? [])],
     },
   };
 }
@@ -90,24 +94,6 @@ export function warningsOf(objects: readonly ApplyObject[], state: StateMachine)
 const WARNINGS_MAX = 20;
 const LISTED_MAX = 5;
 
-function specOf(object: AnyStoredObject): ObjectSpec {
-  const { kind } = object.ref;
-  switch (kind) {
-    case "Vip":
-      return { kind, spec: (object as VipObject).spec };
-    case "BackendPool":
-      return { kind, spec: (object as PoolObject).spec };
-    case "Tenant":
-      return { kind, spec: (object as TenantObject).spec };
-    case "SecurityGroup":
-      return { kind, spec: (object as GroupObject).spec };
-    case "GlobalEndpoint":
-      return { kind, spec: (object as GlobalEndpointObject).spec };
-    case "MirrorSession":
-      return { kind, spec: (object as MirrorSessionObject).spec };
-  }
-}
-
 /** "Ready" when every live MUX uses the newest spec. */
 export function phaseOf(object: AnyStoredObject, muxSafeIndex: number): "Ready" | "Pending" | "Deleting" {
   if (object.deleting) return "Deleting";
@@ -118,25 +104,8 @@ export function phaseOf(object: AnyStoredObject, muxSafeIndex: number): "Ready" 
 const holds = (type: string): Condition => ({ type, status: true, reason: "", message: "" });
 const fails = (type: string, reason: string, message: string): Condition => ({ type, status: false, reason, message });
 
-function conditionsOf(
-  object: AnyStoredObject,
-  state: StateMachine,
-  muxSafeIndex: number,
-  members: readonly Member[],
-): Condition[] {
-  const conditions = [readiness(object, state, muxSafeIndex)];
-  if (isVip(object))
-    conditions.push(
-      announcement(object, state),
-      ...vipService(object, state),
-      ...rulesInForce(object, state),
-      ...portsShared(object, state),
-    );
-  if (isPool(object)) conditions.push(service(members));
-  return conditions;
-}
-
 function readiness(object: AnyStoredObject, state: StateMachine, muxSafeIndex: number): Condition {
+  if (!isForMuxes(object.ref.kind)) return holds("Ready");
   if (object.deleting) return fails("Ready", "Deleting", "the MUXes are removing it");
   if (!state.muxes().some((mux) => mux.state === "live"))
     return fails("Ready", "NoLiveMux", "no MUX is live, so no packet is forwarded");
@@ -157,7 +126,7 @@ function answerable(endpoints: readonly EndpointStatus[]): Condition {
 }
 
 /** Condition of a MirrorSession that says whether hosts run both machines. */
-function mirrorable({ ref, spec }: MirrorSessionObject, state: StateMachine): Condition {
+function mirrorable({ ref, spec }: Stored<"MirrorSession">, state: StateMachine): Condition {
   const missing = [spec.dip, spec.target].filter((dip) => (state.dipAt(ref.tenant, dip)?.hostId ?? null) === null);
   if (missing.length === 0) return holds("Mirroring");
   return fails("Mirroring", "MachinesWithoutHost", `no host runs ${listed(missing)}: nothing is copied`);

@@ -3,10 +3,10 @@
  * a wrong address would attract traffic of other services. The check runs for each request and reports like all others.
  */
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
-import { problemsError, type RequestProblem } from "./request-problems.js";
+import { problemsError, type RequestProblem } from "../../../lib/documents/request-problems.js";
 
 /** Throws INVALID_ARGUMENT. A stored VIP may keep its address. Without prefixes every address is allowed. */
 export function checkVipPrefixes(

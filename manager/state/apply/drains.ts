@@ -1,9 +1,9 @@
 /** Starts and ends drains of pool members with the pool's `drainTimeoutSeconds`; see `drain-table`. */
 import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import type { Drain } from "../drain-table.js";
-import type { BackendPoolSpec, PoolMember } from "../objects.js";
+import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
 import type { State } from "../state.js";
-import type { PoolObject } from "../vip-map.js";
+import type { PoolObject } from "../objects.js";
 
 /**
  * Updates the drains of a pool that takes its spec in this entry. Members that get no new flows from now on drain;

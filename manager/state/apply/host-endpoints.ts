@@ -4,9 +4,10 @@
  * Only requests that add endpoints to a full host are refused.
  */
 import type { HostId, IpAddress } from "../../../lib/core/brands.js";
-import type { ApplyObject } from "../commands/commands.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { Drain } from "../drain-table.js";
-import type { BackendPoolSpec, VipSpec } from "../objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { State } from "../state.js";
 import { endpointsByPool, endpointsOf } from "../views/endpoint-counts.js";
 import { isPool, isVip } from "../vip-map.js";

@@ -3,7 +3,7 @@
  * compares them). They are checked before an object is stored, because a full table would block all later changes at
  * its receiver. Rules have their own limit, which MUXes declare (`object-checks`).
  */
-import type { BackendPoolSpec } from "../objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { State } from "../state.js";
 import { isInternalVip, isPool, isVip, membersToHold } from "../vip-map.js";
 import type { CheckedObject, ObjectRequest } from "./object-request.js";

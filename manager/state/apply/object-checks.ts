@@ -13,20 +13,15 @@
  * (R8) A DNS name belongs to one GlobalEndpoint.
  * (R9) A mirror session stays inside its tenant, and no machine is both mirrored and a target.
  */
-import { assertNever } from "../../../lib/core/assert.js";
-import type { ApplyObject } from "../commands/commands.js";
-import type { ObjectSpec } from "../objects.js";
+import { type ApplyObject, KINDS } from "../../../lib/objects/kinds.js";
+import { behaviourOf } from "../kinds/index.js";
 import type { State } from "../state.js";
 import { isVip, ruleRows, versionsOf } from "../vip-map.js";
 import { type CheckedObject, ObjectRequest } from "./object-request.js";
 import { checkLimits } from "./limits.js";
 import { checkPromises, checkReserved } from "./outbound-checks.js";
-import { checkMirrorSessions } from "./mirrors.js";
-import { checkPool } from "./pool-checks.js";
 import type { Problems } from "./problems.js";
-import { checkGlobalEndpoints } from "./regions.js";
-import { checkGroup, checkTenant, checkTenantLimits } from "./tenant-checks.js";
-import { checkVip } from "./vip-checks.js";
+import { checkTenantLimits } from "./tenant-checks.js";
 
 /** Finds all problems of a request. Without any, the result has the objects to store. */
 export function checkObjects(
@@ -39,43 +34,15 @@ export function checkObjects(
     checkStored(request, object);
     const { ref, object: wanted } = object.request;
     if (!object.isChanged || wanted.kind !== ref.kind) continue;
-    checkSpec(request, object, wanted);
+    behaviourOf(ref.kind).check?.(request, object, wanted.spec);
   }
   checkCapacity(request);
   checkLimits(request);
   checkTenantLimits(request);
   checkPromises(request);
   checkReserved(request);
-  checkGlobalEndpoints(request);
-  checkMirrorSessions(request);
+  for (const kind of KINDS) behaviourOf(kind).checkTogether?.(request);
   return request.checked;
-}
-
-function checkSpec(request: ObjectRequest, object: CheckedObject, wanted: ObjectSpec): void {
-  switch (wanted.kind) {
-    case "Tenant": {
-      checkTenant(request, object, wanted.spec);
-      return;
-    }
-    case "SecurityGroup": {
-      checkGroup(request, object, wanted.spec);
-      return;
-    }
-    case "BackendPool": {
-      checkPool(request, object, wanted.spec);
-      return;
-    }
-    case "Vip": {
-      checkVip(request, object, wanted.spec);
-      return;
-    }
-    case "GlobalEndpoint":
-      return; // see `checkGlobalEndpoints`
-    case "MirrorSession":
-      return; // see `checkMirrorSessions`
-    default:
-      assertNever(wanted);
-  }
 }
 
 function checkStored(request: ObjectRequest, object: CheckedObject): void {

@@ -1,9 +1,9 @@
 /** Objects of one request, indexed by name and address, together with the stored ones, for the checks. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { ErrorCode } from "../../../lib/core/errors.js";
-import type { ApplyObject } from "../commands/commands.js";
-import { isEqual } from "../equal.js";
-import { type AnyStoredObject, type ObjectRef, objectKey } from "../objects.js";
+import { type ApplyObject, objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
+import { isEqual } from "../../../lib/core/equal.js";
+import type { AnyStoredObject } from "../objects.js";
 import type { State } from "../state.js";
 import type { Problems } from "./problems.js";
 

@@ -1,19 +1,20 @@
 /** Stores operators' objects, all or none. MUXes use them after `activate`. */
-import type { LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
-import type { ApplyObject, ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../../lib/objects/kinds.js";
+import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
 import { storeObject } from "../configuration.js";
-import { isEqual } from "../equal.js";
-import { type AnyStoredObject, OBJECT_KINDS, objectKey } from "../objects.js";
+import { isEqual } from "../../../lib/core/equal.js";
+import type { AnyStoredObject } from "../objects.js";
 import { byText } from "../order.js";
 import type { CommandResult, ObjectOutcome } from "../commands/results.js";
 import type { State } from "../state.js";
-import { isGlobalEndpoint, isGroup, isMirrorSession, isPool, isTenant, isVip } from "../vip-map.js";
+import { behaviourOf } from "../kinds/index.js";
+import { activated } from "./activate.js";
 import { checkHostEndpoints } from "./host-endpoints.js";
 import { checkObjects } from "./object-checks.js";
 import { type CheckedObject, displayName } from "./object-request.js";
 import { type ApplyContext, type Refusal, succeed } from "./outcome.js";
 import { Problems } from "./problems.js";
-import { usersThatStay } from "./users.js";
 
 /** Returns the error that the command would give now, or null. Includes the checks of the leader. */
 export function checkObjectCommand(
@@ -45,71 +46,35 @@ export function applyObjects(context: ApplyContext, command: ApplyObjectsCommand
   return succeed(context, { kind: "objects-applied", objects });
 }
 
-function store(context: ApplyContext, { request, before, isChanged }: CheckedObject): void {
+function store({ state, index }: ApplyContext, { request, before, isChanged }: CheckedObject): void {
   if (!isChanged) return;
-  storeObject(context.state, before === null ? created(context, request) : configured(before, request, context.index));
+  const behaviour = behaviourOf(request.ref.kind);
+  let object = before === null ? created(request, index) : configured(before, request, index);
+  if (before === null) object = behaviour.create?.(state, object) ?? object;
+  if (behaviour.activation === "immediate") object = activated(object, object.updatedIndex);
+  storeObject(state, object);
 }
 
-function created(context: ApplyContext, { ref, labels, object }: ApplyObject): AnyStoredObject {
-  const { objects } = context.state;
-  const common = {
+/** The checks have shown that reference and spec are of one kind. */
+function created({ ref, labels, object }: ApplyObject, index: LogIndex): AnyStoredObject {
+  return {
+    ref,
     labels: sortedLabels(labels),
+    spec: object.spec,
     active: null,
     generation: 1,
-    createdIndex: context.index,
-    updatedIndex: context.index,
-    activeIndex: 0 as LogIndex,
+    createdIndex: index,
+    updatedIndex: index,
+    activeIndex: 0,
     deleting: false,
-  };
-  if (object.kind === "Tenant") return { ...common, ref: { ...ref, kind: object.kind }, spec: object.spec };
-  if (object.kind === "SecurityGroup") return { ...common, ref: { ...ref, kind: object.kind }, spec: object.spec };
-  if (object.kind === "BackendPool") {
-    return { ...common, ref: { ...ref, kind: object.kind }, spec: object.spec, poolId: objects.nextPoolId++ as PoolId };
-  }
-  // MUXes and hosts do not use it, so it is active at once.
-  if (object.kind === "GlobalEndpoint") {
-    const { spec, kind } = object;
-    return { ...common, ref: { ...ref, kind }, spec, active: spec, activeIndex: context.index };
-  }
-  // Only hosts use it, and they get it with this entry.
-  if (object.kind === "MirrorSession") {
-    const { spec, kind } = object;
-    return { ...common, ref: { ...ref, kind }, spec, active: spec, activeIndex: context.index };
-  }
-  return {
-    ...common,
-    ref: { ...ref, kind: object.kind },
-    spec: object.spec,
-    vipId: objects.nextVipId++ as VipId,
-    natPorts: [],
-  };
+  } as AnyStoredObject;
 }
 
 /** Changed labels alone need no activation, so `updatedIndex` stays. */
 function configured(before: AnyStoredObject, { labels, object }: ApplyObject, index: LogIndex): AnyStoredObject {
-  const sameSpec = isEqual(before.spec, object.spec);
-  const change = {
-    labels: sortedLabels(labels),
-    generation: before.generation + 1,
-    updatedIndex: sameSpec ? before.updatedIndex : index,
-  };
-  if (isTenant(before) && object.kind === "Tenant")
-    return { ...before, ...change, spec: sameSpec ? before.spec : object.spec };
-  if (isGroup(before) && object.kind === "SecurityGroup")
-    return { ...before, ...change, spec: sameSpec ? before.spec : object.spec };
-  if (isPool(before) && object.kind === "BackendPool")
-    return { ...before, ...change, spec: sameSpec ? before.spec : object.spec };
-  if (isVip(before) && object.kind === "Vip")
-    return { ...before, ...change, spec: sameSpec ? before.spec : object.spec };
-  if (isGlobalEndpoint(before) && object.kind === "GlobalEndpoint") {
-    const spec = sameSpec ? before.spec : object.spec;
-    return { ...before, ...change, spec, active: spec, activeIndex: change.updatedIndex };
-  }
-  if (isMirrorSession(before) && object.kind === "MirrorSession") {
-    const spec = sameSpec ? before.spec : object.spec;
-    return { ...before, ...change, spec, active: spec, activeIndex: change.updatedIndex };
-  }
-  return before;
+  const labelled = { ...before, labels: sortedLabels(labels), generation: before.generation + 1 };
+  if (isEqual(before.spec, object.spec)) return labelled;
+  return { ...labelled, spec: object.spec, updatedIndex: index } as AnyStoredObject;
 }
 
 const sortedLabels = (labels: Readonly<Record<string, string>>): Readonly<Record<string, string>> =>
@@ -156,7 +121,9 @@ function checkDeletion(
       const message = `${displayName(ref)}: it is at generation ${object.generation}; generation ${expectedGeneration} was expected`;
       problems.add({ object: at, path: "metadata.generation", code: "GENERATION_CONFLICT", message });
     }
-    const users = usersThatStay(state, object, requested);
+    const users = (behaviourOf(ref.kind).users?.(state, object) ?? [])
+      .filter((user) => !user.deleting && !requested.has(objectKey(user.ref)))
+      .map((user) => user.ref);
     if (users.length > 0) {
       const message = `${displayName(ref)} is in use by ${users.map(displayName).join(", ")}`;
       problems.add({ object: at, path: "metadata.name", code: "FAILED_PRECONDITION", message });

@@ -2,10 +2,12 @@
  * Checks the guarantees of a VIP and its pools: minimum SNAT ports, and a port of inbound NAT for each member; see
  * `object-checks`.
  */
-import { type BackendPoolSpec, type ObjectRef, type VipSpec, objectKey } from "../objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE, SNAT_PROTOCOLS } from "../snat/port-ranges.js";
-import { portsIn } from "../snat/port-text.js";
-import { snatArithmetic } from "../snat/arithmetic.js";
+import { portsIn } from "../../../lib/core/ports.js";
+import { snatArithmetic } from "../../../lib/objects/snat-arithmetic.js";
 import { isPool, isVip } from "../vip-map.js";
 import type { CheckedObject, ObjectRequest } from "./object-request.js";
 

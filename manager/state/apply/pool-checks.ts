@@ -1,7 +1,8 @@
 /** Validates a BackendPool; see `object-checks`. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { type BackendPoolSpec, type PoolMember, objectKey } from "../objects.js";
+import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import { objectKey } from "../../../lib/objects/kinds.js";
 import { isPool } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";
 import { leavingCount } from "./drains.js";

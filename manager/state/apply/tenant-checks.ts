@@ -3,8 +3,10 @@
  * `object-checks`.
  */
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
-import { type SecurityGroupSpec, type TenantSpec, objectKey } from "../objects.js";
-import { isPool, isVip, ruleRows } from "../vip-map.js";
+import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
+import type { TenantSpec } from "../../../lib/objects/tenant.js";
+import { objectKey } from "../../../lib/objects/kinds.js";
+import { ruleRows } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, isInteger } from "./object-request.js";
 
 export function checkTenant(request: ObjectRequest, object: CheckedObject, spec: TenantSpec): void {
@@ -23,14 +25,14 @@ export function checkTenant(request: ObjectRequest, object: CheckedObject, spec:
   // Stored objects must keep to the new limits. Objects of the request are checked in their own turn.
   const { objects } = request.state;
   const tenant = object.request.ref.name;
-  const vips = objects.list("Vip", tenant).filter(isVip);
+  const vips = objects.list("Vip", tenant);
   for (const vip of vips) {
     if (vip.deleting || request.requested.has(objectKey(vip.ref)) || ruleRows(vip.spec) <= spec.maxRulesPerVip)
       continue;
     const what = `VIP ${tenant}/${vip.ref.name} has ${ruleRows(vip.spec)} rules, more than ${spec.maxRulesPerVip}`;
     request.add(object, "FAILED_PRECONDITION", "spec.maxRulesPerVip", what);
   }
-  for (const pool of objects.list("BackendPool", tenant).filter(isPool)) {
+  for (const pool of objects.list("BackendPool", tenant)) {
     if (pool.deleting || request.requested.has(objectKey(pool.ref))) continue;
     const stranger = pool.spec.members.find(({ dip }) => !isInside(spec, dip));
     if (stranger === undefined) continue;

@@ -1,10 +1,11 @@
 /** Validates a VIP; see `object-checks`. */
 import { familyOf } from "../../../lib/core/address.js";
 import type { DipRecord } from "../dip-table.js";
-import { type ObjectRef, type VipSpec, objectKey } from "../objects.js";
+import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
+import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE } from "../snat/port-ranges.js";
-import { parsePorts } from "../snat/port-text.js";
-import { isVip, protocolNumber, protocolsOf, versionsOf } from "../vip-map.js";
+import { parsePorts } from "../../../lib/core/ports.js";
+import { isVip, versionsOf } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";
 import { memberOfOtherFamily } from "./pool-checks.js";
 import { checkGroupNames } from "./tenant-checks.js";

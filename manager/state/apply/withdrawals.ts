@@ -3,7 +3,8 @@ import type { VipId } from "../../../lib/core/brands.js";
 import type { RestoreVipCommand, WithdrawVipCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import type { State } from "../state.js";
-import { type VipObject, isVip } from "../vip-map.js";
+import type { VipObject } from "../objects.js";
+import { isVip } from "../vip-map.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
 
 /**

@@ -28,7 +28,7 @@ import {
 } from "./commands.js";
 import { decodeApplyObject, decodeRef, encodeApplyObject, encodeRef } from "./object-codec.js";
 import { decodeEndpointResult, encodeEndpointResult } from "../regions/endpoint-results.js";
-import { GLOBAL_ENDPOINT_LEVEL } from "../regions/global-endpoint.js";
+import { GLOBAL_ENDPOINT } from "../../../lib/objects/global-endpoint.js";
 import { END_RANGE, FIRST_RANGE, PORTS_PER_RANGE, RANGES_PER_SPACE } from "../snat/port-ranges.js";
 
 const PORTS_MAX = RANGES_PER_SPACE * PORTS_PER_RANGE;
@@ -199,7 +199,7 @@ function encodeCommand(command: Command, level: number): Fields {
     case "release-snat":
       return [kind, command.hostId, command.incarnation, command.dipId, command.blocks.map(encodeBlock)];
     case "report-endpoints":
-      if (level < GLOBAL_ENDPOINT_LEVEL) needsLevel(kind, GLOBAL_ENDPOINT_LEVEL, level);
+      if (level < GLOBAL_ENDPOINT.level) needsLevel(kind, GLOBAL_ENDPOINT.level, level);
       return [kind, command.results.map(encodeEndpointResult)];
     case "record-action": {
       if (level < ACTOR_LEVEL) needsLevel(kind, ACTOR_LEVEL, level);

@@ -3,7 +3,7 @@
  * facts that applying them needs, so that `apply` reads no clock and does no I/O.
  */
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId } from "../../../lib/core/brands.js";
-import type { ObjectRef, ObjectSpec } from "../objects.js";
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import type { EndpointResult } from "../regions/endpoint-health.js";
 
 /** Format version of a batch at feature level 1. Each further level has the next number; see docs/decisions/0002. */
@@ -147,16 +147,6 @@ export interface StartReplicaCommand {
 export interface ApplyObjectsCommand {
   readonly kind: "apply-objects";
   readonly objects: readonly ApplyObject[];
-}
-
-export interface ApplyObject {
-  readonly ref: ObjectRef;
-  readonly labels: Readonly<Record<string, string>>;
-  readonly object: ObjectSpec;
-  /**
-   * Refused with GENERATION_CONFLICT when the stored generation differs. 0: the object must not exist; null: no check.
-   */
-  readonly expectedGeneration: number | null;
 }
 
 export interface DeleteObjectsCommand {

@@ -3,8 +3,7 @@
  * (`spec-readers`).
  */
 import { count, label, malformed, text, tuple } from "./command-fields.js";
-import type { ApplyObject } from "./commands.js";
-import type { ObjectRef } from "../objects.js";
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import { readKind, readSpec } from "../spec-readers.js";
 
 export const encodeRef = ({ kind, tenant, name }: ObjectRef, level: number): readonly unknown[] => [

@@ -4,7 +4,7 @@ import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
 import type { HostChange } from "../../../lib/dataplane/host-items.js";
 import type { MuxChange } from "../../../lib/dataplane/mux-items.js";
 import type { RangeBlock } from "./commands.js";
-import type { ObjectRef } from "../objects.js";
+import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import type { EndedOwnership } from "../snat/allocator.js";
 
 export type CommandResult =

@@ -8,7 +8,7 @@
  * (E2) The first result counts at once. An endpoint without a record has not been checked yet.
  */
 import { byText } from "../order.js";
-import type { GlobalEndpointSpec } from "./global-endpoint.js";
+import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 
 export interface EndpointHealth {
   readonly isUp: boolean;

@@ -1,6 +1,6 @@
 /** Selects the regional endpoints that an answer may contain. */
 import type { EndpointHealth } from "./endpoint-health.js";
-import type { GlobalEndpointSpec, RegionalEndpoint } from "./global-endpoint.js";
+import type { GlobalEndpointSpec, RegionalEndpoint } from "../../../lib/objects/global-endpoint.js";
 
 type HealthOf = (endpoint: string) => EndpointHealth | null;
 

@@ -3,9 +3,6 @@
  * `snapshot-reader` are checked against these types.
  */
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId } from "../../../lib/core/brands.js";
-import type { BackendPoolSpec, NatPort, SecurityGroupSpec, TenantSpec, VipSpec } from "../objects.js";
-import type { MirrorSessionSpec } from "../mirrors/mirror-session.js";
-import type { GlobalEndpointSpec } from "../regions/global-endpoint.js";
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -72,34 +69,17 @@ export type MuxLine = [
   /** Drain by an operator; 0: none. */
   readonly [reason: string, sinceMs: number] | 0,
 ];
-export type Labels = readonly (readonly [string, string])[];
-export type PoolLine = ["pool", PoolId, string, string, Labels, Versions<BackendPoolSpec>, ObjectCounters];
-export type VipLine = ["vip", VipId, string, string, Labels, Versions<VipSpec>, ObjectCounters, NatPortTuples];
-export type TenantLine = ["tenant", string, Labels, Versions<TenantSpec>, ObjectCounters];
-export type GroupLine = ["group", string, string, Labels, Versions<SecurityGroupSpec>, ObjectCounters];
-/** From feature level 4 on, like the next line. */
-export type GlobalEndpointLine = [
-  "global-endpoint",
-  string,
-  string,
-  Labels,
-  Versions<GlobalEndpointSpec>,
-  ObjectCounters,
+/** Fields in the line of an object, whatever its kind (`object-lines`). */
+export type ObjectFields = readonly [
+  tenant: string,
+  name: string,
+  labels: readonly (readonly [string, string])[],
+  /** `active`: 0 for none, 1 for the same as the spec. */
+  versions: readonly [spec: object, active: object | 0 | 1],
+  counters: readonly [generation: number, created: LogIndex, updated: LogIndex, active: LogIndex, deleting: 0 | 1],
 ];
-/** From feature level 5 on. */
-export type MirrorSessionLine = ["mirror-session", string, string, Labels, Versions<MirrorSessionSpec>, ObjectCounters];
 /** Tenant, GlobalEndpoint, endpoint, then the fields of `EndpointHealth`. */
 export type RegionLine = ["region", string, string, string, 0 | 1, string, number, number, number | null, number];
-export type NatPortTuples = readonly (readonly [rule: string, dip: IpAddress, port: NatPort["port"]])[];
-/** `active`: 0 for none, 1 for the same as the spec. */
-export type Versions<Spec> = readonly [spec: Spec, active: Spec | 0 | 1];
-export type ObjectCounters = readonly [
-  generation: number,
-  created: LogIndex,
-  updated: LogIndex,
-  active: LogIndex,
-  deleting: 0 | 1,
-];
 export type OwnedRuns = readonly (readonly [range: number, count: number, dip: DipId, granted: LogIndex])[];
 export type OwnedLine = ["owned", IpAddress, SnatProtocol, OwnedRuns];
 export type GrantRuns = readonly (readonly [count: number, granted: LogIndex])[];
@@ -114,6 +94,7 @@ export type CursorLine = ["cursor", IpAddress, SnatProtocol, number];
 export type SessionLine = ["session", string, number, number, readonly (readonly [number, CommandResult])[]];
 export type ExpiredLine = ["expired", readonly (readonly [string, number])[]];
 export type EndLine = ["end", number];
+/** Lines other than those of objects. */
 export type Line =
   | HeadLine
   | EpochLine
@@ -128,12 +109,6 @@ export type Line =
   | BackoffLine
   | DrainLine
   | TablesLine
-  | TenantLine
-  | GroupLine
-  | PoolLine
-  | VipLine
-  | GlobalEndpointLine
-  | MirrorSessionLine
   | RegionLine
   | OwnedLine
   | QuarantineLine

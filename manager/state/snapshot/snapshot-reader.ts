@@ -8,21 +8,17 @@ import type { Port } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { storeObject } from "../configuration.js";
+import { readObject } from "./object-lines.js";
 import {
   type EndLine,
   type Line,
-  type ObjectCounters,
   levelOfSnapshotFormat,
-  type PoolLine,
   SNAPSHOT_FORMAT_VERSION,
   snapshotFormatOf,
-  type Versions,
-  type VipLine,
 } from "./snapshot-lines.js";
 import { FIRST_RANGE } from "../snat/port-ranges.js";
 import { type State, createState } from "../state.js";
 import { readLines } from "./text-chunks.js";
-import type { PoolObject, VipObject } from "../vip-map.js";
 
 /** Characters parsed in one step: about a millisecond. */
 const STEP_CHARACTERS = 32 * 1024;
@@ -47,7 +43,9 @@ export function* readSnapshot(chunks: Iterable<Uint8Array>): Generator<void, Sta
       assert(line[1] === lines, "a snapshot has as many lines as its end says");
       complete = true;
     } else {
-      readLine(state, line);
+      const object = readObject(line);
+      if (object === null) readLine(state, line);
+      else storeObject(state, object);
       lines += 1;
     }
     characters += text.length;
@@ -145,36 +143,6 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     case "next-ids":
       [, state.dips.nextId, state.hosts.nextId, state.muxes.nextId] = line;
       return;
-    case "tenant": {
-      const [, name, labels, specs, counters] = line;
-      const ref = { kind: "Tenant", tenant: name, name } as const;
-      storeObject(state, { ref, ...readCommon(labels, specs, counters) });
-      return;
-    }
-    case "group": {
-      const [, tenant, name, labels, specs, counters] = line;
-      const ref = { kind: "SecurityGroup", tenant, name } as const;
-      storeObject(state, { ref, ...readCommon(labels, specs, counters) });
-      return;
-    }
-    case "pool":
-      storeObject(state, readPool(line));
-      return;
-    case "vip":
-      storeObject(state, readVip(line));
-      return;
-    case "global-endpoint": {
-      const [, tenant, name, labels, specs, counters] = line;
-      const ref = { kind: "GlobalEndpoint", tenant, name } as const;
-      storeObject(state, { ref, ...readCommon(labels, specs, counters) });
-      return;
-    }
-    case "mirror-session": {
-      const [, tenant, name, labels, specs, counters] = line;
-      const ref = { kind: "MirrorSession", tenant, name } as const;
-      storeObject(state, { ref, ...readCommon(labels, specs, counters) });
-      return;
-    }
     case "region": {
       const [, tenant, name, endpoint, up, reason, changedMs, changedWallMs, passingSinceMs, roundTripMs] = line;
       const health = { isUp: up === 1, reason, changedMs, changedWallMs, passingSinceMs, roundTripMs };
@@ -265,34 +233,4 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     default:
       throw new AnantaError("STORAGE_DAMAGED", `a snapshot line of unknown kind ${String(line[0])}`);
   }
-}
-
-function readPool([, poolId, tenant, name, labels, specs, counters]: PoolLine): PoolObject {
-  return { ref: { kind: "BackendPool", tenant, name }, poolId, ...readCommon(labels, specs, counters) };
-}
-
-function readVip([, vipId, tenant, name, labels, specs, counters, natPorts]: VipLine): VipObject {
-  return {
-    ref: { kind: "Vip", tenant, name },
-    vipId,
-    natPorts: natPorts.map(([rule, dip, port]) => ({ rule, dip, port })),
-    ...readCommon(labels, specs, counters),
-  };
-}
-
-/**
- * Reads the parts that objects of all kinds have. Equal versions of a spec share one object, so that comparing them is
- * free.
- */
-function readCommon<Spec extends object>(
-  labels: readonly (readonly [string, string])[],
-  [spec, second]: Versions<Spec>,
-  [generation, createdIndex, updatedIndex, activeIndex, deleting]: ObjectCounters,
-) {
-  return {
-    labels: Object.fromEntries(labels),
-    spec,
-    active: second === 0 ? null : second === 1 ? spec : second,
-    ...{ generation, createdIndex, updatedIndex, activeIndex, deleting: deleting === 1 },
-  };
 }

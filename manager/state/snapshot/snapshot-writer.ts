@@ -12,10 +12,9 @@ import type { Reading } from "./before-images.js";
 import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
-import { isEqual } from "../equal.js";
 import type { DownMember } from "../health-table.js";
-import { type AnyStoredObject, objectKey } from "../objects.js";
-import { byNumber, byText } from "../order.js";
+import { OBJECT_KINDS } from "../../../lib/objects/kinds.js";
+import { byNumber } from "../order.js";
 import type { OverloadBackoff } from "../overload-backoff.js";
 import { FIRST_RANGE } from "../snat/port-ranges.js";
 import type { PortSpace, Quarantine } from "../snat/port-space.js";
@@ -26,28 +25,17 @@ import type { SessionRecord } from "../sessions.js";
 import {
   type EndLine,
   type HostLine,
-  type Labels,
   type Line,
-  type ObjectCounters,
   type OwnedRuns,
   snapshotFormatOf,
   type TableTuple,
-  type Versions,
 } from "./snapshot-lines.js";
 import type { EndpointHealthTable } from "../regions/endpoint-health.js";
-import { readGlobalEndpoint, readGroup, readMirrorSession, readPool, readTenant, readVip } from "../spec-readers.js";
+import { type ObjectLine, objectLines } from "./object-lines.js";
 import type { Host, Mux } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
 import type { PoolTables } from "../table-history.js";
 import { ChunkWriter } from "./text-chunks.js";
-import type {
-  GlobalEndpointObject,
-  GroupObject,
-  MirrorSessionObject,
-  PoolObject,
-  TenantObject,
-  VipObject,
-} from "../vip-map.js";
 import type { Withdrawal } from "../withdrawals.js";
 
 /** Number of expired sessions per line. */
@@ -60,7 +48,7 @@ const STEP_BYTES = 32 * 1024;
 export class StateCapture {
   readonly appliedIndex: LogIndex;
   private readonly reading: Reading;
-  private readonly lines: Iterable<Line>;
+  private readonly lines: Iterable<Line | ObjectLine>;
   private readonly featureLevel: number;
 
   constructor(state: State) {
@@ -104,7 +92,7 @@ export function* writeSnapshot(capture: StateCapture): Generator<Uint8Array, voi
 }
 
 /** Fixes the set of parts at once. Their content is read later, as it was when the reading began. */
-function linesOf(state: State, reading: Reading): Iterable<Line> {
+function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
   const { objects, sessions, snat, featureLevel } = state;
   return parts([
     [...headLines(state)],
@@ -112,12 +100,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line> {
     hostLines(state.hosts.all(), featureLevel),
     muxLines(state.muxes.all()),
     featureLevel < FORGETTING_LEVEL ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
-    tenantLines([...objects.allTenants()], featureLevel),
-    groupLines([...objects.allGroups()], featureLevel),
-    poolLines([...objects.allPools()], featureLevel),
-    vipLines([...objects.allVips()], featureLevel),
-    globalEndpointLines([...objects.allGlobalEndpoints()], featureLevel),
-    mirrorSessionLines([...objects.allMirrorSessions()], featureLevel),
+    ...OBJECT_KINDS.map((kind) => objectLines(kind, [...objects.all(kind)], featureLevel)),
     [...regionLines(state.regions)],
     healthLines(state.health.all()),
     withdrawalLines(state.withdrawals.all()),
@@ -131,7 +114,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line> {
   ]);
 }
 
-function* parts(lines: readonly Iterable<Line>[]): Iterable<Line> {
+function* parts(lines: readonly Iterable<Line | ObjectLine>[]): Iterable<Line | ObjectLine> {
   for (const part of lines) yield* part;
 }
 
@@ -196,49 +179,6 @@ function* muxLines(muxes: readonly Mux[]): Iterable<Line> {
       mux.addressIpv6 ?? 0,
       mux.drain === undefined ? 0 : [mux.drain.reason, mux.drain.sinceMs],
     ];
-  }
-}
-
-function* tenantLines(tenants: readonly TenantObject[], level: number): Iterable<Line> {
-  for (const tenant of sorted(tenants))
-    yield ["tenant", tenant.ref.name, labelsOf(tenant), versions(tenant, readTenant, level), countersOf(tenant)];
-}
-
-function* groupLines(groups: readonly GroupObject[], level: number): Iterable<Line> {
-  for (const group of sorted(groups)) {
-    const { tenant, name } = group.ref;
-    yield ["group", tenant, name, labelsOf(group), versions(group, readGroup, level), countersOf(group)];
-  }
-}
-
-function* poolLines(pools: readonly PoolObject[], level: number): Iterable<Line> {
-  for (const pool of pools) {
-    const { tenant, name } = pool.ref;
-    yield ["pool", pool.poolId, tenant, name, labelsOf(pool), versions(pool, readPool, level), countersOf(pool)];
-  }
-}
-
-function* vipLines(vips: readonly VipObject[], level: number): Iterable<Line> {
-  for (const vip of vips) {
-    const { tenant, name } = vip.ref;
-    const natPorts = vip.natPorts.map(({ rule, dip, port }) => [rule, dip, port] as const);
-    yield ["vip", vip.vipId, tenant, name, labelsOf(vip), versions(vip, readVip, level), countersOf(vip), natPorts];
-  }
-}
-
-function* globalEndpointLines(endpoints: readonly GlobalEndpointObject[], level: number): Iterable<Line> {
-  for (const endpoint of sorted(endpoints)) {
-    const { tenant, name } = endpoint.ref;
-    const specs = versions(endpoint, readGlobalEndpoint, level);
-    yield ["global-endpoint", tenant, name, labelsOf(endpoint), specs, countersOf(endpoint)];
-  }
-}
-
-function* mirrorSessionLines(sessions: readonly MirrorSessionObject[], level: number): Iterable<Line> {
-  for (const session of sorted(sessions)) {
-    const { tenant, name } = session.ref;
-    const specs = versions(session, readMirrorSession, level);
-    yield ["mirror-session", tenant, name, labelsOf(session), specs, countersOf(session)];
   }
 }
 
@@ -339,28 +279,4 @@ function* sessionLines(
   }
   for (let at = 0; at < expired.length; at += EXPIRED_PER_LINE)
     yield ["expired", expired.slice(at, at + EXPIRED_PER_LINE)];
-}
-
-const labelsOf = (object: AnyStoredObject): Labels => Object.entries(object.labels).sort(([a], [b]) => byText(a, b));
-
-const countersOf = (object: AnyStoredObject): ObjectCounters => [
-  object.generation,
-  object.createdIndex,
-  object.updatedIndex,
-  object.activeIndex,
-  object.deleting ? 1 : 0,
-];
-
-const sorted = <Stored extends AnyStoredObject>(objects: readonly Stored[]): readonly Stored[] =>
-  [...objects].sort((a, b) => byText(objectKey(a.ref), objectKey(b.ref)));
-
-/** Specs pass through their reader, which puts the fields into their fixed order. */
-function versions<Spec>(
-  object: { readonly spec: Spec; readonly active: Spec | null },
-  canonical: (spec: Spec, name: string, level: number) => Spec,
-  level: number,
-): Versions<Spec> {
-  const { spec, active } = object;
-  if (active === null) return [canonical(spec, "spec", level), 0];
-  return [canonical(spec, "spec", level), isEqual(spec, active) ? 1 : canonical(active, "active", level)];
 }

@@ -2,14 +2,13 @@
  * Lists rules that wait because their ports lie in SNAT ranges that a DIP still owns or that are quarantined. For
  * display.
  */
-import type { VipSpec } from "../objects.js";
-import { portsIn } from "./port-text.js";
+import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
+import { portsIn } from "../../../lib/core/ports.js";
 import { PORTS_PER_RANGE, type SnatProtocol, rangeOfPort } from "./port-ranges.js";
 import { QUARANTINE_MS } from "./quarantine.js";
 import type { Dip } from "../objects.js";
 import type { PortSpace } from "./port-space.js";
 import type { State } from "../state.js";
-import { protocolNumber, protocolsOf } from "../vip-map.js";
 
 export interface LentPort {
   /** Text such as `rule "dns"` or `inbound NAT "ssh"`. */

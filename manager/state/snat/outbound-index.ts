@@ -5,7 +5,7 @@
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
-import type { VipOutbound } from "../objects.js";
+import type { VipOutbound } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";
 import type { VipMap } from "../vip-map.js";
 

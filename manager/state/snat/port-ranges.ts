@@ -1,24 +1,17 @@
-/**
- * Numbering of SNAT port ranges. A range is 8 contiguous, aligned ports, identified by `port >> 3`. Ports below 1024
- * are never granted, so ranges run from 128 to 8191: 8,064 per VIP address and protocol.
- */
+/** Blocks of SNAT port ranges, whose numbering is in lib/core/ports.ts. */
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { END_RANGE, FIRST_RANGE, PORTS_PER_RANGE, type SnatProtocol } from "../../../lib/core/ports.js";
 import type { RangeBlock } from "../commands/commands.js";
 
-/** Ports in a range, as in the paper. MUX entries and the wire format depend on it. */
-export const PORTS_PER_RANGE = 8;
-/** 1024 >> 3. */
-export const FIRST_RANGE = 128;
-/** One more than the last range, 65536 >> 3. */
-export const END_RANGE = 8192;
-/** Number of ranges of one VIP address and protocol. */
-export const RANGES_PER_SPACE = END_RANGE - FIRST_RANGE;
-
-export type SnatProtocol = 6 | 17;
-
-export const SNAT_PROTOCOLS: readonly SnatProtocol[] = [6, 17];
-
-export const rangeOfPort = (port: number): number => port >> 3;
+export {
+  END_RANGE,
+  FIRST_RANGE,
+  PORTS_PER_RANGE,
+  RANGES_PER_SPACE,
+  rangeOfPort,
+  SNAT_PROTOCOLS,
+  type SnatProtocol,
+} from "../../../lib/core/ports.js";
 
 /** True when all of the block's ranges exist. */
 export function isRangeBlock(block: RangeBlock): boolean {

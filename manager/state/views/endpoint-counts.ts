@@ -4,8 +4,7 @@
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
-import type { VipSpec } from "../objects.js";
-import { protocolsOf } from "../vip-map.js";
+import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 
 export class EndpointCounts {
   /** The index is the DIP's id, so that a large site needs 4 bytes per DIP. */

@@ -4,9 +4,11 @@
 import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import type { HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../dip-table.js";
-import type { HealthProbe, VipOutbound, VipSpec } from "../objects.js";
+import type { HealthProbe } from "../../../lib/objects/backend-pool.js";
+import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
-import { type PoolObject, type VipMap, type VipObject, protocolNumber, protocolsOf } from "../vip-map.js";
+import type { PoolObject, VipObject } from "../objects.js";
+import type { VipMap } from "../vip-map.js";
 import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
 import { ANY_MEMBER, DipItems, type MemberRow, type MemberRows } from "./member-rows.js";

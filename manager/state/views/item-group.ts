@@ -2,7 +2,7 @@
  * Items of a view that are recomputed together, for example a VIP and all its rules. `replace` finds the differences.
  * Items are stored without their keys, which are computed again for a comparison, because a site has millions of items.
  */
-import { isEqual } from "../equal.js";
+import { isEqual } from "../../../lib/core/equal.js";
 
 /** Receives the differences. */
 export interface ItemSink<Item> {

@@ -23,14 +23,16 @@ import type { DipRecord, DipTable } from "../dip-table.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
 import type { HostTable } from "../host-table.js";
-import type { BackendPoolSpec } from "../objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { byNumber } from "../order.js";
 import { type SnatProtocol, rangeOfPort } from "../snat/port-ranges.js";
 import type { SnatAllocator } from "../snat/allocator.js";
 import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { MuxPool } from "../mux-pool.js";
 import type { Mux } from "../hosts-and-muxes.js";
-import { type PoolObject, type VipMap, type VipObject, protocolNumber, protocolsOf } from "../vip-map.js";
+import type { PoolObject, VipObject } from "../objects.js";
+import type { VipMap } from "../vip-map.js";
+import { protocolNumber, protocolsOf } from "../../../lib/objects/vip.js";
 import type { Withdrawals } from "../withdrawals.js";
 
 /** Parts of the state from which items are derived. */

@@ -5,7 +5,8 @@
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import type { HostEndpointItem, HostItem, HostOutboundItem, HostProbeItem } from "../../../lib/dataplane/host-items.js";
-import type { BackendPoolSpec, VipSpec } from "../objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { PackedItems } from "./item-group.js";
 
 /** A row for all members of a pool, with `ANY_MEMBER` instead of the id of the DIP. */

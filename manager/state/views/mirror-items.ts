@@ -15,7 +15,7 @@ export function mirrorItems(
   { dipId, tenant, address }: DipRecord,
 ): readonly HostItem[] {
   const items: HostItem[] = [];
-  for (const { ref, spec, deleting } of objects.allMirrorSessions()) {
+  for (const { ref, spec, deleting } of objects.sorted("MirrorSession")) {
     if (deleting || ref.tenant !== tenant || (spec.dip !== address && spec.target !== address)) continue;
     const isSource = spec.dip === address;
     const other = dips.find(tenant, isSource ? spec.target : spec.dip);
@@ -34,7 +34,7 @@ export function mirrorItems(
 /** DIPs at the other ends of the DIP's mirror sessions. */
 export function mirrorPartners({ objects, dips }: MirrorSources, { tenant, address }: DipRecord): readonly DipId[] {
   const partners: DipId[] = [];
-  for (const { ref, spec } of objects.allMirrorSessions()) {
+  for (const { ref, spec } of objects.sorted("MirrorSession")) {
     if (ref.tenant !== tenant || (spec.dip !== address && spec.target !== address)) continue;
     const partner = dips.find(tenant, spec.dip === address ? spec.target : spec.dip);
     if (partner !== null) partners.push(partner.dipId);

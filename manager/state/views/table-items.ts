@@ -5,8 +5,8 @@ import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { DISTRIBUTIONS, type ItemSources, poolItem } from "./item-sources.js";
 import type { MemberSet, TableReadings } from "../table-history.js";
 import { byNumber } from "../order.js";
-import type { BackendPoolSpec } from "../objects.js";
-import { type PoolObject, type VipObject } from "../vip-map.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import type { PoolObject, VipObject } from "../objects.js";
 
 /**
  * Sets that MUXes will use after the next activation, and those they use now. Agents must know both before MUXes do.

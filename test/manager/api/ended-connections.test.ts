@@ -2,7 +2,9 @@
 import { expect, test } from "vitest";
 import { endedByDeletion, endedConnections } from "../../../manager/api/objects/ended-connections.js";
 import type { Port } from "../../../lib/core/brands.js";
-import type { BackendPoolSpec, ObjectKind, VipSpec } from "../../../manager/state/objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import type { ObjectKind } from "../../../lib/objects/kinds.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import { pool, rule, smallSite, vip } from "../state/fixture.js";
 import { ruleSpec } from "../state/specs.js";
 

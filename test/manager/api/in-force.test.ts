@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { whenInForce } from "../../../manager/api/in-force.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { COMMAND_FORMAT_VERSION } from "../../../manager/state/commands/commands.js";
 import { edge } from "../edge.js";
 import { pool, poolRef } from "../state/fixture.js";

@@ -3,8 +3,9 @@
  * test/manager/api/object-reference.test.ts -u`.
  */
 import { expect, test } from "vitest";
-import { describeField, type Field } from "../../../manager/api/objects/schema-fields.js";
-import { KINDS, SCHEMAS } from "../../../manager/api/objects/schema.js";
+import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
+import { KINDS } from "../../../lib/objects/kinds.js";
+import { SCHEMAS } from "../../../lib/documents/schema.js";
 
 const cell = (text: string): string => text.replaceAll("|", "\\|");
 

@@ -1,8 +1,8 @@
 import { nearest } from "../../../lib/core/nearest.js";
 import { describe, expect, it } from "vitest";
-import { describeField } from "../../../manager/api/objects/schema-fields.js";
-import { formatPath, formatProblem, parsePath } from "../../../manager/api/objects/schema-messages.js";
-import { BACKEND_POOL_SCHEMA, VIP_SCHEMA, validateDocument } from "../../../manager/api/objects/schema.js";
+import { describeField } from "../../../lib/documents/schema-fields.js";
+import { formatPath, formatProblem, parsePath } from "../../../lib/objects/problems.js";
+import { SCHEMAS, validateDocument } from "../../../lib/documents/schema.js";
 
 type Fields = Record<string, unknown>;
 
@@ -310,8 +310,8 @@ describe("paths and names", () => {
   });
 
   it("a field is described with the fields below it, with or without list indexes", () => {
-    const rules = describeField(VIP_SCHEMA, "spec.rules[3]");
-    expect(rules).toEqual(describeField(VIP_SCHEMA, "spec.rules"));
+    const rules = describeField(SCHEMAS.Vip, "spec.rules[3]");
+    expect(rules).toEqual(describeField(SCHEMAS.Vip, "spec.rules"));
     expect(rules).toMatchObject({ type: "[]Object", isRequired: false });
     expect(rules?.fields.slice(0, 5).map(({ name }) => name)).toEqual([
       "name",
@@ -320,11 +320,11 @@ describe("paths and names", () => {
       "pool",
       "backendPort",
     ]);
-    expect(describeField(BACKEND_POOL_SCHEMA, "spec.maxMembers")).toMatchObject({
+    expect(describeField(SCHEMAS.BackendPool, "spec.maxMembers")).toMatchObject({
       type: "integer",
       defaultValue: "100",
     });
-    expect(describeField(VIP_SCHEMA, "spec.nothing")).toBeNull();
+    expect(describeField(SCHEMAS.Vip, "spec.nothing")).toBeNull();
   });
 
   it("every field has a description", () => {
@@ -334,8 +334,8 @@ describe("paths and names", () => {
       if (field.description === "") undescribed.push(path);
       for (const below of field.fields) walk(`${path}.${below.name}`, below);
     };
-    walk("Vip", describeField(VIP_SCHEMA, ""));
-    walk("BackendPool", describeField(BACKEND_POOL_SCHEMA, ""));
+    walk("Vip", describeField(SCHEMAS.Vip, ""));
+    walk("BackendPool", describeField(SCHEMAS.BackendPool, ""));
     expect(undescribed).toEqual([]);
   });
 });

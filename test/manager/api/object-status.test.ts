@@ -1,7 +1,7 @@
 /** Status of objects: conditions with reasons, and warnings at apply. */
 import { describe, expect, test } from "vitest";
 import { warningsOf, wireObject } from "../../../manager/api/objects/status.js";
-import type { ObjectRef } from "../../../manager/state/objects.js";
+import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import { pool, poolRef, Site, smallSite, vip, vipRef } from "../state/fixture.js";
 
 /** Conditions as text: "Serving" if it holds, otherwise with its reason, "Serving: no MembersDown". */

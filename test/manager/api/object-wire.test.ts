@@ -1,10 +1,11 @@
 import { describe, expect, it } from "vitest";
 import type { IpAddress, LogIndex, PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
-import { documentFromWire, objectsFromWire, wireApplyObject } from "../../../manager/api/objects/wire.js";
-import type { AnyStoredObject, VipSpec } from "../../../manager/state/objects.js";
+import { documentFromWire, objectsFromWire, wireApplyObject } from "../../../lib/documents/wire.js";
+import type { AnyStoredObject } from "../../../manager/state/objects.js";
+import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { memberSpec, poolSpec } from "../state/specs.js";

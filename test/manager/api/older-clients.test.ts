@@ -2,7 +2,7 @@
 import { beforeEach, expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
-import type { WireObject } from "../../../manager/api/objects/wire.js";
+import type { WireObject } from "../../../lib/documents/wire.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { vipObject } from "../../site/whole-site.js";
 import { type RegionsSite, startRegion } from "../regions/regions-site.js";

@@ -8,7 +8,7 @@ import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { parseIdentity } from "../../../lib/core/identity.js";
 import { methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
-import type { WireObject } from "../../../manager/api/objects/wire.js";
+import type { WireObject } from "../../../lib/documents/wire.js";
 import { ROWS } from "../../../manager/api/services.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import type { Method } from "../../../lib/runtime/env.js";

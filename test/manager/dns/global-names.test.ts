@@ -1,7 +1,7 @@
 /** Names of global endpoints, as the DNS server answers them. */
 import { expect, it } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { GlobalNames } from "../../../manager/regions/global-names.js";
 import { Site } from "../state/fixture.js";
 import { nameSourceContract } from "./name-source-contract.js";

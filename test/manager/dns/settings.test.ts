@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { canonicalName } from "../../../manager/dns/dns-name.js";
+import { canonicalName } from "../../../lib/documents/dns-name.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { SETTINGS } from "./questions.js";
 

@@ -1,7 +1,7 @@
 /** Section "In a file" of docs/messages.md: mistakes that are found without a server. */
 import { parse } from "yaml";
-import { formatProblem } from "../../../manager/api/objects/schema-messages.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { formatProblem } from "../../../lib/objects/problems.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { provokeAll } from "./document.js";
 
 const head = (kind: string): string => `{apiVersion: ananta/v1, kind: ${kind}, metadata: {name: web}, spec:`;

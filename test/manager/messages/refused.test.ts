@@ -1,17 +1,14 @@
 /** Section "Refused by the Managers" of docs/messages.md: checks against stored objects. */
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { HOST_LAYOUT, MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { DIPS_MAX, INTERNAL_VIPS_MAX, MEMBERS_MAX, POOLS_MAX, VIPS_MAX } from "../../../manager/state/apply/limits.js";
-import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
-import {
-  TENANT_DEFAULTS,
-  type InboundNatRule,
-  type ObjectRef,
-  type SecurityGroupSpec,
-  type TenantSpec,
-} from "../../../manager/state/objects.js";
-import { MIRROR_SESSION_LEVEL } from "../../../manager/state/mirrors/mirror-session.js";
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
+import type { Command } from "../../../manager/state/commands/commands.js";
+import { TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
+import type { InboundNatRule } from "../../../lib/objects/vip.js";
+import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
+import { MIRROR_SESSION } from "../../../lib/objects/mirror-session.js";
 import { expect, test } from "vitest";
 import { LARGE, type Site, ip, pool, poolRef, smallSite, vip, vipRef } from "../state/fixture.js";
 import { memberSpec, outboundSpec, ruleSpec } from "../state/specs.js";
@@ -53,7 +50,7 @@ const mirror = (name: string, dip: string, target: string): ApplyObject => {
   return checked.ok;
 };
 const raised = (site: Site, session: ApplyObject): Command => {
-  site.apply({ kind: "raise-level", level: MIRROR_SESSION_LEVEL });
+  site.apply({ kind: "raise-level", level: MIRROR_SESSION.level });
   return applying(session);
 };
 /** Stores the session "watch", from 10.0.0.1 to 10.0.0.2, and returns the command that stores another one. */

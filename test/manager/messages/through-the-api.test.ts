@@ -1,7 +1,7 @@
 /** Section "Through the API" of docs/messages.md: requests that the API refuses, from any client. */
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { Watches } from "../../../manager/api/watch.js";
-import { wireApplyObject } from "../../../manager/api/objects/wire.js";
+import { wireApplyObject } from "../../../lib/documents/wire.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { SETTINGS } from "../dns/questions.js";

@@ -1,7 +1,7 @@
 /** Checks of regional endpoints: which addresses they may reach, and how they judge answers. */
 import { expect, test } from "vitest";
 import { checkEndpoint } from "../../../manager/regions/endpoint-check.js";
-import type { EndpointCheck } from "../../../manager/state/regions/global-endpoint.js";
+import type { EndpointCheck } from "../../../lib/objects/global-endpoint.js";
 import { answering, type FakeService } from "../../kit/fake-services.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 

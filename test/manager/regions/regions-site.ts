@@ -1,8 +1,8 @@
 /** Managers of one region on virtual time, with services in two regions that they check. */
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
-import { wireApplyObject, type WireObject } from "../../../manager/api/objects/wire.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { wireApplyObject, type WireObject } from "../../../lib/documents/wire.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import type { ManagerOptions } from "../../../manager/config.js";
 import type { NameAnswer } from "../../../manager/dns/name-source.js";
 import { GlobalNames } from "../../../manager/regions/global-names.js";

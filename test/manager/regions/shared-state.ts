@@ -4,7 +4,7 @@
  */
 import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import { createRandom, type Random } from "../../../lib/core/random.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
 import { GlobalNames } from "../../../manager/regions/global-names.js";
 import { RegionChecks } from "../../../manager/regions/region-checks.js";
 import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";

@@ -4,7 +4,7 @@ import type { IpAddress, LogIndex, MuxId, VipId } from "../../../lib/core/brands
 import { OverloadManagement } from "../../../manager/stages/overload-management.js";
 import type { WithdrawVipCommand } from "../../../manager/state/commands/commands.js";
 import type { Mux } from "../../../manager/state/hosts-and-muxes.js";
-import type { VipObject } from "../../../manager/state/vip-map.js";
+import type { VipObject } from "../../../manager/state/objects.js";
 import type { Clock, Log } from "../../../lib/runtime/env.js";
 import { vipSpec } from "../state/specs.js";
 

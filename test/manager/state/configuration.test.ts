@@ -4,9 +4,11 @@
 import { describe, expect, test } from "vitest";
 import type { PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import { MEMBER_DOWN, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
-import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
-import type { InboundNatRule, SecurityGroupSpec, TenantSpec } from "../../../manager/state/objects.js";
-import { TENANT_DEFAULTS } from "../../../manager/state/objects.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { Command } from "../../../manager/state/commands/commands.js";
+import type { InboundNatRule } from "../../../lib/objects/vip.js";
+import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
+import { TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
 import { Site, pool, smallSite, vip } from "./fixture.js";
 import { outboundSpec, probeSpec } from "./specs.js";
 

@@ -13,7 +13,7 @@ import {
 } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { createStateMachine } from "../../../manager/state/index.js";
-import type { BackendPoolSpec } from "../../../manager/state/objects.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { Site, member, pool, poolRef, vip, vipRef } from "./fixture.js";
 import { probeSpec } from "./specs.js";
 

@@ -7,10 +7,10 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, Port } from "../../../lib/core/brands.js";
 import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import {
-  type ApplyObject,
-  commandFormatOf,
   type Command,
+  commandFormatOf,
   type HeldRange,
   type MuxCapacity,
   type Origin,
@@ -23,7 +23,8 @@ import {
   encodeBatch,
 } from "../../../manager/state/index.js";
 import { assertInvariants } from "./invariants.js";
-import type { BackendPoolSpec, ObjectRef, PoolMember, VipRule, VipSpec } from "../../../manager/state/objects.js";
+import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { VipRule, VipSpec } from "../../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult, CommandValue } from "../../../manager/state/commands/results.js";
 import { memberSpec, outboundSpec, poolSpec, ruleSpec, vipSpec } from "./specs.js";
 

@@ -6,9 +6,9 @@ import { InvariantError, assert } from "../../../lib/core/assert.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { muxItemKey } from "../../../lib/dataplane/mux-items.js";
-import { isEqual } from "../../../manager/state/equal.js";
+import { isEqual } from "../../../lib/core/equal.js";
 import { assignNatPorts } from "../../../manager/state/nat-ports.js";
-import { objectKey } from "../../../manager/state/objects.js";
+import { objectKey } from "../../../lib/objects/kinds.js";
 import { byNumber } from "../../../manager/state/order.js";
 import { forgottenAtMs } from "../../../manager/state/overload-backoff.js";
 import {
@@ -32,14 +32,8 @@ import { TenantRanges } from "../../../manager/state/snat/tenant-ranges.js";
 import { DRAIN_SHOWN_MS } from "../../../manager/state/drain-table.js";
 import { TABLES_MAX } from "../../../manager/state/table-history.js";
 import { servingSets } from "../../../manager/state/views/table-items.js";
-import {
-  membersToHold,
-  type VipObject,
-  isPending,
-  poolNames,
-  ruleRows,
-  versionsOf,
-} from "../../../manager/state/vip-map.js";
+import { isPending, membersToHold, poolNames, ruleRows, versionsOf } from "../../../manager/state/vip-map.js";
+import type { VipObject } from "../../../manager/state/objects.js";
 
 /** Like `assert`, but creates the message only on failure, because most checks run once per port range. */
 function holds(condition: boolean, message: () => string): void {

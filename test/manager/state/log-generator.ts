@@ -4,16 +4,18 @@
  */
 import type { DipId, HostId, LogIndex, MuxId, PoolId, Port } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
-import type {
-  ApplyObject,
-  Command,
-  CommandBatch,
-  HeldRange,
-  RangeBlock,
-  SubmittedCommand,
+import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
+import {
+  beginEpoch,
+  type Command,
+  type CommandBatch,
+  commandFormatOf,
+  type HeldRange,
+  type RangeBlock,
+  type SubmittedCommand,
 } from "../../../manager/state/commands/commands.js";
-import { beginEpoch, commandFormatOf } from "../../../manager/state/commands/commands.js";
-import type { ObjectRef, PoolMember, VipRule } from "../../../manager/state/objects.js";
+import type { PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { VipRule } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";
 import { HASH_KEY, ip, poolRef, vipRef, WALL_MS } from "./fixture.js";
 import { memberSpec, outboundSpec, poolSpec, probeSpec, ruleSpec, vipSpec } from "./specs.js";

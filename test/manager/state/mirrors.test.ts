@@ -2,8 +2,9 @@
 import { beforeEach, expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { validateDocument } from "../../../manager/api/objects/schema.js";
-import { type ApplyObject, commandFormatOf } from "../../../manager/state/commands/commands.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { commandFormatOf } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { Site } from "./fixture.js";
 

@@ -4,9 +4,9 @@
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import type { Random } from "../../../lib/core/random.js";
-import type { ApplyObject, Command } from "../../../manager/state/commands/commands.js";
-import type { ObjectRef, ObjectSpec } from "../../../manager/state/objects.js";
-import type { GlobalEndpointSpec } from "../../../manager/state/regions/global-endpoint.js";
+import type { ApplyObject, ObjectRef, ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { Command } from "../../../manager/state/commands/commands.js";
+import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";
 
 const SESSIONS = ["s1", "s2", "s3"];

@@ -5,12 +5,9 @@
  */
 import { expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { describeField, type Field } from "../../../manager/api/objects/schema-fields.js";
-import { KINDS, SCHEMAS, validateDocument } from "../../../manager/api/objects/schema.js";
-import type { ApplyObject } from "../../../manager/state/commands/commands.js";
-import type { SimpleField } from "../../../manager/state/fields.js";
-import type { ObjectKind } from "../../../manager/state/objects.js";
-import { VIP_FIELDS } from "../../../manager/state/vip-fields.js";
+import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
+import { type ApplyObject, KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
+import { SCHEMAS, validateDocument } from "../../../lib/documents/schema.js";
 import { Site } from "./fixture.js";
 
 type Fields = Record<string, unknown>;
@@ -156,13 +153,9 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "Vip.outbound.queueSeconds": 1,
 };
 
-const vipFields: Readonly<Record<string, SimpleField>> = VIP_FIELDS;
-/** Texts are only for users: `ananta describe` shows them. */
-const texts = Object.keys(vipFields).filter((name) => vipFields[name]?.kind === "text");
-
 /** Fields without an effect on a view, and the tests of their effect. */
 const ELSEWHERE: ReadonlySet<string> = new Set([
-  ...texts.map((name) => `Vip.${name}`), // test/cli/views.test.ts
+  "Vip.description", // test/cli/views.test.ts
   "Tenant.maxVips", // admission: messages/refused.test.ts
   "Tenant.maxRulesPerVip", // likewise
   "BackendPool.maxMembers", // size of the table, fixed at creation; admission of minPorts

@@ -6,7 +6,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import type { HostId, LogIndex, PoolId, Port } from "../../../lib/core/brands.js";
 import type * as HostItems from "../../../lib/dataplane/host-items.js";
-import type * as Equal from "../../../manager/state/equal.js";
+import type * as Equal from "../../../lib/core/equal.js";
 import { COMMAND_FORMAT_VERSION, type Command } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { assertInvariants } from "./invariants.js";
@@ -23,7 +23,7 @@ vi.mock("../../../lib/dataplane/host-items.js", async (original) => {
   };
   return { ...actual, hostItemKey };
 });
-vi.mock("../../../manager/state/equal.js", async (original) => {
+vi.mock("../../../lib/core/equal.js", async (original) => {
   const actual = await original<typeof Equal>();
   const isEqual: typeof actual.isEqual = (a, b) => {
     work.comparisons += 1;

@@ -10,7 +10,7 @@ import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js
 import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import type { CommandBatch } from "../../../manager/state/commands/commands.js";
 import { createStateMachine, decodeBatch, encodeBatch } from "../../../manager/state/index.js";
-import { OBJECT_KINDS } from "../../../manager/state/objects.js";
+import { OBJECT_KINDS } from "../../../lib/objects/kinds.js";
 import { assertInvariants } from "./invariants.js";
 import type { AppliedBatch } from "../../../manager/state/commands/results.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";

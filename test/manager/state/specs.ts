@@ -1,12 +1,6 @@
 /** Specs with the defaults of the schema, so that a test contains only the relevant fields. */
-import type {
-  BackendPoolSpec,
-  HealthProbe,
-  PoolMember,
-  VipOutbound,
-  VipRule,
-  VipSpec,
-} from "../../../manager/state/objects.js";
+import type { BackendPoolSpec, HealthProbe, PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { VipOutbound, VipRule, VipSpec } from "../../../lib/objects/vip.js";
 
 type Given<Spec, Required extends keyof Spec> = Pick<Spec, Required> & Partial<Spec>;
 

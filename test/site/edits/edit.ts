@@ -2,8 +2,8 @@
  * One row of the table of edits: a field of an object, what an operator changes it to, and what that means for
  * connections. Objects are written as in YAML files. Machines serve ports 8080 and 8081.
  */
-import { validateDocument } from "../../../manager/api/objects/schema.js";
-import { wireApplyObject } from "../../../manager/api/objects/wire.js";
+import { validateDocument } from "../../../lib/documents/schema.js";
+import { wireApplyObject } from "../../../lib/documents/wire.js";
 import type { ApiObject } from "../../../cli/start/control/manager-api.js";
 
 export type Spec = Readonly<Record<string, unknown>>;

@@ -2,7 +2,7 @@
  * Draining members with start and end, by the documentation of `drainTimeoutSeconds`. The model checks each member by
  * itself.
  */
-import type { BackendPoolSpec } from "../../../../manager/state/objects.js";
+import type { BackendPoolSpec } from "../../../../lib/objects/backend-pool.js";
 
 const SHOWN_MS = 600_000;
 

@@ -5,16 +5,13 @@
 import { isDeepStrictEqual } from "node:util";
 import { parsePrefix, prefixContains } from "../../../../lib/core/prefix.js";
 import type { IpAddress } from "../../../../lib/core/brands.js";
-import type { ApplyObject } from "../../../../manager/state/commands/commands.js";
-import type {
-  BackendPoolSpec,
-  ObjectRef,
-  SecurityGroupSpec,
-  TenantSpec,
-  VipSpec,
-} from "../../../../manager/state/objects.js";
-import type { MirrorSessionSpec } from "../../../../manager/state/mirrors/mirror-session.js";
-import type { GlobalEndpointSpec } from "../../../../manager/state/regions/global-endpoint.js";
+import type { ApplyObject, ObjectRef } from "../../../../lib/objects/kinds.js";
+import type { BackendPoolSpec } from "../../../../lib/objects/backend-pool.js";
+import type { SecurityGroupSpec } from "../../../../lib/objects/security-group.js";
+import type { TenantSpec } from "../../../../lib/objects/tenant.js";
+import type { VipSpec } from "../../../../lib/objects/vip.js";
+import type { MirrorSessionSpec } from "../../../../lib/objects/mirror-session.js";
+import type { GlobalEndpointSpec } from "../../../../lib/objects/global-endpoint.js";
 
 export type AnySpec =
   | TenantSpec

@@ -3,8 +3,9 @@
  * where each tenant has at least its current entries and at most what it could ever own.
  */
 import { isDeepStrictEqual } from "node:util";
-import type { ApplyObject } from "../../../../manager/state/commands/commands.js";
-import type { BackendPoolSpec, ObjectRef, VipSpec } from "../../../../manager/state/objects.js";
+import type { ApplyObject, ObjectRef } from "../../../../lib/objects/kinds.js";
+import type { BackendPoolSpec } from "../../../../lib/objects/backend-pool.js";
+import type { VipSpec } from "../../../../lib/objects/vip.js";
 import type { NaiveDip } from "./naive-machines.js";
 import { type NaiveObjects, type NaiveVip, keyOf } from "./naive-objects.js";
 import type { NaivePorts } from "./naive-ports.js";

@@ -2,7 +2,7 @@
  * Members that are down by their probes, or were down by their spec when they left. They are removed when they no
  * longer matter.
  */
-import type { BackendPoolSpec, PoolMember } from "../../../../manager/state/objects.js";
+import type { BackendPoolSpec, PoolMember } from "../../../../lib/objects/backend-pool.js";
 import type { NaiveDrains } from "./naive-drains.js";
 import type { NaiveDip } from "./naive-machines.js";
 

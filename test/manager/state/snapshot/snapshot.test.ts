@@ -4,7 +4,7 @@ import type { LogIndex } from "../../../../lib/core/brands.js";
 import { createStateMachine } from "../../../../manager/state/index.js";
 import { CHUNK_BYTES_MAX } from "../../../../manager/state/snapshot/text-chunks.js";
 import { COMMAND_FORMAT_VERSION, type CommandBatch } from "../../../../manager/state/commands/commands.js";
-import { TENANT_DEFAULTS } from "../../../../manager/state/objects.js";
+import { TENANT_DEFAULTS } from "../../../../lib/objects/tenant.js";
 import { blockText, pool, smallSite } from "../fixture.js";
 
 function busySite(): ReturnType<typeof smallSite> {

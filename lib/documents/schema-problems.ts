@@ -1,9 +1,9 @@
 /** Converts the findings of a schema about a parsed document to problems, with their place in the document. */
 import type { z } from "zod";
-import { nearest } from "../../../lib/core/nearest.js";
+import { nearest } from "../core/nearest.js";
 import { fieldNames } from "./schema-fields.js";
-import { formatPath, unknownField, type Problem } from "./schema-messages.js";
-import { isMapping } from "./schema-values.js";
+import { formatPath, type Problem, unknownField } from "../objects/problems.js";
+import { isMapping } from "../objects/unchecked.js";
 
 /**
  * Removes null fields: "labels:" without a value is null in YAML and means that the field is left out. List items stay,

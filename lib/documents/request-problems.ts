@@ -1,8 +1,8 @@
 /** Problems that a replica finds in the objects of a request before it submits them, each with its place. */
-import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
-import { levelMessage } from "../../../lib/core/feature-level.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
-import { readSpec } from "../../state/spec-readers.js";
+import { AnantaError, type ErrorCode } from "../core/errors.js";
+import { levelMessage } from "../core/feature-level.js";
+import type { ApplyObject } from "../objects/kinds.js";
+import { laterPart } from "../objects/levels.js";
 
 export interface RequestProblem {
   /** Index of the object in the request, from 0. */
@@ -29,14 +29,9 @@ export function problemsError(code: ErrorCode, problems: readonly RequestProblem
 /** Fields that the cluster's feature level does not include; the first one of each object. */
 export function levelProblems(objects: readonly ApplyObject[], featureLevel: number): readonly RequestProblem[] {
   return objects.flatMap(({ object }, at) => {
-    try {
-      readSpec(object.kind, object.spec, featureLevel);
-      return [];
-    } catch (caught) {
-      const { code, facts } = AnantaError.from(caught);
-      const { path, featureLevel: needed } = facts;
-      if (typeof path !== "string" || typeof needed !== "number") throw caught;
-      return [{ object: at, path, message: levelMessage(needed, featureLevel), code }];
-    }
+    const later = laterPart(object, featureLevel);
+    if (later === null) return [];
+    const message = levelMessage(later.level, featureLevel);
+    return [{ object: at, path: later.path, message, code: "FAILED_PRECONDITION" as const }];
   });
 }

@@ -4,8 +4,8 @@
  * canonical addresses) are checked only by `apply` and `plan`.
  */
 import { z } from "zod";
-import type { ObjectKind } from "../../state/objects.js";
-import { API_VERSION, KINDS, SCHEMAS } from "./schema.js";
+import { API_VERSION, KINDS, type ObjectKind } from "../objects/kinds.js";
+import { SCHEMAS } from "./schema.js";
 
 type JsonSchema = Readonly<Record<string, unknown>>;
 

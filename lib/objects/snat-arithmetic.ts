@@ -2,10 +2,16 @@
  * Checks whether a VIP has enough ports for the `minPorts` of all members of its pools. A quarter of the ports is left
  * for DIPs that need more than their minimum, and for quarantined ranges.
  */
-import type { BackendPoolSpec, VipSpec } from "../objects.js";
-import { portsIn } from "./port-text.js";
-import { FIRST_RANGE, PORTS_PER_RANGE, RANGES_PER_SPACE, type SnatProtocol, rangeOfPort } from "./port-ranges.js";
-import { protocolNumber, protocolsOf } from "../vip-map.js";
+import {
+  FIRST_RANGE,
+  PORTS_PER_RANGE,
+  portsIn,
+  RANGES_PER_SPACE,
+  rangeOfPort,
+  type SnatProtocol,
+} from "../core/ports.js";
+import type { BackendPoolSpec } from "./backend-pool.js";
+import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 
 /** Maximum fraction of the ports that may be guaranteed. */
 const PROMISED_SHARE_MAX = 0.75;

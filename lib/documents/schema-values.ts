@@ -3,18 +3,11 @@
  * right.
  */
 import { z } from "zod";
-import {
-  formatIpv6,
-  mappedIpv4,
-  parseIpAddress,
-  parseIpv4,
-  parseIpv6,
-  unusableAddress,
-} from "../../../lib/core/address.js";
-import { formatPrefix, parsePrefix } from "../../../lib/core/prefix.js";
-import { nearest } from "../../../lib/core/nearest.js";
-import { parsePorts } from "../../state/snat/port-text.js";
-import { show } from "./schema-messages.js";
+import { formatIpv6, mappedIpv4, parseIpAddress, parseIpv4, parseIpv6, unusableAddress } from "../core/address.js";
+import { formatPrefix, isPrefix, parsePrefix } from "../core/prefix.js";
+import { nearest } from "../core/nearest.js";
+import { parsePorts } from "../core/ports.js";
+import { alternatives, show } from "../objects/problems.js";
 
 const LABELS_MAX = 64;
 
@@ -93,11 +86,6 @@ export function prefix(example: string) {
   return z.string(option).refine(isPrefix, option);
 }
 
-export function isPrefix(text: string): boolean {
-  const parsed = parsePrefix(text);
-  return parsed !== null && formatPrefix(parsed) === text;
-}
-
 /** Ports "8080" or "9000-9010". A number is also accepted, because YAML reads 8080 as one. */
 export function ports() {
   const right = 'use 1 to 65535, or a range as in "50000-50099"';
@@ -111,7 +99,7 @@ export function ports() {
 
 /** One of several fixed words. */
 export function choice<const Words extends readonly [string, ...string[]]>(words: Words, what: string) {
-  const right = `use ${words.length === 1 ? words[0] : `${words.slice(0, -1).join(", ")} or ${words.at(-1) ?? ""}`}`;
+  const right = `use ${alternatives(words)}`;
   const say: Say = (input) => {
     const meant = typeof input === "string" ? nearest(input, words) : null;
     return `${show(input)} is not ${what}; ${meant === null ? right : `did you mean ${meant}?`}`;
@@ -173,32 +161,3 @@ export const atMost = (max: number, what: string) => ({
   error: ({ input }: { readonly input?: unknown }) =>
     `${Array.isArray(input) ? input.length : 0} ${what}; use at most ${max}`,
 });
-
-export const isMapping = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
-export const isNamed = (value: unknown): value is string | number =>
-  (typeof value === "string" && value !== "") || typeof value === "number";
-
-/**
- * Calls `found` for each item whose identity occurred before. `identify` returns null for an item without an identity.
- */
-export function findTwins(
-  items: unknown,
-  identify: (item: unknown) => string | number | null,
-  found: (twin: { readonly at: number; readonly first: number; readonly identity: string | number }) => void,
-): void {
-  if (!Array.isArray(items)) return;
-  const seen = new Map<string | number, number>();
-  items.forEach((item: unknown, at) => {
-    const identity = identify(item);
-    if (identity === null) return;
-    const first = seen.get(identity);
-    if (first === undefined) seen.set(identity, at);
-    else found({ at, first, identity });
-  });
-}
-
-export const fieldOf = (item: unknown, field: string): string | number | null => {
-  const value = isMapping(item) ? item[field] : undefined;
-  return isNamed(value) ? value : null;
-};

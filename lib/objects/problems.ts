@@ -3,7 +3,7 @@
  * callers with a file can add line and column.
  */
 
-import { nearest } from "../../../lib/core/nearest.js";
+import { nearest } from "../core/nearest.js";
 
 export interface Problem {
   /** Path within the document: "spec.rules[0].port"; "" is the document itself. */
@@ -18,6 +18,9 @@ export interface Problem {
 export const formatProblem = ({ path, message }: Problem): string => (path === "" ? message : `${path}: ${message}`);
 
 export type PathKey = string | number;
+
+/** Reports a problem at a path below the value that is being checked. */
+export type Complain = (path: readonly PathKey[], message: string) => void;
 
 /**
  * Converts ["spec", "rules", 0, "port"] to "spec.rules[0].port". Keys with other characters are quoted:
@@ -63,3 +66,7 @@ export function unknownField(name: string, known: readonly string[]): string {
   const hint = meant === null ? `the fields are ${known.join(", ")}` : `did you mean "${meant}"?`;
   return `"${name}" is not a field here; ${hint}`;
 }
+
+/** Text such as "tcp, http or udp". */
+export const alternatives = (words: readonly (string | number)[], conjunction = "or"): string =>
+  words.length === 1 ? words.join() : `${words.slice(0, -1).join(", ")} ${conjunction} ${words.at(-1) ?? ""}`;

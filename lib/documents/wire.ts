@@ -6,20 +6,28 @@
  * A message is first converted into a document and validated as one, so that gRPC clients get the same error messages
  * as users of YAML. In a message, 0 and "" mean "left out". In a document such fields are absent.
  */
-import { AnantaError } from "../../../lib/core/errors.js";
-import { type ananta } from "../../../proto/gen/wire.js";
-import type { ApplyObject } from "../../state/commands/commands.js";
-import type { ObjectKind, ObjectSpec, VipRule } from "../../state/objects.js";
-import type { EndpointCheck } from "../../state/regions/global-endpoint.js";
-import { formatProblem, type Problem } from "./schema-messages.js";
-import { API_VERSION, validateDocument } from "./schema.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { AnantaError } from "../core/errors.js";
+import type { Field } from "../objects/fields.js";
+import {
+  API_VERSION,
+  type ApplyObject,
+  definitionOf,
+  KINDS,
+  type ObjectKind,
+  type ObjectSpec,
+} from "../objects/kinds.js";
+import { formatProblem, type Problem } from "../objects/problems.js";
+import { RULE_PROTOCOLS } from "../objects/vip.js";
+import { validateDocument } from "./schema.js";
 
 export type WireObject = ananta.v1.Object.$Properties;
-export type WireSpec = Pick<
-  WireObject,
-  "vip" | "backendPool" | "tenant" | "securityGroup" | "globalEndpoint" | "mirrorSession"
->;
+export type WireSpec = Pick<WireObject, Uncapitalize<ObjectKind>>;
 type Fields = Record<string, unknown>;
+
+/** Field of the message that has the spec of this kind: "backendPool". */
+export const specField = (kind: ObjectKind): Uncapitalize<ObjectKind> =>
+  (kind.charAt(0).toLowerCase() + kind.slice(1)) as Uncapitalize<ObjectKind>;
 
 /** Maximum number of problems in an answer, which is sent in trailers of limited size. */
 const PROBLEMS_LISTED_MAX = 20;
@@ -34,14 +42,13 @@ const TOO_MANY_ITEMS = {
   problems: [{ path: "spec", message: `more than ${ITEMS_MAX} items in lists; divide the object` }],
 };
 
-const RULE_PROTOCOLS: Readonly<Record<VipRule["protocol"], number>> = { tcp: 6, udp: 17, tcp_udp: 256, all: 257 };
+/** Word for the value of an enum. An unknown number stays a number, so that the schema reports it. */
+const wordOf = (numbers: Readonly<Record<string, number>>, value: number): string | number =>
+  Object.keys(numbers).find((word) => numbers[word] === value) ?? value;
 
-/** Name of a protocol: "tcp" for 6. An unknown number stays a number, so that the schema reports it; 0 is absent. */
-export function protocolName(protocol: number | null | undefined): string | number | undefined {
-  const known = Object.entries(RULE_PROTOCOLS).find(([, number]) => number === protocol);
-  if (known !== undefined) return known[0];
-  return protocol === 0 || protocol === null ? undefined : protocol;
-}
+/** Name of a protocol: "tcp" for 6. An unknown number stays a number; 0 is absent. */
+export const protocolName = (protocol: number | null | undefined): string | number | undefined =>
+  protocol ? wordOf(RULE_PROTOCOLS, protocol) : undefined;
 
 // ---- requests: message -> document -> object in the log ----
 
@@ -74,22 +81,14 @@ function hasTooManyItems(object: WireObject): boolean {
   return count > ITEMS_MAX || exceeds({ ...object, status: null });
 }
 
-export function wireKind(object: WireSpec): ObjectKind | undefined {
-  if (object.vip) return "Vip";
-  if (object.backendPool) return "BackendPool";
-  if (object.tenant) return "Tenant";
-  if (object.globalEndpoint) return "GlobalEndpoint";
-  if (object.mirrorSession) return "MirrorSession";
-  return object.securityGroup ? "SecurityGroup" : undefined;
-}
+export const wireKind = (object: WireSpec): ObjectKind | undefined => KINDS.find((kind) => object[specField(kind)]);
 
 /**
  * Converts a message into a document, which `get -o yaml` prints and which can be applied again. It is not validated.
  */
 export function documentFromWire(object: WireObject): Fields {
-  const { metadata, vip, backendPool, tenant, securityGroup, globalEndpoint, mirrorSession, status } = object;
+  const { metadata, status } = object;
   const kind = wireKind(object);
-  const spec = vip ?? backendPool ?? tenant ?? securityGroup ?? globalEndpoint ?? mirrorSession;
   return withoutAbsent({
     apiVersion: API_VERSION,
     kind,
@@ -99,34 +98,30 @@ export function documentFromWire(object: WireObject): Fields {
       labels: Object.keys(metadata?.labels ?? {}).length > 0 ? metadata?.labels : undefined,
       generation: count(metadata?.generation),
     }),
-    spec: spec === null || spec === undefined ? undefined : specDocument(spec),
+    spec: kind === undefined ? undefined : documentValue(definitionOf(kind).spec, object[specField(kind)]),
     status: status === null || status === undefined ? undefined : statusDocument(status, kind),
   });
 }
 
-/** Fields for which 0 is a value: `optional` in the proto file. */
-const ZERO_IS_A_VALUE: ReadonlySet<string> = new Set(["weight", "queueSeconds", "toleratedFailures"]);
-/** Lists that are shown even if they are empty, because readers look for them. */
-const SHOWN_WHEN_EMPTY: ReadonlySet<string> = new Set(["rules", "members", "pools"]);
-
-function specDocument(spec: object, isTenant = "addressSpaces" in spec || "maxRulesPerVip" in spec): Fields {
-  const document = plainFields(spec as Fields, isTenant);
-  if (!isTenant && "address" in spec && document["rules"] === undefined) document["rules"] = [];
+/** A field that the definition lacks stays as it is, so that the schema reports it. */
+function documentValue(field: Field | undefined, value: unknown): unknown {
+  if (field?.type === "choice" && field.numbers !== undefined && typeof value === "number")
+    return wordOf(field.numbers, value);
+  if (field?.type === "list" && Array.isArray(value)) return value.map((item) => documentValue(field.item, item));
+  if (field?.type !== "record" || !isFields(value)) return value;
+  const document: Fields = {};
+  for (const [name, inner] of Object.entries(value)) {
+    if (!name.startsWith("$") && !isLeftOut(field.fields[name], inner))
+      document[name] = documentValue(field.fields[name], inner);
+  }
   return document;
 }
 
-function plainFields(fields: Fields, isTenant = false): Fields {
-  const out: Fields = {};
-  for (const [name, value] of Object.entries(fields)) {
-    if (value === null || value === undefined || value === "" || name.startsWith("$")) continue;
-    if (value === 0 && (isTenant || !ZERO_IS_A_VALUE.has(name))) continue;
-    if (Array.isArray(value)) {
-      if (value.length === 0 && !SHOWN_WHEN_EMPTY.has(name)) continue;
-      out[name] = value.map((item: unknown) => (isFields(item) ? plainFields(item) : item));
-    } else if (name === "protocol" && typeof value === "number") out[name] = protocolName(value);
-    else out[name] = isFields(value) ? plainFields(value) : value;
-  }
-  return out;
+/** A field that admits 0 and has another default is `optional` in the proto file: there 0 means 0. */
+function isLeftOut(field: Field | undefined, value: unknown): boolean {
+  if (Array.isArray(value)) return value.length === 0 && !(field?.type === "list" && field.isAlwaysShown);
+  if (value === 0) return !(field?.type === "integer" && field.min === 0 && field.default !== 0);
+  return value === null || value === undefined || value === "";
 }
 
 const isFields = (value: unknown): value is Fields => typeof value === "object" && value !== null;
@@ -189,56 +184,32 @@ export function wireApplyObject({ ref, labels, object, expectedGeneration }: App
   };
 }
 
-export function wireSpec(object: ObjectSpec): WireSpec {
-  switch (object.kind) {
-    case "Vip": {
-      const { rules, inboundNat, outbound, securityGroups, ...spec } = object.spec;
-      return {
-        vip: {
-          ...spec,
-          securityGroups: [...securityGroups],
-          rules: rules.map((rule) => ({ ...rule, protocol: RULE_PROTOCOLS[rule.protocol] })),
-          inboundNat: inboundNat.map((nat) => ({ ...nat })),
-          ...(outbound === null ? {} : { outbound: { ...outbound, pools: [...outbound.pools] } }),
-        },
-      };
-    }
-    case "BackendPool": {
-      const { members, probe, securityGroups, ...spec } = object.spec;
-      return {
-        backendPool: {
-          ...spec,
-          securityGroups: [...securityGroups],
-          members: members.map((member) => ({ ...member })),
-          ...(probe === null ? {} : { probe: { ...probe, expectedStatus: [...probe.expectedStatus] } }),
-        },
-      };
-    }
-    case "Tenant":
-      return {
-        tenant: {
-          ...object.spec,
-          addressSpaces: [...object.spec.addressSpaces],
-          regionNetworks: [...(object.spec.regionNetworks ?? [])],
-        },
-      };
-    case "SecurityGroup":
-      return {
-        securityGroup: { rules: object.spec.rules.map((rule) => ({ ...rule, ports: [...rule.ports] })) },
-      };
-    case "GlobalEndpoint": {
-      const { checks, endpoints, ...spec } = object.spec;
-      return {
-        globalEndpoint: {
-          ...spec,
-          checks: checks.map(wireCheck),
-          endpoints: endpoints.map((endpoint) => ({ ...endpoint, checks: endpoint.checks.map(wireCheck) })),
-        },
-      };
-    }
-    case "MirrorSession":
-      return { mirrorSession: { ...object.spec } };
-  }
+export const wireSpec = ({ kind, spec }: ObjectSpec): WireSpec => ({
+  [specField(kind)]: messageValue(definitionOf(kind).spec, spec),
+});
+
+function messageValue(field: Field, value: unknown): unknown {
+  if (field.type === "choice" && typeof value === "string") return field.numbers?.[value] ?? value;
+  if (field.type === "list" && Array.isArray(value)) return value.map((item) => messageValue(field.item, item));
+  if (field.type !== "record" || !isFields(value)) return value;
+  const message: Fields = {};
+  for (const [name, inner] of Object.entries(field.fields))
+    if (value[name] !== undefined && value[name] !== null) message[name] = messageValue(inner, value[name]);
+  return message;
 }
 
-const wireCheck = (check: EndpointCheck) => ({ ...check, expectedStatus: [...check.expectedStatus] });
+/**
+ * Returns the spec of a message for the columns of its kind, without validating it. Absent fields are 0, "" or empty,
+ * as all are in the event about a deleted object.
+ */
+export const shownSpec = (kind: ObjectKind, object: WireSpec): unknown =>
+  shownValue(definitionOf(kind).spec, object[specField(kind)] ?? {});
+
+function shownValue(field: Field, value: unknown): unknown {
+  if (field.type === "list") return Array.isArray(value) ? value.map((item) => shownValue(field.item, item)) : [];
+  if (field.type !== "record") return documentValue(field, value) ?? ("min" in field ? 0 : "");
+  if (!isFields(value)) return null;
+  return Object.fromEntries(
+    Object.entries(field.fields).map(([name, inner]) => [name, shownValue(inner, value[name])]),
+  );
+}

@@ -1,8 +1,11 @@
-/** Checks what MirrorSessions need of machines, and of each other. */
+/** MirrorSession in the state: what sessions need of machines, and of each other. */
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { type ObjectRef, objectKey } from "../objects.js";
-import type { MirrorSessionSpec } from "../mirrors/mirror-session.js";
-import { type CheckedObject, displayName, type ObjectRequest } from "./object-request.js";
+import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
+import type { MirrorSessionSpec } from "../../../lib/objects/mirror-session.js";
+import { type CheckedObject, displayName, type ObjectRequest } from "../apply/object-request.js";
+import type { Stored } from "../objects.js";
+import type { State } from "../state.js";
+import type { Behaviour } from "./behaviour.js";
 
 /** Maximum number of sessions of a site. Each needs some 8 MB on its host, and up to 64 MB for a short time. */
 const SESSIONS_MAX = 64;
@@ -12,14 +15,34 @@ interface Session {
   readonly spec: MirrorSessionSpec;
 }
 
+export const mirrorSession: Behaviour<Stored<"MirrorSession">> = {
+  activation: "immediate",
+  snapshotTag: "mirror-session",
+  shared: [],
+  checkTogether: checkMirrorSessions,
+  store(state, session, before) {
+    if (before !== null) sessionChanged(state, before);
+    sessionChanged(state, session);
+    state.objects.put(session);
+  },
+};
+
+/** Updates the views of the hosts at both ends. */
+function sessionChanged(state: State, { ref, spec }: Session): void {
+  for (const address of [spec.dip, spec.target]) {
+    const dip = state.dips.find(ref.tenant, address);
+    if (dip !== null) state.projection.memberChanged(dip.dipId);
+  }
+}
+
 /**
  * Copies stay inside the tenant, because both machines must run on a host of this tenant. A machine has at most one
  * session, and a target has none of its own: copies are never copied again.
  */
-export function checkMirrorSessions(request: ObjectRequest): void {
+function checkMirrorSessions(request: ObjectRequest): void {
   const { objects } = request.state;
   const sessions: Session[] = [];
-  for (const { ref, spec, deleting } of objects.allMirrorSessions())
+  for (const { ref, spec, deleting } of objects.sorted("MirrorSession"))
     if (!deleting && !request.requested.has(objectKey(ref))) sessions.push({ ref, spec });
   for (const object of request.unchangedFirst()) {
     const { ref, object: wanted } = object.request;

@@ -3,7 +3,7 @@
  * explain`.
  */
 import type { z } from "zod";
-import { parsePath, type PathKey } from "./schema-messages.js";
+import { parsePath, type PathKey } from "../objects/problems.js";
 
 export interface Field {
   readonly name: string;

@@ -1,0 +1,158 @@
+/** BackendPool: the machines that share the load of a rule, and their health probe. */
+import type { Definition, ShownStatus } from "./definition.js";
+import { address, choice, integer, list, nullable, port, record, seconds, text, type ValueOf } from "./fields.js";
+import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
+import type { Complain } from "./problems.js";
+import { groupNames } from "./security-group.js";
+import { fieldOf, findTwins, isMapping } from "./unchecked.js";
+
+const MAX_MEMBERS_MAX = 655;
+const MAX_MEMBERS_DEFAULT = 100;
+
+const member = record("a member with a dip", {
+  dip: address("10.1.0.4", { description: "Address of a machine behind the VIPs (its DIP), unique in the pool." }),
+  port: port({ absent: 0, description: "Port on this DIP, 1 to 65535. Left out: the rule's backend port." }),
+  weight: integer("a weight", 0, 1_000, {
+    default: 100,
+    description: "Share of new flows, 0 to 1000; 0: none, and the member drains.",
+  }),
+  role: choice("a role", ["primary", "backup"], {
+    default: "primary",
+    description: "A backup serves only when too few primaries are up, see failoverPercent.",
+  }),
+  adminState: choice("a state", ["none", "up", "down"], {
+    default: "none",
+    description: "up or down overrides the probe; none: the probe decides.",
+  }),
+});
+
+const payload = (description: string) =>
+  text("a payload", {
+    lengthMax: 512,
+    pattern: /^([0-9a-f]{2})*$/,
+    advice: "write bytes as pairs of hex digits, at most 256 bytes",
+    default: "",
+    description,
+  });
+
+const probe = record(
+  "a mapping with protocol",
+  {
+    protocol: choice("a probe protocol", ["tcp", "http", "https", "udp"], {
+      description: "Kind of probe: a connection, a GET request, or a datagram that must be answered.",
+    }),
+    port: port({
+      min: 0,
+      advice: "use 1 to 65535, or 0 for the port that the member serves on",
+      default: 0,
+      description: "Port that is probed, 1 to 65535; 0: the port that the member serves on.",
+    }),
+    intervalSeconds: seconds(1, 300, { default: 5, description: "Time between probes, 1 to 300 seconds." }),
+    timeoutSeconds: seconds(1, 120, {
+      default: 3,
+      description: "A probe that takes longer has failed, 1 to 120 seconds; at most the interval.",
+    }),
+    healthyThreshold: integer("a count", 1, 10, {
+      default: 2,
+      description: "Successes in a row after which a DIP is up, 1 to 10.",
+    }),
+    unhealthyThreshold: integer("a count", 1, 10, {
+      default: 2,
+      description: "Failures in a row after which a DIP is down, 1 to 10.",
+    }),
+    path: requestPath,
+    host: hostHeader("http, https: the Host header. Left out: the DIP's address."),
+    expectedStatus,
+    send: payload("udp: payload to send, as hex digits."),
+    expect: payload("udp: expected beginning of the answer, as hex digits. Left out: any answer."),
+  },
+  { check: checkTimeout, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
+);
+
+const spec = record(
+  "a mapping with members and maxMembers",
+  {
+    members: list("members", member, {
+      check: checkDips,
+      default: [],
+      isAlwaysShown: true,
+      description: "The DIPs that share the load.",
+    }),
+    maxMembers: integer("a number of members", 1, MAX_MEMBERS_MAX, {
+      default: MAX_MEMBERS_DEFAULT,
+      description: `Most members the pool will ever have, 1 to ${MAX_MEMBERS_MAX}. Sizes the hash table; fixed at creation.`,
+    }),
+    failoverPercent: integer("a share in percent", 0, 100, {
+      default: 0,
+      description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
+    }),
+    allDown: choice("an action", ["failOpen", "drop"], {
+      default: "failOpen",
+      description: "When no member is up: new flows go to all members, or are dropped.",
+    }),
+    tcpOnDown: choice("an action", ["persist", "reset"], {
+      default: "persist",
+      description: "TCP flows of a member that goes down: left alone, or reset. UDP flows move to another member.",
+    }),
+    drainTimeoutSeconds: seconds(0, 3_600, {
+      advice: "use 1 to 3600, or 0 to let flows end by themselves",
+      default: 0,
+      description:
+        "How long a member of weight 0, or one that has left the pool, keeps its flows, 1 to 3600 seconds; then both ends of them are reset. 0: until they end by themselves.",
+    }),
+    probe: nullable(probe),
+    securityGroups: groupNames("guard the DIPs"),
+  },
+  { check: checkSize },
+);
+
+export type PoolMember = ValueOf<typeof member>;
+export type HealthProbe = ValueOf<typeof probe>;
+export type BackendPoolSpec = ValueOf<typeof spec>;
+
+export const BACKEND_POOL: Definition<BackendPoolSpec> = {
+  description: "The machines (DIPs) that share the load of a rule.",
+  level: 1,
+  aliases: ["pools", "pool"],
+  spec,
+  columns: {
+    MEMBERS: ({ members }) => members.length,
+    HOSTED: fraction(({ host }) => host !== ""),
+    UP: fraction(({ health }) => health === "up"),
+    MAX: ({ maxMembers }) => maxMembers,
+  },
+  wideColumns: { DIPS: ({ members }) => members.map(({ dip, port }) => (port === 0 ? dip : `${dip}:${port}`)) },
+};
+
+/** Column such as "2/3". The status also has former members that drain, which do not count. */
+function fraction(counts: (member: ShownStatus["members"][number]) => boolean) {
+  return ({ members }: BackendPoolSpec, status: ShownStatus): string => {
+    const listed = new Set<string>(members.map(({ dip }) => dip));
+    return `${status.members.filter((member) => listed.has(member.dip) && counts(member)).length}/${members.length}`;
+  };
+}
+
+function checkTimeout(probe: unknown, complain: Complain): void {
+  const { intervalSeconds: interval, timeoutSeconds: timeout } = isMapping(probe) ? probe : {};
+  if (typeof interval === "number" && typeof timeout === "number" && timeout > interval)
+    complain(["timeoutSeconds"], `${timeout} is longer than intervalSeconds, ${interval}; use at most that`);
+}
+
+function checkDips(members: unknown, complain: Complain): void {
+  findTwins(
+    members,
+    (member) => fieldOf(member, "dip"),
+    ({ at, first, identity }) =>
+      complain([at, "dip"], `${identity} is spec.members[${first}] already; list each DIP once`),
+  );
+}
+
+function checkSize(pool: unknown, complain: Complain): void {
+  const { members, maxMembers: wanted } = isMapping(pool) ? pool : {};
+  const count = Array.isArray(members) ? members.length : 0;
+  const most = typeof wanted === "number" && wanted >= 1 && wanted <= MAX_MEMBERS_MAX ? wanted : MAX_MEMBERS_DEFAULT;
+  if (count <= most) return;
+  const advice =
+    count <= MAX_MEMBERS_MAX ? `set spec.maxMembers to ${count} or more` : `a pool has at most ${MAX_MEMBERS_MAX}`;
+  complain(["members"], `${count} members exceed maxMembers ${most}; ${advice}`);
+}

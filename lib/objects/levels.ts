@@ -1,0 +1,33 @@
+/** Feature levels that objects need (lib/core/feature-level.ts). */
+import type { Field } from "./fields.js";
+import { definitionOf, type ObjectSpec } from "./kinds.js";
+import { isMapping } from "./unchecked.js";
+
+export interface LaterPart {
+  /** Such as "kind MirrorSession" or "spec.reach". */
+  readonly path: string;
+  readonly level: number;
+}
+
+/** Returns the first part of the object that needs a level above `level`; null: none does. */
+export function laterPart({ kind, spec }: ObjectSpec, level: number): LaterPart | null {
+  const definition = definitionOf(kind);
+  if (level < definition.level) return { path: `kind ${kind}`, level: definition.level };
+  return laterField(definition.spec, spec, "spec", level);
+}
+
+/** Level that this value of the field needs, without the fields inside it. */
+export const levelOf = (field: Field, value: unknown): number =>
+  Math.max(field.level ?? 1, field.type === "choice" && typeof value === "string" ? (field.levels?.[value] ?? 1) : 1);
+
+function laterField(field: Field, value: unknown, path: string, level: number): LaterPart | null {
+  if (value === undefined) return null;
+  if (level < levelOf(field, value)) return { path, level: levelOf(field, value) };
+  let found: LaterPart | null = null;
+  if (field.type === "list" && Array.isArray(value))
+    for (const item of value) found ??= laterField(field.item, item, path, level);
+  if (field.type === "record" && isMapping(value))
+    for (const [name, inner] of Object.entries(field.fields))
+      found ??= laterField(inner, value[name], `${path}.${name}`, level);
+  return found;
+}

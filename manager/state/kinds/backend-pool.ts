@@ -1,0 +1,84 @@
+/** BackendPool in the state: which pools name a DIP, the health of members, and the VIPs that use the pool. */
+import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import { isEqual } from "../../../lib/core/equal.js";
+import { forgetDrains, settleDrains } from "../apply/drains.js";
+import { MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
+import { checkPool } from "../apply/pool-checks.js";
+import { assignNatPorts } from "../nat-ports.js";
+import type { PoolObject } from "../objects.js";
+import type { ObjectFields } from "../snapshot/snapshot-lines.js";
+import type { State } from "../state.js";
+import { isSpecNew, poolNames, versionsOf } from "../vip-map.js";
+import type { Behaviour } from "./behaviour.js";
+
+export const backendPool: Behaviour<PoolObject> = {
+  activation: "staged",
+  snapshotTag: "pool",
+  shared: [
+    { noun: "pools", limit: POOLS_MAX },
+    { noun: "members", limit: MEMBERS_MAX, amount: ({ members }) => members.length },
+  ],
+  check: checkPool,
+  users: ({ objects }, { poolId, ref }) =>
+    objects.usersOf(poolId).filter((vip) => poolNames(vip.spec).includes(ref.name)),
+  create: ({ objects }, pool) => ({ ...pool, poolId: objects.nextPoolId++ as PoolId }),
+  store,
+  remove,
+  // A VIP may still name it in the version that MUXes use.
+  mustWait: ({ objects }, pool) => pool.deleting && objects.usersOf(pool.poolId).length > 0,
+  beforeActivation: settleDrains,
+  idOf: ({ poolId }) => poolId,
+  line: {
+    write: (fields, { poolId }) => [poolId, ...fields],
+    read: ([poolId, ...fields]: readonly [PoolId, ...ObjectFields]) => [fields, { poolId }],
+  },
+};
+
+function store(state: State, pool: PoolObject, before: PoolObject | null): void {
+  const { poolId } = pool;
+  const left = before === null ? new Set<DipId>() : memberIds(state, before);
+  state.objects.put(pool);
+  const now = memberIds(state, pool);
+  for (const id of left) {
+    if (now.has(id)) continue;
+    state.dips.must(id).pools.delete(poolId);
+    if (state.drains.get(poolId, id) === null) state.health.remove(poolId, id);
+  }
+  if (versionsOf(pool).every(({ probe }) => probe === null)) for (const id of now) state.health.remove(poolId, id);
+  for (const id of now) state.dips.must(id).pools.add(poolId);
+  poolChanged(state, pool, [...left, ...now]);
+  for (const vip of state.objects.usersOf(poolId)) {
+    const natPorts = assignNatPorts(state.objects, vip);
+    if (vip.spec.inboundNat.length + (vip.active?.inboundNat.length ?? 0) > 0) state.projection.vipChanged(vip.vipId);
+    if (!isEqual(natPorts, vip.natPorts)) state.objects.put({ ...vip, natPorts });
+    if (isSpecNew(pool, before) && vip.spec.outbound?.pools.includes(pool.ref.name) === true)
+      state.snat.lendingChanged(vip.spec.address);
+  }
+}
+
+function remove(state: State, pool: PoolObject): void {
+  const members = memberIds(state, pool);
+  for (const id of members) {
+    state.dips.must(id).pools.delete(pool.poolId);
+    state.health.remove(pool.poolId, id);
+  }
+  forgetDrains(state, pool.poolId);
+  poolChanged(state, pool, [...members]);
+  state.objects.remove(pool);
+}
+
+/** Ids of the members in both versions. DIPs get their id when they are first named. */
+export function memberIds(state: State, pool: PoolObject): Set<DipId> {
+  const ids = new Set<DipId>();
+  for (const spec of versionsOf(pool)) {
+    for (const { dipId } of state.dips.getOrCreateAll(pool.ref.tenant, spec.members)) ids.add(dipId);
+  }
+  return ids;
+}
+
+function poolChanged(state: State, pool: PoolObject, members: readonly DipId[]): void {
+  state.outbound.objectsChanged();
+  state.projection.poolChanged(pool.poolId);
+  for (const id of members) state.projection.memberChanged(id);
+  for (const { dipId } of state.drains.leftOf(pool.poolId)) state.projection.memberChanged(dipId);
+}

@@ -1,0 +1,54 @@
+/** The Managers' side of a kind of object: what its objects need of others, and what follows from their changes. */
+import type { LogIndex } from "../../../lib/core/brands.js";
+import type { CheckedObject, ObjectRequest } from "../apply/object-request.js";
+import type { Mux } from "../hosts-and-muxes.js";
+import type { AnyStoredObject } from "../objects.js";
+import type { ObjectFields } from "../snapshot/snapshot-lines.js";
+import type { State } from "../state.js";
+
+/** A limit of the site of which each tenant gets a share (docs/decisions/0059). */
+export interface SharedResource<Spec> {
+  /** Plural for messages: "internal VIPs". */
+  readonly noun: string;
+  readonly limit: number | ((muxes: readonly Mux[]) => number);
+  /** Amount that one object takes. Left out: 1. */
+  amount?(spec: Spec): number;
+}
+
+export interface Behaviour<Stored extends AnyStoredObject> {
+  /**
+   * "staged": hosts get a change first, and MUXes with a second log entry (`apply/activate`). "immediate": MUXes do not
+   * use the kind, so a change is in force with the entry that stores it. A deletion always takes two entries.
+   */
+  readonly activation: "staged" | "immediate";
+  /** First element of its lines in a snapshot. No other line may have it. */
+  readonly snapshotTag: string;
+  /** Limits that its objects use up. A kind that tenants may write needs at least one. */
+  readonly shared: readonly SharedResource<Stored["spec"]>[];
+
+  /** Checks a new or changed object against the state, and against the other objects of its request. */
+  check?(request: ObjectRequest, object: CheckedObject, spec: Stored["spec"]): void;
+  /** Checks rules among all objects of the kind, once for each request. */
+  checkTogether?(request: ObjectRequest): void;
+  /** Objects whose specs name this one. They prevent its deletion. */
+  users?(state: State, object: Stored): readonly AnyStoredObject[];
+
+  /** Completes a new object with what the log assigns, such as an id. */
+  create?(state: State, object: Stored): Stored;
+  /** Puts the object into `state.objects`, and updates what depends on it. Left out: nothing depends on it. */
+  store?(state: State, object: Stored, before: Stored | null): void;
+  /** The same for its removal. */
+  remove?(state: State, object: Stored): void;
+  /** True delays the activation of a change or deletion. The object stays pending. */
+  mustWait?(state: State, object: Stored): boolean;
+  /** Runs just before MUXes get the new spec. */
+  beforeActivation?(state: State, object: Stored, index: LogIndex): void;
+
+  /** Orders objects in snapshots and activations. Left out: they are ordered by their keys. */
+  idOf?(object: Stored): number;
+  /** Converts between a snapshot line without its tag and the fields of all kinds, if the two differ. */
+  readonly line?: {
+    write(fields: ObjectFields, object: Stored): readonly unknown[];
+    read(line: readonly unknown[]): readonly [fields: ObjectFields, own: Partial<Stored>];
+  };
+}

@@ -1,0 +1,33 @@
+/** SecurityGroup in the state. All hosts with a machine of its tenant may need it. */
+import { checkGroup } from "../apply/tenant-checks.js";
+import type { Stored } from "../objects.js";
+import type { Behaviour } from "./behaviour.js";
+import { hostsOfTenantChanged } from "./tenant.js";
+
+export const securityGroup: Behaviour<Stored<"SecurityGroup">> = {
+  activation: "staged",
+  snapshotTag: "group",
+  // Groups fill no table of the whole site, but the memory of the Managers.
+  shared: [
+    { noun: "security groups", limit: 32_768 },
+    { noun: "rules of security groups", limit: 262_144, amount: ({ rules }) => rules.length },
+  ],
+  check: checkGroup,
+  users({ objects }, group) {
+    const { tenant, name } = group.ref;
+    const guarded = [...objects.list("Vip", tenant), ...objects.list("BackendPool", tenant)];
+    const others = objects.list("SecurityGroup", tenant).filter((other) => other !== group);
+    return [
+      ...guarded.filter(({ spec }) => spec.securityGroups.includes(name)),
+      ...others.filter(({ spec }) => spec.rules.some(({ peer }) => peer === `sg:${name}`)),
+    ];
+  },
+  store(state, group) {
+    state.objects.put(group);
+    hostsOfTenantChanged(state, group.ref.tenant);
+  },
+  remove(state, group) {
+    state.objects.remove(group);
+    hostsOfTenantChanged(state, group.ref.tenant);
+  },
+};
