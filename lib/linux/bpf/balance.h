@@ -14,7 +14,9 @@
 
 static __always_inline __u32 rotated(__u32 word, int bits) { return word << bits | word >> (32 - bits); }
 
-struct sip { __u32 v0, v1, v2, v3; };
+struct sip {
+  __u32 v0, v1, v2, v3;
+};
 
 static __always_inline void sip_rounds(struct sip *s, int count) {
   for (int round = 0; round < count; round++) {
@@ -31,10 +33,12 @@ static __always_inline void sip_word(struct sip *s, __u32 word) {
   s->v0 ^= word;
 }
 
-// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. `addresses`: those of the IP header, in network order.
-// Fields that the distribution ignores are 0.
-static __always_inline __u32 flow_hash(const __u32 *addresses, int family, __u32 ports, __u32 protocol, __u32 distribution) {
-  struct sip s = { shared.hash_key[0], shared.hash_key[1], 0x6c796765 ^ shared.hash_key[0], 0x74656462 ^ shared.hash_key[1] };
+// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. `addresses`: those of the IP header, in network
+// order. Fields that the distribution ignores are 0.
+static __always_inline __u32 flow_hash(const __u32 *addresses, int family, __u32 ports, __u32 protocol,
+                                       __u32 distribution) {
+  struct sip s = {shared.hash_key[0], shared.hash_key[1], 0x6c796765 ^ shared.hash_key[0],
+                  0x74656462 ^ shared.hash_key[1]};
   for (int at = 0; at < (family == 4 ? 2 : 8); at++) sip_word(&s, addresses[at]);
   sip_word(&s, ports);
   sip_word(&s, protocol | distribution << 8 | (family == 4 ? MESSAGE_BYTES : MESSAGE_BYTES_IPV6) << 24);
@@ -52,11 +56,12 @@ static __always_inline __u32 mix_words(__u32 a, __u32 b, __u32 c, __u32 d) {
   return h ^ h >> 16;
 }
 
-// The next two functions return the place of a record in the table plus 1; 0: there is none. They are global, because the
-// kernel verifies global functions once, and others for each call.
+// The next two functions return the place of a record in the table plus 1; 0: there is none. They are global, because
+// the kernel verifies global functions once, and others for each call.
 __noinline int find_vip(const struct address *network) {
   if (!network) return 0;
-  __u32 a = bpf_ntohl(network->word[0]), b = bpf_ntohl(network->word[1]), c = bpf_ntohl(network->word[2]), d = bpf_ntohl(network->word[3]);
+  __u32 a = bpf_ntohl(network->word[0]), b = bpf_ntohl(network->word[1]), c = bpf_ntohl(network->word[2]),
+        d = bpf_ntohl(network->word[3]);
   __u32 at = mix_words(a, b, c, d) & vip_bucket_mask;
   struct vip_bucket *bucket = bpf_map_lookup_elem(&vip_buckets, &at);
   if (!bucket) return 0;
@@ -82,9 +87,11 @@ __noinline int find_rule(__u32 vip_id, __u32 service) {
 // Fills the flow of a SYN, except for its epochs. Returns 0 if the pipeline must handle the SYN: no rule has exactly
 // this port, no member takes new connections, or the source is a VIP, whose flow FastPath may redirect. `addresses`:
 // those of the IP header.
-static __always_inline int balance(const __u32 *addresses, int family, __u32 ports, __u32 tcp_flags, struct young *begun) {
+static __always_inline int balance(const __u32 *addresses, int family, __u32 ports, __u32 tcp_flags,
+                                   struct young *begun) {
   if (!shared.balances || (tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) != TCP_SYN) return 0;
-  struct address source = { { 0, 0, bpf_htonl(0xffff), addresses[0] } }, destination = { { 0, 0, bpf_htonl(0xffff), addresses[1] } };
+  struct address source = {{0, 0, bpf_htonl(0xffff), addresses[0]}},
+                 destination = {{0, 0, bpf_htonl(0xffff), addresses[1]}};
   if (family == 6) {
     __builtin_memcpy(&source, addresses, 16);
     __builtin_memcpy(&destination, addresses + 4, 16);
@@ -116,8 +123,13 @@ static __always_inline int balance(const __u32 *addresses, int family, __u32 por
   __s32 dip = both ? both->dips[member & 1] : -1;
   if (dip < 0) return 0;
   *begun = (struct young){
-    .flow = { .protocol = IPPROTO_TCP, .vip = vip->vip, .dip = dip, .entry = no_entry, .map_epoch = shared.map_epoch, .hash = hash },
-    .member = member,
+      .flow = {.protocol = IPPROTO_TCP,
+               .vip = vip->vip,
+               .dip = dip,
+               .entry = no_entry,
+               .map_epoch = shared.map_epoch,
+               .hash = hash},
+      .member = member,
   };
   return 1;
 }

@@ -12,29 +12,67 @@
 #include "host-probes.h"
 
 #define LOG_SIZE 16384
-#define LOG_SPARE 1024   // for packets that other processors are writing
-#define HEAD_BYTES 144   // all headers of nearly every packet. It is fixed, because an agent takes over its forerunner's log
-#define YOUNG_SEEN 1000  // life of a connection here, in units of 2^20 ns
-#define ALIVE_SEEN 1000  // the same for the silence of the agent
+#define LOG_SPARE 1024 // for packets that other processors are writing
+#define HEAD_BYTES \
+  144 // all headers of nearly every packet. It is fixed, because an agent takes over its forerunner's log
+#define YOUNG_SEEN 1000 // life of a connection here, in units of 2^20 ns
+#define ALIVE_SEEN 1000 // the same for the silence of the agent
 
 // Ports in network order. `at`: locator of the machine.
-struct endpoint_key { struct address at, vip; __u32 port; };
+struct endpoint_key {
+  struct address at, vip;
+  __u32 port;
+};
 // Translation of packets to the machine and from it. `from`: index of the interface that the machine sends by. `mss`:
 // longest segment that fits the tunnel.
-struct endpoint { struct flow in, out; __u32 from, mss; };
+struct endpoint {
+  struct flow in, out;
+  __u32 from, mss;
+};
 // `epoch` 0: the machine has begun a connection with these ports.
-struct connection { struct endpoint_key endpoint; __u32 epoch, begun; };
+struct connection {
+  struct endpoint_key endpoint;
+  __u32 epoch, begun;
+};
 // The agent changes `epoch` to end all connections here; 0: the kernel begins none. `read`: number of packets that the
 // agent has read. `alive`: when it last looked. Without it the kernel begins no connections.
-struct log_state { __u32 epoch, written, read, alive; };
+struct log_state {
+  __u32 epoch, written, read, alive;
+};
 // `number` is set last: the packet's number, starting with 1. `interface` 0: the wire. `seen`: as in `struct record`.
-struct logged { __u32 number, interface, length, seen; __u8 head[HEAD_BYTES]; };
+struct logged {
+  __u32 number, interface, length, seen;
+  __u8 head[HEAD_BYTES];
+};
 
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct endpoint_key); __type(value, struct endpoint); } endpoints SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 16384);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct endpoint_key);
+  __type(value, struct endpoint);
+} endpoints SEC(".maps");
 // The key is that of packets from the machine.
-struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 65536); __type(key, struct flow_key); __type(value, struct connection); } connections SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_ARRAY); __uint(max_entries, 1); __uint(map_flags, BPF_F_MMAPABLE); __type(key, __u32); __type(value, struct log_state); } log_state SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_ARRAY); __uint(max_entries, LOG_SIZE); __uint(map_flags, BPF_F_MMAPABLE); __type(key, __u32); __type(value, struct logged); } log_packets SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_LRU_HASH);
+  __uint(max_entries, 65536);
+  __type(key, struct flow_key);
+  __type(value, struct connection);
+} connections SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_ARRAY);
+  __uint(max_entries, 1);
+  __uint(map_flags, BPF_F_MMAPABLE);
+  __type(key, __u32);
+  __type(value, struct log_state);
+} log_state SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_ARRAY);
+  __uint(max_entries, LOG_SIZE);
+  __uint(map_flags, BPF_F_MMAPABLE);
+  __type(key, __u32);
+  __type(value, struct logged);
+} log_packets SEC(".maps");
 
 static __always_inline int is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
@@ -67,13 +105,14 @@ static __always_inline bool is_young(const struct connection *known, const struc
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
 static __always_inline int has_usual_options(struct __sk_buff *skb, const struct hit *hit) {
   __u8 option[2];
-  __u32 at = ETH_HLEN + hit->outer_bytes + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + sizeof(struct tcphdr);
+  __u32 at = ETH_HLEN + hit->outer_bytes + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) +
+             sizeof(struct tcphdr);
   if (hit->tcp_bytes == sizeof(struct tcphdr)) return 1;
   return !bpf_skb_load_bytes(skb, at, option, sizeof option) && option[0] == 2 && option[1] == 4;
 }
 
-// Handles a packet that `judge` has left to the agent. Returns KNOWN if it belongs to a new connection. With `acts` 0 it
-// changes nothing.
+// Handles a packet that `judge` has left to the agent. Returns KNOWN if it belongs to a new connection. With `acts` 0
+// it changes nothing.
 static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum side side, struct hit *hit, int acts) {
   if (!hit->has_key || (hit->key.protocol & 0xff) != IPPROTO_TCP) return FOR_AGENT;
   if (side != WIRE && (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN) {
@@ -92,21 +131,26 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
   struct endpoint *endpoint;
   struct connection *known;
   if (side == WIRE) {
-    struct endpoint_key to = { hit->key.at, hit->key.destination, hit->key.destination_port };
+    struct endpoint_key to = {hit->key.at, hit->key.destination, hit->key.destination_port};
     endpoint = hit->outer_bytes ? bpf_map_lookup_elem(&endpoints, &to) : 0;
     if (!endpoint) return FOR_AGENT;
-    struct flow_key inside = { endpoint->in.address, hit->key.source, { { 0, 0, 0, endpoint->from } }, endpoint->in.port, hit->key.source_port, IPPROTO_TCP };
+    struct flow_key inside = {endpoint->in.address, hit->key.source,      {{0, 0, 0, endpoint->from}},
+                              endpoint->in.port,    hit->key.source_port, IPPROTO_TCP};
     if ((hit->tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) == TCP_SYN) {
-      if (!is_logged_for_agent(state, now) || is_odd_source(&hit->key.source) || is_same(&hit->key.source, &endpoint->in.address)) return FOR_AGENT;
+      if (!is_logged_for_agent(state, now) || is_odd_source(&hit->key.source) ||
+          is_same(&hit->key.source, &endpoint->in.address))
+        return FOR_AGENT;
       // an open flow of the client or of the machine has these ports
       if (bpf_map_lookup_elem(&flows, &hit->key) || bpf_map_lookup_elem(&flows, &inside)) return FOR_AGENT;
       known = bpf_map_lookup_elem(&connections, &inside);
       if (known && !known->epoch) return FOR_AGENT;
-      struct connection begun = { to, state->epoch, now };
+      struct connection begun = {to, state->epoch, now};
       if (acts) bpf_map_update_elem(&connections, &inside, &begun, BPF_ANY);
     } else {
       known = bpf_map_lookup_elem(&connections, &inside);
-      if (!known || !is_young(known, state, now) || known->endpoint.port != to.port || !is_same(&known->endpoint.vip, &to.vip)) return FOR_AGENT;
+      if (!known || !is_young(known, state, now) || known->endpoint.port != to.port ||
+          !is_same(&known->endpoint.vip, &to.vip))
+        return FOR_AGENT;
     }
     hit->flow = &endpoint->in;
   } else {
@@ -139,9 +183,11 @@ static __always_inline void log_packet(struct __sk_buff *skb, enum side side) {
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.
 static __always_inline int clamp_mss(struct __sk_buff *skb, const struct hit *hit) {
-  __u32 transport = ETH_HLEN + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)), at = transport + sizeof(struct tcphdr) + 2;
+  __u32 transport = ETH_HLEN + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)),
+        at = transport + sizeof(struct tcphdr) + 2;
   __u16 mss, max = bpf_htons(hit->mss_max);
   if (bpf_skb_load_bytes(skb, at, &mss, sizeof mss)) return -1;
   if (bpf_ntohs(mss) <= hit->mss_max) return 0;
-  return bpf_l4_csum_replace(skb, transport + offsetof(struct tcphdr, check), mss, max, 2) || bpf_skb_store_bytes(skb, at, &max, sizeof max, 0);
+  return bpf_l4_csum_replace(skb, transport + offsetof(struct tcphdr, check), mss, max, 2) ||
+         bpf_skb_store_bytes(skb, at, &max, sizeof max, 0);
 }

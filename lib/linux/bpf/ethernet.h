@@ -11,17 +11,19 @@
 #include <bpf/bpf_helpers.h>
 
 // Destination and source address, 12 bytes in network order.
-struct macs { __u32 word[3]; };
+struct macs {
+  __u32 word[3];
+};
 
 static __always_inline struct macs read_macs(const void *eth) {
   const __u32 *word = eth;
-  return (struct macs){ { word[0], word[1], word[2] } };
+  return (struct macs){{word[0], word[1], word[2]}};
 }
 
 // Swaps destination and source. For little-endian machines, as are all that Node supports.
 static __always_inline struct macs reversed(struct macs macs) {
   const __u32 *word = macs.word;
-  return (struct macs){ { word[1] >> 16 | word[2] << 16, word[2] >> 16 | word[0] << 16, word[0] >> 16 | word[1] << 16 } };
+  return (struct macs){{word[1] >> 16 | word[2] << 16, word[2] >> 16 | word[0] << 16, word[0] >> 16 | word[1] << 16}};
 }
 
 // `family` is 4 or 6.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
-// The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) for an agent that is late. A host that is only busy
-// therefore stays in its pools, since its kernel still forwards.
+// The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) for an agent that is late. A host that is only
+// busy therefore stays in its pools, since its kernel still forwards.
 //
 //   answer of the agent -> tap device -> time and mark noted
 //   probe, and no answer for `LATE_SEEN` -> turned into an answer with that mark -> tap device -> MUX
@@ -16,7 +16,7 @@
 #define HOST_ANSWER 2
 
 // Times in units of 2^20 ns.
-#define LATE_SEEN 280  // more than the pause between two probes, and less than the silence that a MUX tolerates
+#define LATE_SEEN 280 // more than the pause between two probes, and less than the silence that a MUX tolerates
 #define HUNG_SEEN 4800
 #define RECENT_SEEN 1000
 
@@ -28,7 +28,9 @@ struct probe {
 #define PROBE_FRAME_BYTES_MAX (ETH_HLEN + 4 * OUTER_WORDS_MAX + sizeof(struct iphdr) + sizeof(struct probe))
 
 // Times of the last answers of the agent and of the kernel; 0: there was none. Each process has its own.
-struct answers { __u32 by_agent, by_kernel, agent_mark[2]; };
+struct answers {
+  __u32 by_agent, by_kernel, agent_mark[2];
+};
 struct {
   __uint(type, BPF_MAP_TYPE_ARRAY);
   __uint(max_entries, 1);

@@ -95,7 +95,7 @@ static __always_inline int lose(enum loss loss) {
 static __always_inline __u32 entry_card(const struct address *source, __u32 otherwise) {
   struct routing *state = routing_state();
   if (!state || !state->entry_count) return otherwise;
-  struct prefix prefix = { 128, *source };
+  struct prefix prefix = {128, *source};
   __u32 *card = bpf_map_lookup_elem(&entry_cards, &prefix);
   return card ? *card : otherwise;
 }
@@ -108,7 +108,7 @@ static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
 
 // Returns the place in `hops` for the packet with this key, or `NO_HOP`.
 static __always_inline __u32 choose_hop(const struct flow_key *key) {
-  struct prefix prefix = { 128, key->destination };
+  struct prefix prefix = {128, key->destination};
   struct route *route = bpf_map_lookup_elem(&routes, &prefix);
   if (!route || !route->count) return NO_HOP;
   // Multiplicative hashing (Knuth). The source is left out: it differs before and after the translation.
@@ -137,9 +137,11 @@ static __always_inline const struct hop *hop_of(const struct hit *hit) {
 
 // Sends the packet to a neighbour, whose hardware address the kernel finds. `is_ipv6`: family of the neighbour.
 static __always_inline int to_neighbour(__u32 interface, const struct address *neighbour, bool is_ipv6) {
-  struct bpf_redir_neigh next = { .nh_family = is_ipv6 ? AF_INET6 : AF_INET };
-  if (is_ipv6) __builtin_memcpy(next.ipv6_nh, neighbour, sizeof *neighbour);
-  else next.ipv4_nh = neighbour->word[3];
+  struct bpf_redir_neigh next = {.nh_family = is_ipv6 ? AF_INET6 : AF_INET};
+  if (is_ipv6)
+    __builtin_memcpy(next.ipv6_nh, neighbour, sizeof *neighbour);
+  else
+    next.ipv4_nh = neighbour->word[3];
   return bpf_redirect_neigh(interface, &next, sizeof next, 0);
 }
 
@@ -148,7 +150,7 @@ static __always_inline int to_neighbour(__u32 interface, const struct address *n
 // from the machines at the interface `from`.
 static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 from) {
   struct routing *state = routing_state();
-  __u32 words[2] = { bpf_htonl(mtu), bpf_htonl(from) };
+  __u32 words[2] = {bpf_htonl(mtu), bpf_htonl(from)};
   if (!state || bpf_skb_store_bytes(skb, 0, words, sizeof words, 0)) return lose(NOT_REWRITTEN);
   return bpf_redirect(state->tap, 0);
 }

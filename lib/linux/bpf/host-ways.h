@@ -16,7 +16,11 @@
 #define PATH_TEST_PORT 46803
 
 // Addresses and ports in network order.
-struct connection { struct address dip, remote; __u16 dip_port, remote_port; __u32 protocol; };
+struct connection {
+  struct address dip, remote;
+  __u16 dip_port, remote_port;
+  __u32 protocol;
+};
 enum way {
   BY_VIP = 1, // the other end called the VIP
   DIRECT = 2, // the other end called the DIP
@@ -24,20 +28,58 @@ enum way {
   CALLED = 4, // the DIP called the other end through outbound NAT
 };
 // `asked`: way of the latest SYN, if it differs from `way`; else 0.
-struct ways { __u8 way, asked; __u16 unused; };
-struct fragment { struct address remote; __u32 id; };
+struct ways {
+  __u8 way, asked;
+  __u16 unused;
+};
+struct fragment {
+  struct address remote;
+  __u32 id;
+};
 
-struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 2 * FLOWS_MAX); __type(key, struct connection); __type(value, struct ways); } connections SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_LRU_HASH);
+  __uint(max_entries, 2 * FLOWS_MAX);
+  __type(key, struct connection);
+  __type(value, struct ways);
+} connections SEC(".maps");
 // Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
 // connections of a VIP.
-struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 65536); __type(key, struct connection); __type(value, __u32); } callers SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_LRU_HASH);
+  __uint(max_entries, 65536);
+  __type(key, struct connection);
+  __type(value, __u32);
+} callers SEC(".maps");
 // Packets whose first fragment was sent to the agent.
-struct { __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 4096); __type(key, struct fragment); __type(value, __u32); } fragments SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_LRU_HASH);
+  __uint(max_entries, 4096);
+  __type(key, struct fragment);
+  __type(value, __u32);
+} fragments SEC(".maps");
 // DIPs whose flows to the outside use a VIP as source.
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1024); __type(key, struct address); __type(value, __u32); } outbound SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 1024);
+  __type(key, struct address);
+  __type(value, __u32);
+} outbound SEC(".maps");
 // Destinations to which the server nevertheless sends with its own address.
-struct { __uint(type, BPF_MAP_TYPE_LPM_TRIE); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct prefix); __type(value, __u32); } inside SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 65536); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } vips SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
+  __uint(max_entries, 16384);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct prefix);
+  __type(value, __u32);
+} inside SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 65536);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct address);
+  __type(value, __u32);
+} vips SEC(".maps");
 
 struct packet {
   struct address source, destination;
@@ -58,13 +100,19 @@ static __always_inline int parse(struct __sk_buff *skb, __u32 at, struct packet 
   packet->is_ipv6 = ip.is_ipv6, packet->protocol = ip.protocol;
   packet->transport = at + (ip.is_ipv6 ? sizeof(struct ipv6hdr) : (first & 15) * 4);
   if (!ip.is_ipv6) {
-    struct { __u16 id, offset; } part;
+    struct {
+      __u16 id, offset;
+    } part;
     if (bpf_skb_load_bytes(skb, at + offsetof(struct iphdr, id), &part, sizeof part)) return 0;
     packet->fragment_id = part.id;
     packet->is_fragment = (part.offset & bpf_htons(0x3fff)) != 0;
     packet->is_later_fragment = (part.offset & bpf_htons(0x1fff)) != 0;
   } else if (ip.protocol == IPV6_FRAGMENT) {
-    struct { __u8 next, unused; __u16 offset; __u32 id; } part;
+    struct {
+      __u8 next, unused;
+      __u16 offset;
+      __u32 id;
+    } part;
     if (bpf_skb_load_bytes(skb, packet->transport, &part, sizeof part)) return 0;
     packet->protocol = part.next, packet->fragment_id = part.id, packet->transport += sizeof part;
     packet->is_fragment = 1, packet->is_later_fragment = (part.offset & bpf_htons(0xfff8)) != 0;
@@ -75,7 +123,11 @@ static __always_inline int parse(struct __sk_buff *skb, __u32 at, struct packet 
   if (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP) return 1;
   if (bpf_skb_load_bytes(skb, packet->transport, &packet->source_port, 4)) return 0; // both ports
   if (packet->protocol == IPPROTO_UDP) return 1;
-  struct { __u32 sequence, acknowledged; __u8 length, flags; __u16 window; } tcp;
+  struct {
+    __u32 sequence, acknowledged;
+    __u8 length, flags;
+    __u16 window;
+  } tcp;
   if (bpf_skb_load_bytes(skb, packet->transport + offsetof(struct tcphdr, seq), &tcp, sizeof tcp)) return 0;
   __u8 flags = tcp.flags & (TCP_SYN | TCP_ACK | TCP_RST);
   packet->is_syn = flags == TCP_SYN;
@@ -99,10 +151,12 @@ static __always_inline int is_icmp_error(const struct packet *packet) {
 
 // Connection of a packet that a machine sends, and of one that it receives.
 static __always_inline struct connection sent(const struct packet *packet) {
-  return (struct connection){ packet->source, packet->destination, packet->source_port, packet->destination_port, packet->protocol };
+  return (struct connection){packet->source, packet->destination, packet->source_port, packet->destination_port,
+                             packet->protocol};
 }
 static __always_inline struct connection received(const struct packet *packet) {
-  return (struct connection){ packet->destination, packet->source, packet->destination_port, packet->source_port, packet->protocol };
+  return (struct connection){packet->destination, packet->source, packet->destination_port, packet->source_port,
+                             packet->protocol};
 }
 
 // True for addresses used only between the agent and the server: sources of health probes, and of the server's
@@ -114,12 +168,12 @@ static __always_inline int is_reserved(const struct address *address) {
 }
 
 static __always_inline bool is_inside(const struct address *address) {
-  struct prefix prefix = { 128, *address };
+  struct prefix prefix = {128, *address};
   return bpf_map_lookup_elem(&inside, &prefix) != 0;
 }
 
 static __always_inline void note(void *map, const struct connection *connection, enum way way, enum way asked) {
-  struct ways ways = { way, asked };
+  struct ways ways = {way, asked};
   bpf_map_update_elem(map, connection, &ways, BPF_ANY);
 }
 
@@ -133,16 +187,20 @@ static __always_inline void note_delivered(const struct packet *packet) {
   if (!has_ports(packet) || is_reserved(&packet->source)) return;
   struct connection connection = received(packet);
   struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
-  if (!ways && packet->is_syn) note(&connections, &connection, DIRECT, BY_VIP); // (W1)
-  else if (!ways) note(&connections, &connection, BY_VIP, 0);
-  else if (packet->is_syn) ways->asked = BY_VIP;
-  else if (packet->protocol == IPPROTO_UDP && ways->way == DIRECT) ways->way = BY_VIP; // (W2)
+  if (!ways && packet->is_syn)
+    note(&connections, &connection, DIRECT, BY_VIP); // (W1)
+  else if (!ways)
+    note(&connections, &connection, BY_VIP, 0);
+  else if (packet->is_syn)
+    ways->asked = BY_VIP;
+  else if (packet->protocol == IPPROTO_UDP && ways->way == DIRECT)
+    ways->way = BY_VIP; // (W2)
 }
 
 // Returns the record of a connection's known flow; 0: it has none. `interface`: index in the keys of such flows.
 static __always_inline struct record *known(const struct connection *connection, __u32 interface) {
-  struct flow_key key = { connection->dip, connection->remote, { { 0, 0, 0, interface } },
-                          connection->dip_port, connection->remote_port, connection->protocol };
+  struct flow_key key = {connection->dip,      connection->remote,      {{0, 0, 0, interface}},
+                         connection->dip_port, connection->remote_port, connection->protocol};
   struct flow *flow = bpf_map_lookup_elem(&flows, &key);
   struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
   return record && record->version == flow->version ? record : 0;
@@ -163,7 +221,7 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     if (!has_vip(ways)) return;
     struct record *record = known(&connection, interface);
     if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
-    ways->way = DIRECT; // (W2)
+    ways->way = DIRECT;            // (W2)
   } else if (bpf_map_lookup_elem(&outbound, &packet->destination) && !bpf_map_lookup_elem(&callers, &connection))
     note(&callers, &connection, DIRECT, 0);
 }
@@ -199,7 +257,8 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
                 !has_flag(&packet->destination, MACHINE);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
     note(&connections, connection, leaves ? CALLED : OWN, 0);
-  else if (packet->is_syn) bpf_map_delete_elem(&connections, connection); // an earlier one had these ports
+  else if (packet->is_syn)
+    bpf_map_delete_elem(&connections, connection); // an earlier one had these ports
   return leaves;
 }
 
@@ -228,10 +287,12 @@ static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct p
   if (is_reserved(&packet->destination)) return OF_VIP;
   enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet, interface);
   if (!packet->is_fragment) return owner;
-  struct fragment fragment = { packet->destination, packet->fragment_id };
+  struct fragment fragment = {packet->destination, packet->fragment_id};
   if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;
   __u32 yes = 1;
-  if (owner == OF_VIP) bpf_map_update_elem(&fragments, &fragment, &yes, BPF_ANY);
-  else bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
+  if (owner == OF_VIP)
+    bpf_map_update_elem(&fragments, &fragment, &yes, BPF_ANY);
+  else
+    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
   return owner;
 }

@@ -53,8 +53,10 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
       hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
     return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
   if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
-  if (hit.record) count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
-  else log_packet(skb, side);
+  if (hit.record)
+    count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
+  else
+    log_packet(skb, side);
   if (hit.outer_bytes) {
     __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
     // A card that calls a datagram's checksum correct has not seen the inner one.
@@ -83,7 +85,7 @@ SEC("tc") int ananta_shared(struct __sk_buff *skb) {
 SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   struct ip ip;
   if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return lose(NOT_REWRITTEN);
-  struct hit hit = { .key.destination = ip.destination, .is_ipv6 = ip.is_ipv6 };
+  struct hit hit = {.key.destination = ip.destination, .is_ipv6 = ip.is_ipv6};
   __u32 transport = ETH_HLEN + ip.bytes;
   if (ip.is_whole && (ip.protocol == IPPROTO_TCP || ip.protocol == IPPROTO_UDP))
     bpf_skb_load_bytes(skb, transport, &hit.key.source_port, 2 * sizeof hit.key.source_port);
@@ -108,7 +110,10 @@ static __noinline bool is_for_mux(struct __sk_buff *skb) {
   if (!outer.is_ipv6 && id == bpf_htons(RELAY_ID)) return true;
   __u32 at = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
   if (family != 4 || !read_ip(skb, BY_COPY, at, false, &inner) || inner.protocol != IPPROTO_UDP) return false;
-  struct { struct udphdr udp; __u32 magic, kind; } message;
+  struct {
+    struct udphdr udp;
+    __u32 magic, kind;
+  } message;
   if (bpf_skb_load_bytes(skb, at + inner.bytes, &message, sizeof message)) return false;
   __u32 to = bpf_ntohl(inner.destination.word[3]);
   if (to == HOST_PROBE_ADDRESS) return message.kind != bpf_htonl(HOST_PROBE);

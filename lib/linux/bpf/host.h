@@ -24,7 +24,9 @@
 
 #define FLOWS_MAX 131072 // maximum number of NAT entries of an agent; each flow has two keys
 
-struct address { __u32 word[4]; }; // network order; IPv4 as ::ffff:a.b.c.d
+struct address {
+  __u32 word[4];
+}; // network order; IPv4 as ::ffff:a.b.c.d
 
 // Fields of a received packet. `at`: outer destination for encapsulated packets from the wire, zero for plain ones;
 // index of the interface for packets from a machine.
@@ -39,7 +41,7 @@ struct flow {
     struct address next_hop; // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
     __u64 chosen_hop;        // from a machine: epoch and place of its hop, see host-routes.h
   };
-  __u32 interface; // from the wire: interface that leads to the machine; 0: this server is the machine
+  __u32 interface;       // from the wire: interface that leads to the machine; 0: this server is the machine
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
@@ -48,22 +50,46 @@ struct flow {
 // packets from the machine.
 struct record {
   __u32 version;
-  __u32 seen; // time of the newest packet: monotonic clock in units of 2^20 ns
+  __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
   __u32 notes[4]; // notes of the agent, not used here
 };
 
 #define LOCATOR 1 // leads to a machine of this host: packets to it from the wire go to the agent
-#define SERVER 2 // this server itself is a machine: only encapsulated packets to it go to the agent
+#define SERVER 2  // this server itself is a machine: only encapsulated packets to it go to the agent
 #define GATEWAY 4 // address of this server that machines may reach
 #define MACHINE 8 // own address of a machine, which distinguishes it from others behind the same bridge
 
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 2 * FLOWS_MAX); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct flow_key); __type(value, struct flow); } flows SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_ARRAY); __uint(max_entries, FLOWS_MAX); __uint(map_flags, BPF_F_MMAPABLE); __type(key, __u32); __type(value, struct record); } records SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 16384); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } addresses SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 2 * FLOWS_MAX);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct flow_key);
+  __type(value, struct flow);
+} flows SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_ARRAY);
+  __uint(max_entries, FLOWS_MAX);
+  __uint(map_flags, BPF_F_MMAPABLE);
+  __type(key, __u32);
+  __type(value, struct record);
+} records SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 16384);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct address);
+  __type(value, __u32);
+} addresses SEC(".maps");
 // Outer source addresses that may send encapsulated packets.
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1024); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } muxes SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 1024);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct address);
+  __type(value, __u32);
+} muxes SEC(".maps");
 
 // Values of skb->mark. The program that reads one clears it.
 #define DELIVERED 0x41 // the agent, or a program in its place, sends the packet to a machine
@@ -94,9 +120,10 @@ struct hit {
 // which the verifier rejects.
 static __always_inline __u32 interface_of(struct __sk_buff *skb) { return ((volatile struct __sk_buff *)skb)->ifindex; }
 
-// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Only tc programs can read
-// a packet in place, which needs no function call. Its first bytes are usually contiguous.
-static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy, __u32 bytes) {
+// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Only tc programs can
+// read a packet in place, which needs no function call. Its first bytes are usually contiguous.
+static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy,
+                                             __u32 bytes) {
   if (access == IN_PLACE) {
     void *header = (void *)(long)skb->data + at;
     if (header + bytes <= (void *)(long)skb->data_end) return header;
@@ -111,7 +138,8 @@ static __always_inline int read_ip(struct __sk_buff *skb, enum access access, __
     if (!ip || ip->version != 6) return 0;
     __builtin_memcpy(&to->source, &ip->saddr, 16);
     __builtin_memcpy(&to->destination, &ip->daddr, 16);
-    to->protocol = ip->nexthdr, to->bytes = sizeof copy, to->ecn = ip->flow_lbl[0] >> 4 & 3, to->is_ipv6 = 1, to->checksum = 0;
+    to->protocol = ip->nexthdr, to->bytes = sizeof copy, to->ecn = ip->flow_lbl[0] >> 4 & 3, to->is_ipv6 = 1,
+    to->checksum = 0;
     to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
     to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
     return 1;
@@ -119,11 +147,13 @@ static __always_inline int read_ip(struct __sk_buff *skb, enum access access, __
   struct iphdr copy;
   const struct iphdr *ip = header_at(skb, access, at, &copy, sizeof copy);
   if (!ip || ip->version != 4) return 0;
-  to->source = (struct address){ { 0, 0, bpf_htonl(0xffff), ip->saddr } };
-  to->destination = (struct address){ { 0, 0, bpf_htonl(0xffff), ip->daddr } };
-  to->protocol = ip->protocol, to->bytes = sizeof copy, to->ecn = ip->tos & 3, to->is_ipv6 = 0, to->checksum = ip->check;
+  to->source = (struct address){{0, 0, bpf_htonl(0xffff), ip->saddr}};
+  to->destination = (struct address){{0, 0, bpf_htonl(0xffff), ip->daddr}};
+  to->protocol = ip->protocol, to->bytes = sizeof copy, to->ecn = ip->tos & 3, to->is_ipv6 = 0,
+  to->checksum = ip->check;
   to->total_bytes = bpf_ntohs(ip->tot_len);
-  to->is_whole = ip->ttl && ip->ihl == 5 && !(ip->frag_off & bpf_htons(0x3fff)) && bpf_ntohs(ip->tot_len) + at <= skb->len;
+  to->is_whole =
+      ip->ttl && ip->ihl == 5 && !(ip->frag_off & bpf_htons(0x3fff)) && bpf_ntohs(ip->tot_len) + at <= skb->len;
   return 1;
 }
 
@@ -160,7 +190,8 @@ static __always_inline bool has_flag(const struct address *address, __u32 flag) 
 // Returns 0 if the packet is for the kernel, by its addresses.
 static __always_inline int is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
   __u32 *what = bpf_map_lookup_elem(&addresses, &ip->destination);
-  if (side == WIRE) return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
+  if (side == WIRE)
+    return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
   if (side == BRIDGE && skb->mark == LIFTED) return 1;
   if (skb->mark == DELIVERED) return 0; // for this server itself, see `enter_at`
   if (what && *what & GATEWAY) return 0;
@@ -179,7 +210,9 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
   if (side == WIRE && outer->inner_family) {
     hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
     at += hit->outer_bytes;
-    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) || !inner.is_whole) return 0;
+    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) ||
+        !inner.is_whole)
+      return 0;
     if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return 0;
     // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
     if (outer->protocol == IPPROTO_UDP && inner.protocol == IPPROTO_UDP && ((volatile struct __sk_buff *)skb)->gso_size)
@@ -187,7 +220,8 @@ static __always_inline int find_flow(struct __sk_buff *skb, enum side side, enum
     if (outer->ecn == 3 && !inner.ecn) return 0; // RFC 6040: the agent drops it
     hit->outer_is_ipv6 = outer->is_ipv6, hit->is_congested = outer->ecn == 3;
     hit->key.at = outer->destination;
-  } else if (side != WIRE) hit->key.at.word[3] = from;
+  } else if (side != WIRE)
+    hit->key.at.word[3] = from;
   at += inner.bytes;
   hit->is_ipv6 = inner.is_ipv6, hit->checksum = inner.checksum;
   if (inner.protocol == IPPROTO_TCP) {
@@ -223,10 +257,12 @@ static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side,
   if (skb->protocol != bpf_htons(ETH_P_IP) && skb->protocol != bpf_htons(ETH_P_IPV6)) return NOT_OURS;
   if (!read_ip(skb, access, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return NOT_OURS;
   __u8 first = ip.is_ipv6 ? ip.destination.word[0] & 0xff : 0;
-  if (first == 0xff || (!ip.is_ipv6 && (ip.destination.word[3] & 0xf0) >= 0xe0)) return NOT_OURS; // multicast, broadcast
+  if (first == 0xff || (!ip.is_ipv6 && (ip.destination.word[3] & 0xf0) >= 0xe0))
+    return NOT_OURS; // multicast, broadcast
   if (ip.is_ipv6 && ip.protocol == IPPROTO_ICMPV6) {
     __u8 type;
-    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || (type >= 133 && type <= 137)) return NOT_OURS; // neighbour discovery
+    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || (type >= 133 && type <= 137))
+      return NOT_OURS; // neighbour discovery
   }
   // Where most packets are of known flows, the addresses of the others are looked up afterwards.
   ip.inner_family = side == WIRE ? read_tunnel(skb, access, &ip) : 0;
@@ -236,7 +272,8 @@ static __always_inline enum verdict judge(struct __sk_buff *skb, enum side side,
   return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;
 }
 
-static __always_inline void count(struct record *record, int from_machine, __u32 packets, __u32 bytes, __u32 acknowledged) {
+static __always_inline void count(struct record *record, int from_machine, __u32 packets, __u32 bytes,
+                                  __u32 acknowledged) {
   record->packets[from_machine] += packets ? packets : 1;
   record->bytes[from_machine] += bytes;
   if (acknowledged) record->acknowledged[from_machine] = acknowledged;
@@ -244,7 +281,11 @@ static __always_inline void count(struct record *record, int from_machine, __u32
 }
 
 // The changed part of a packet: from the checksum of the IPv4 header to the ports. `unused` aligns the addresses.
-struct ends { __u16 unused, checksum; __u32 source, destination; __u16 source_port, destination_port; };
+struct ends {
+  __u16 unused, checksum;
+  __u32 source, destination;
+  __u16 source_port, destination_port;
+};
 
 // Translates an address and a port. It handles finished checksums, those that a card will finish, and sums that a card
 // has computed. Returns 0 if successful.
@@ -262,13 +303,18 @@ static __always_inline int translate(struct __sk_buff *skb, const struct hit *hi
     __s64 change = bpf_csum_diff((void *)&old, sizeof old, (void *)&new, sizeof new, 0);
     return bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | ipv6_flag) ||
            bpf_skb_store_bytes(skb, transport + (is_source ? 0 : 2), &port, 2, 0) ||
-           bpf_skb_store_bytes(skb, ETH_HLEN + (is_source ? offsetof(struct ipv6hdr, saddr) : offsetof(struct ipv6hdr, daddr)), &new, 16, 0);
+           bpf_skb_store_bytes(
+               skb, ETH_HLEN + (is_source ? offsetof(struct ipv6hdr, saddr) : offsetof(struct ipv6hdr, daddr)), &new,
+               16, 0);
   }
   if (bpf_l4_csum_replace(skb, sum, old.word[3], new.word[3], flags | BPF_F_PSEUDO_HDR | 4)) return -1;
-  struct ends ends = { 0, 0, key->source.word[3], key->destination.word[3], key->source_port, key->destination_port };
-  if (is_source) ends.source = new.word[3], ends.source_port = port;
-  else ends.destination = new.word[3], ends.destination_port = port;
-  __u32 folded = (__u16)~hit->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16)new.word[3] + (new.word[3] >> 16); // RFC 1624
+  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], key->source_port, key->destination_port};
+  if (is_source)
+    ends.source = new.word[3], ends.source_port = port;
+  else
+    ends.destination = new.word[3], ends.destination_port = port;
+  __u32 folded = (__u16)~hit->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16) new.word[3] +
+                 (new.word[3] >> 16); // RFC 1624
   folded = (folded & 0xffff) + (folded >> 16);
   ends.checksum = ~(folded + (folded >> 16));
   return bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, check), &ends.checksum, sizeof ends - 2, 0);

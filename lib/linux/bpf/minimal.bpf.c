@@ -21,7 +21,8 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   if (!host) return XDP_PASS;
   struct macs macs = read_macs(eth);
   __u32 first = 0x45 | bpf_htons(bpf_ntohs(ip->tot_len) + sizeof *ip) << 16, third = 64 | IPPROTO_IPIP << 8;
-  __u32 sum = (first & 0xffff) + (first >> 16) + third + (OWN & 0xffff) + (OWN >> 16) + (*host & 0xffff) + (*host >> 16);
+  __u32 sum =
+      (first & 0xffff) + (first >> 16) + third + (OWN & 0xffff) + (OWN >> 16) + (*host & 0xffff) + (*host >> 16);
   sum = (sum & 0xffff) + (sum >> 16);
   sum += sum >> 16;
   if (bpf_xdp_adjust_head(ctx, -(int)sizeof *ip)) return XDP_DROP;

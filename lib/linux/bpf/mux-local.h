@@ -22,11 +22,17 @@
 #define NEIGHBOUR_ADVERTISEMENT 136
 
 // A solicitation or an advertisement (RFC 4861).
-struct discovery { struct ipv6hdr ip; __u8 type, code; __u16 checksum; __u32 flags; struct address target; };
+struct discovery {
+  struct ipv6hdr ip;
+  __u8 type, code;
+  __u16 checksum;
+  __u32 flags;
+  struct address target;
+};
 
 // True if the frame asks for the hardware address of a VIP, or announces it.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
-  struct discovery message = { .target.word[2] = bpf_htonl(0xffff) };
+  struct discovery message = {.target.word[2] = bpf_htonl(0xffff)};
   if (type == bpf_htons(ETH_P_ARP)) {
     if (bpf_skb_load_bytes(skb, ARP_TARGET_AT, &message.target.word[3], sizeof(__u32))) return false;
   } else {
@@ -41,7 +47,9 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
 SEC("tc") int ananta_turn(struct __sk_buff *skb) {
   // A frame that has arrived here is never turned around, so none can circle.
   if (skb->ingress_ifindex == skb->ifindex || skb->vlan_present) return TC_ACT_UNSPEC;
-  struct { __u16 to[3], from[3], type; } eth;
+  struct {
+    __u16 to[3], from[3], type;
+  } eth;
   if (bpf_skb_load_bytes(skb, 0, &eth, sizeof eth)) return TC_ACT_UNSPEC;
   if (eth.to[0] & bpf_htons(0x0100)) { // multicast or broadcast
     if (is_about_vip(skb, eth.type)) bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);

@@ -31,7 +31,12 @@
 
 // `header_bytes`: length of the IP and the transport header. `sequence`: in network order.
 // `is_known`: the table of known flows has a segment's ports.
-struct inner { __u32 bytes, ports, sequence; __u16 header_bytes; __u8 protocol, tcp_flags; bool is_known; };
+struct inner {
+  __u32 bytes, ports, sequence;
+  __u16 header_bytes;
+  __u8 protocol, tcp_flags;
+  bool is_known;
+};
 
 // Returns 0 if the transport header has no ports, is incomplete or has a wrong length. `length`: number of bytes of the
 // IP packet after its header.
@@ -59,15 +64,25 @@ static __always_inline int read_transport(void *at, void *end, __u32 protocol, _
 
 // The received packet. `available` is the length of the IP packet as received. `segment_bytes`: size of the pieces of a
 // super-packet; 0: it is none. `ways`: those that the program can take.
-struct received { __u32 available, segment_bytes, segments; __u16 queue, ways; };
+struct received {
+  __u32 available, segment_bytes, segments;
+  __u16 queue, ways;
+};
 
 #define LONG_HEAD_BYTES 92 // of an IP packet, up to the end of the ports that an ICMP error quotes
 
 // The first bytes of a frame. The IP header is aligned.
-struct head { __u16 unused, macs[6], type; __u8 ip[LONG_HEAD_BYTES]; } __attribute__((aligned(8)));
+struct head {
+  __u16 unused, macs[6], type;
+  __u8 ip[LONG_HEAD_BYTES];
+} __attribute__((aligned(8)));
 
 // Copies that would not fit the stack of older kernels.
-struct scratch { struct head head; struct received from; struct inner inner; };
+struct scratch {
+  struct head head;
+  struct received from;
+  struct inner inner;
+};
 struct {
   __uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
   __uint(max_entries, 1);
@@ -76,7 +91,11 @@ struct {
 } scratch SEC(".maps");
 
 // Where the program sends a packet. `hash` is the flow hash. `is_udp`: format of the tunnel.
-struct target { struct dip *dip; struct hop *hop; __u32 hash, is_udp; };
+struct target {
+  struct dip *dip;
+  struct hop *hop;
+  __u32 hash, is_udp;
+};
 
 // FOR_TC: only the tc program can reach the next hop. Nothing has been counted.
 enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC };
@@ -98,8 +117,10 @@ static __always_inline void copy_addresses(const __u32 *key, int family, __u32 *
 
 // Counts a record that has just been written. The pipeline must not see the count before the record.
 static __always_inline void publish(__u64 *count) {
-  if (reorders_stores) __sync_lock_test_and_set(count, *count + 1);
-  else ++*count;
+  if (reorders_stores)
+    __sync_lock_test_and_set(count, *count + 1);
+  else
+    ++*count;
 }
 
 // Stores one packet in `SAMPLE_ONE_IN`, for the export of flows and the sketch of heavy hitters.
@@ -171,13 +192,15 @@ static __always_inline int count(const struct flow *flow, struct vip *vip, __u32
 }
 
 // Decides about a packet of this flow. With `acts` 0 it changes nothing.
-static __always_inline enum verdict judge_flow(struct flow *flow, const void *key, int family, const struct received *from,
-                                               const struct inner *inner, int acts, struct target *target) {
+static __always_inline enum verdict judge_flow(struct flow *flow, const void *key, int family,
+                                               const struct received *from, const struct inner *inner, int acts,
+                                               struct target *target) {
   __u32 longest = from->segment_bytes ? inner->header_bytes + from->segment_bytes : inner->bytes;
   __u32 vip_at = from->queue * vip_count + flow->vip;
   struct vip *vip = bpf_map_lookup_elem(&vips, &vip_at);
   struct dip *dip = bpf_map_lookup_elem(&dips, &flow->dip);
-  if (!vip || !dip || (flow->checked != shared.changes && !is_valid(flow, vip, dip, acts)) || longest > dip->longest) return UNKNOWN;
+  if (!vip || !dip || (flow->checked != shared.changes && !is_valid(flow, vip, dip, acts)) || longest > dip->longest)
+    return UNKNOWN;
   struct route *route = bpf_map_lookup_elem(&routes, &dip->route);
   if (!route) return UNKNOWN;
   struct hop *hop = &route->hops[flow->hash & (HOPS - 1)];
@@ -246,13 +269,13 @@ static __always_inline enum verdict judge_young(void *flows, void *young_flows, 
   return FORWARDED;
 }
 
-static __noinline enum verdict judge_young4(const struct flow_key4 *key, const struct received *from, const struct inner *inner, int acts,
-                                            struct target *target) {
+static __noinline enum verdict judge_young4(const struct flow_key4 *key, const struct received *from,
+                                            const struct inner *inner, int acts, struct target *target) {
   return judge_young(&flows4, &young4, key, 4, from, inner, acts, target);
 }
 
-static __noinline enum verdict judge_young6(const struct flow_key6 *key, const struct received *from, const struct inner *inner, int acts,
-                                            struct target *target) {
+static __noinline enum verdict judge_young6(const struct flow_key6 *key, const struct received *from,
+                                            const struct inner *inner, int acts, struct target *target) {
   return judge_young(&flows6, &young6, key, 6, from, inner, acts, target);
 }
 
@@ -281,21 +304,27 @@ static __always_inline enum verdict judge_ports(void *flows, const void *key, in
   return verdict;
 }
 
-static __always_inline enum verdict judge4(const struct iphdr *ip, void *end, const struct received *from, int acts, struct target *target) {
+static __always_inline enum verdict judge4(const struct iphdr *ip, void *end, const struct received *from, int acts,
+                                           struct target *target) {
   struct inner inner;
   if ((void *)(ip + 1) > end || *(__u8 *)ip != 0x45 || ip->frag_off & bpf_htons(0x3fff) || !ip->ttl) return UNKNOWN;
   inner.bytes = bpf_ntohs(ip->tot_len);
-  if (inner.bytes > from->available || !read_transport((void *)(ip + 1), end, ip->protocol, inner.bytes - sizeof *ip, &inner)) return UNKNOWN;
-  struct flow_key4 key = { ip->saddr, ip->daddr, inner.ports };
+  if (inner.bytes > from->available ||
+      !read_transport((void *)(ip + 1), end, ip->protocol, inner.bytes - sizeof *ip, &inner))
+    return UNKNOWN;
+  struct flow_key4 key = {ip->saddr, ip->daddr, inner.ports};
   return judge_ports(&flows4, &key, 4, from, &inner, acts, target);
 }
 
-static __always_inline enum verdict judge6(const struct ipv6hdr *ip, void *end, const struct received *from, int acts, struct target *target) {
+static __always_inline enum verdict judge6(const struct ipv6hdr *ip, void *end, const struct received *from, int acts,
+                                           struct target *target) {
   struct inner inner;
   if ((void *)(ip + 1) > end || ip->version != 6 || !ip->hop_limit) return UNKNOWN;
   inner.bytes = bpf_ntohs(ip->payload_len) + sizeof *ip;
-  if (inner.bytes > from->available || !read_transport((void *)(ip + 1), end, ip->nexthdr, inner.bytes - sizeof *ip, &inner)) return UNKNOWN;
-  struct flow_key6 key = { .ports = inner.ports };
+  if (inner.bytes > from->available ||
+      !read_transport((void *)(ip + 1), end, ip->nexthdr, inner.bytes - sizeof *ip, &inner))
+    return UNKNOWN;
+  struct flow_key6 key = {.ports = inner.ports};
   __builtin_memcpy(key.source, &ip->saddr, 32);
   return judge_ports(&flows6, &key, 6, from, &inner, acts, target);
 }
@@ -304,8 +333,10 @@ static __always_inline enum verdict judge6(const struct ipv6hdr *ip, void *end, 
 static __always_inline void write_tunnel(__u32 *outer, const struct target *target, const void *inner, int family,
                                          bool is_ipv6, bool is_udp) {
   const __u32 *to = target->dip->locator;
-  if (is_ipv6) write_tunnel6(outer, own_address6, to, inner, family, is_udp, target->hash);
-  else write_tunnel4(outer, own_address, bpf_htonl(to[3]), inner, family, is_udp, target->hash);
+  if (is_ipv6)
+    write_tunnel6(outer, own_address6, to, inner, family, is_udp, target->hash);
+  else
+    write_tunnel4(outer, own_address, bpf_htonl(to[3]), inner, family, is_udp, target->hash);
 }
 
 static __always_inline __u16 own_queue(void) { return bpf_get_smp_processor_id() & queue_mask; }
@@ -361,7 +392,7 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
   if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
   __u16 type = *(__u16 *)(eth + 12);
-  struct received from = { .available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE };
+  struct received from = {.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE};
   struct target target = {};
   enum verdict verdict;
   if (type == bpf_htons(ETH_P_IP)) {
@@ -370,7 +401,8 @@ SEC("xdp") int take(struct xdp_md *ctx) {
     if ((verdict = judge6(ip, end, &from, 1, &target)) != UNKNOWN) return forward(ctx, verdict, &target, 6);
   }
   // reading the pointers again frees their registers above
-  eth = (void *)(long)((volatile struct xdp_md *)ctx)->data, end = (void *)(long)((volatile struct xdp_md *)ctx)->data_end;
+  eth = (void *)(long)((volatile struct xdp_md *)ctx)->data,
+  end = (void *)(long)((volatile struct xdp_md *)ctx)->data_end;
   if (receiver_of(eth, end) != PIPELINE || end - eth > ETH_HLEN + shared.socket_packet_bytes) return XDP_PASS;
   return bpf_redirect_map(&sockets, ctx->rx_queue_index, XDP_PASS);
 }
@@ -388,9 +420,13 @@ static __always_inline bool is_ours(const struct __sk_buff *skb) {
   return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != DELIVERED && skb->mark != LIFTED;
 }
 
-static __always_inline enum verdict judge_skb(struct __sk_buff *skb, void *ip, void *end, __u16 type, int acts, struct target *target) {
-  struct received from = { .available = skb->len - ETH_HLEN, .segment_bytes = skb->gso_size,
-                           .segments = skb->gso_segs ? skb->gso_segs : 1, .queue = own_queue(), .ways = ALL_WAYS };
+static __always_inline enum verdict judge_skb(struct __sk_buff *skb, void *ip, void *end, __u16 type, int acts,
+                                              struct target *target) {
+  struct received from = {.available = skb->len - ETH_HLEN,
+                          .segment_bytes = skb->gso_size,
+                          .segments = skb->gso_segs ? skb->gso_segs : 1,
+                          .queue = own_queue(),
+                          .ways = ALL_WAYS};
   // longer super-packets have no room for an outer header
   if (from.available > PACKET_BYTES_MAX - overhead_bytes(true, true)) return UNKNOWN;
   if (type == bpf_htons(ETH_P_IP)) return judge4(ip, end, &from, acts, target);

@@ -21,8 +21,12 @@
 
 // Key of a flow, in network order. The protocol is in the value, because shorter keys are hashed faster. A TCP and a
 // UDP flow with equal addresses and ports therefore share an entry.
-struct flow_key4 { __u32 source, destination, ports; };
-struct flow_key6 { __u32 source[4], destination[4], ports; };
+struct flow_key4 {
+  __u32 source, destination, ports;
+};
+struct flow_key6 {
+  __u32 source[4], destination[4], ports;
+};
 
 struct flow {
   __u32 protocol;
@@ -32,38 +36,71 @@ struct flow {
   __u32 hash;      // selects the outer source port and flow label
   __u32 checked;   // `shared.changes` when the epochs were last compared
 };
-// A connection that `balance` has begun. `packets`: number of packets after the SYN. `reported`: the pipeline's clock when
-// it was last told about one of them. `opening`: sequence number of the SYN.
-struct young { struct flow flow; __u32 member, packets, reported, opening; };
+// A connection that `balance` has begun. `packets`: number of packets after the SYN. `reported`: the pipeline's clock
+// when it was last told about one of them. `opening`: sequence number of the SYN.
+struct young {
+  struct flow flow;
+  __u32 member, packets, reported, opening;
+};
 
 // The pipeline writes `epoch` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
-struct vip { __u32 epoch, drop, unused[2]; __u64 packets, bytes; };                   // [queue * vip_count + vip]
+struct vip {
+  __u32 epoch, drop, unused[2];
+  __u64 packets, bytes;
+}; // [queue * vip_count + vip]
 // The pipeline writes this, in host order. `longest` is the maximum length in bytes of an inner packet that fits the
 // path. Packets of up to `longest_udp` bytes take the tunnel in UDP, and longer ones IP-in-IP.
-struct dip { __u32 locator[4], epoch, longest, is_ipv6, longest_udp, route, unused; };
-struct dip_traffic { __u64 packets, bytes; };                                         // [queue * dip_count + dip]
-struct entry { __u32 epoch, seen; }; // `seen`: the pipeline's clock at the flow's last packet
+struct dip {
+  __u32 locator[4], epoch, longest, is_ipv6, longest_udp, route, unused;
+};
+struct dip_traffic {
+  __u64 packets, bytes;
+}; // [queue * dip_count + dip]
+struct entry {
+  __u32 epoch, seen;
+}; // `seen`: the pipeline's clock at the flow's last packet
 
 // How a packet leaves, see `hop-table.ts`. Packets of a hop without one of these bits are for the pipeline.
 enum way { OWN_INTERFACE = 1, OTHER_INTERFACE = 2, TO_AGENT = 4, HAS_FAR_END = 8 };
 #define ALL_WAYS (OWN_INTERFACE | OTHER_INTERFACE | TO_AGENT)
-struct hop { struct macs macs; __u32 way, interface; };
-struct route { struct hop hops[HOPS]; }; // by the low bits of the flow hash
+struct hop {
+  struct macs macs;
+  __u32 way, interface;
+};
+struct route {
+  struct hop hops[HOPS];
+}; // by the low bits of the flow hash
 
 // Tables that select the DIP of a new connection. Addresses are in host order.
-struct vip_address { __u32 address[4], id, vip, unused[2]; };           // id 0: free
-struct vip_bucket { struct vip_address vips[IN_BUCKET]; };
-struct rule { __u32 vip_id, service, pool, distribution; };             // service: protocol and port; 0: free
-struct rule_bucket { struct rule rules[IN_BUCKET]; };
-struct pool { __u32 first, slots; };                                    // place of its Maglev table in `maglev`
+struct vip_address {
+  __u32 address[4], id, vip, unused[2];
+}; // id 0: free
+struct vip_bucket {
+  struct vip_address vips[IN_BUCKET];
+};
+struct rule {
+  __u32 vip_id, service, pool, distribution;
+}; // service: protocol and port; 0: free
+struct rule_bucket {
+  struct rule rules[IN_BUCKET];
+};
+struct pool {
+  __u32 first, slots;
+}; // place of its Maglev table in `maglev`
 // Values of a BPF array have at least 8 bytes, so these contain two words each.
-struct two_slots { __u32 members[2]; };                                 // of all Maglev tables
-struct two_members { __s32 dips[2]; };                                  // -1: the member has no host
+struct two_slots {
+  __u32 members[2];
+}; // of all Maglev tables
+struct two_members {
+  __s32 dips[2];
+}; // -1: the member has no host
 
 // What the pipeline reads about connections that `balance` has begun: first the SYN, then some of the next packets.
 // A FIN or a RST of any flow is reported as `BEGUN`, so that it keeps its order with SYNs.
 enum new_flow_kind { BEGUN, CONFIRMED };
-struct new_flow { __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags; };
+struct new_flow {
+  __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags;
+};
 
 struct queue {
   __u64 packets, bytes;                 // forwarded, without outer headers
@@ -72,39 +109,41 @@ struct queue {
   __u64 samples;                        // number of samples written so far
   __u64 new_flows[2];                   // number of new flows written so far, by kind
 };
-struct sample { __u32 source[4], destination[4], ports, protocol, vip, dip, bytes, tcp_flags, unused[2]; };
+struct sample {
+  __u32 source[4], destination[4], ports, protocol, vip, dip, bytes, tcp_flags, unused[2];
+};
 
 struct shared {
-  __u32 now;         // the pipeline's clock, ms modulo 2^32
-  __u32 map_epoch;   // never 0
+  __u32 now;                 // the pipeline's clock, ms modulo 2^32
+  __u32 map_epoch;           // never 0
   __u32 socket_packet_bytes; // maximum length of an IP packet that fits the frame of an AF_XDP socket
   __u32 agent_interface;     // index of the interface at which the Host Agent of this server takes tunnel packets
-  __u32 balances;    // 0: the pipeline gets all SYNs
-  __u32 hash_key[2]; // of the flow hash
-  __u32 changes;     // the pipeline changes this after `now` or an epoch; never 0
-  __u32 interface;   // index of the MUX's interface
-  struct macs macs;  // its hardware address, twice
-  __u32 failed;      // number of packets to which the kernel could not add an outer header
+  __u32 balances;            // 0: the pipeline gets all SYNs
+  __u32 hash_key[2];         // of the flow hash
+  __u32 changes;             // the pipeline changes this after `now` or an epoch; never 0
+  __u32 interface;           // index of the MUX's interface
+  struct macs macs;          // its hardware address, twice
+  __u32 failed;              // number of packets to which the kernel could not add an outer header
   __u32 unused[3];
   struct queue queues[QUEUES];
   struct sample samples[QUEUES][SAMPLES];
 } shared;
 
 // The process that loads the programs sets the sizes.
-#define TABLE(name, kind)                                                                                               \
-  struct {                                                                                                              \
-    __uint(type, BPF_MAP_TYPE_ARRAY);                                                                                   \
-    __uint(map_flags, BPF_F_MMAPABLE);                                                                                  \
-    __uint(max_entries, 1);                                                                                             \
-    __type(key, __u32);                                                                                                 \
-    __type(value, struct kind);                                                                                         \
+#define TABLE(name, kind)              \
+  struct {                             \
+    __uint(type, BPF_MAP_TYPE_ARRAY);  \
+    __uint(map_flags, BPF_F_MMAPABLE); \
+    __uint(max_entries, 1);            \
+    __type(key, __u32);                \
+    __type(value, struct kind);        \
   } name SEC(".maps")
-#define FLOWS(name, flow_key, kind, count)                                                                              \
-  struct {                                                                                                              \
-    __uint(type, BPF_MAP_TYPE_LRU_HASH);                                                                                \
-    __uint(max_entries, count);                                                                                         \
-    __type(key, struct flow_key);                                                                                       \
-    __type(value, struct kind);                                                                                         \
+#define FLOWS(name, flow_key, kind, count) \
+  struct {                                 \
+    __uint(type, BPF_MAP_TYPE_LRU_HASH);   \
+    __uint(max_entries, count);            \
+    __type(key, struct flow_key);          \
+    __type(value, struct kind);            \
   } name SEC(".maps")
 
 TABLE(vips, vip);
@@ -136,5 +175,5 @@ volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise
 volatile const __u32 vip_count = 1, dip_count = 1;
 volatile const __u32 no_entry = 0; // index in `entries` of flows without an entry
 volatile const __u32 vip_bucket_mask = 0, rule_bucket_mask = 0;
-volatile const __u32 queue_mask = 0; // number of queues in use, less one
+volatile const __u32 queue_mask = 0;      // number of queues in use, less one
 volatile const __u32 reorders_stores = 0; // 1: other processors may see the stores of this one in another order

@@ -23,18 +23,35 @@
 #define SHARED 3
 
 #define PEER_PORT 46802
-#define RELAY_ID 0xa17a               // `lib/packet/relay-mark.ts`
-#define FASTPATH_ADDRESS 0xa9feff04   // `lib/dataplane/stray-flows.ts`
+#define RELAY_ID 0xa17a             // `lib/packet/relay-mark.ts`
+#define FASTPATH_ADDRESS 0xa9feff04 // `lib/dataplane/stray-flows.ts`
 #define STRAY_FLOWS_PORT 46803
 #define HOST_PROBE_ADDRESS 0xa9feff05 // `lib/dataplane/host-probe.ts`
 #define HOST_PROBE 1
 
-struct address { __u32 word[4]; }; // IPv4 as ::ffff:a.b.c.d
+struct address {
+  __u32 word[4];
+}; // IPv4 as ::ffff:a.b.c.d
 
-struct { __uint(type, BPF_MAP_TYPE_XSKMAP); __uint(max_entries, 64); __type(key, __u32); __type(value, __u32); } sockets SEC(".maps");
-struct { __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 65536); __uint(map_flags, BPF_F_NO_PREALLOC); __type(key, struct address); __type(value, __u32); } listed SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_XSKMAP);
+  __uint(max_entries, 64);
+  __type(key, __u32);
+  __type(value, __u32);
+} sockets SEC(".maps");
+struct {
+  __uint(type, BPF_MAP_TYPE_HASH);
+  __uint(max_entries, 65536);
+  __uint(map_flags, BPF_F_NO_PREALLOC);
+  __type(key, struct address);
+  __type(value, __u32);
+} listed SEC(".maps");
 
-struct packet { struct address to; __u8 protocol; void *transport; };
+struct packet {
+  struct address to;
+  __u8 protocol;
+  void *transport;
+};
 
 // Returns the address family, 4 or 6, or 0 if the frame has no IP packet.
 static __always_inline int parse(void *data, void *end, struct packet *packet) {
@@ -43,7 +60,7 @@ static __always_inline int parse(void *data, void *end, struct packet *packet) {
   if (eth->h_proto == bpf_htons(ETH_P_IP)) {
     struct iphdr *ip = (void *)(eth + 1);
     if ((void *)(ip + 1) > end) return 0;
-    packet->to = (struct address){ { 0, 0, bpf_htonl(0xffff), ip->daddr } };
+    packet->to = (struct address){{0, 0, bpf_htonl(0xffff), ip->daddr}};
     packet->protocol = ip->protocol;
     packet->transport = ip + 1;
     return 4;
@@ -75,7 +92,11 @@ static __always_inline int is_of_tunnels(const struct packet *packet, int family
 }
 
 // The beginning of a message between a host and a MUX, inside a tunnel.
-struct message { struct iphdr ip; struct udphdr udp; __u32 magic, kind; };
+struct message {
+  struct iphdr ip;
+  struct udphdr udp;
+  __u32 magic, kind;
+};
 
 // True for tunnel packets that are meant for a MUX and not for a Host Agent: relays of peers, and messages of hosts.
 static __always_inline bool is_meant_for_mux(const struct packet *packet, int family, void *end) {
