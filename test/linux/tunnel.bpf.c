@@ -1,51 +1,40 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // A MUX for tests, at the egress of an interface: packets to a VIP of `machines` get an outer header from 10.9.0.1 or
 // fd00:9::1 to the address that stands there. Built by `npm run build:bpf -- ../../../test/linux/tunnel`.
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <linux/pkt_cls.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "../../lib/linux/bpf/common.h"
 
-struct address {
-  __u32 word[4];
-}; // network order; IPv4 as ::ffff:a.b.c.d
-
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 64);
-  __type(key, struct address);
-  __type(value, struct address);
-} machines SEC(".maps");
+HASH_MAP(machines, struct address, struct address, 64);
 
 SEC("tc") int encapsulate(struct __sk_buff *skb) {
   if (skb->protocol == bpf_htons(ETH_P_IP)) {
-    struct iphdr ip,
-        outer = {.version = 4, .ihl = 5, .ttl = 64, .protocol = IPPROTO_IPIP, .saddr = bpf_htonl(0x0a090001)};
+    struct iphdr ip;
+    struct iphdr outer = {.version = 4, .ihl = 5, .ttl = 64, .protocol = IPPROTO_IPIP, .saddr = bpf_htonl(0x0a090001)};
     if (bpf_skb_load_bytes(skb, ETH_HLEN, &ip, sizeof ip)) return TC_ACT_OK;
-    struct address vip = {{0, 0, bpf_htonl(0xffff), ip.daddr}}, *machine = bpf_map_lookup_elem(&machines, &vip);
+    struct address vip = mapped_ipv4(ip.daddr);
+    struct address *machine = bpf_map_lookup_elem(&machines, &vip);
     if (!machine) return TC_ACT_OK;
     outer.daddr = machine->word[3];
     outer.tot_len = bpf_htons(bpf_ntohs(ip.tot_len) + sizeof outer);
     __u64 sum = bpf_csum_diff(0, 0, (void *)&outer, sizeof outer, 0);
-    sum = (sum & 0xffff) + (sum >> 16), sum = (sum & 0xffff) + (sum >> 16);
+    sum = (sum & 0xffff) + (sum >> 16);
+    sum = (sum & 0xffff) + (sum >> 16);
     outer.check = ~sum;
     if (bpf_skb_adjust_room(skb, sizeof outer, BPF_ADJ_ROOM_MAC,
                             BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_FIXED_GSO))
       return TC_ACT_SHOT;
     return bpf_skb_store_bytes(skb, ETH_HLEN, &outer, sizeof outer, 0) ? TC_ACT_SHOT : TC_ACT_OK;
   }
-  struct ipv6hdr ip, outer = {.version = 6, .hop_limit = 64, .nexthdr = IPPROTO_IPV6};
+  struct ipv6hdr ip;
+  struct ipv6hdr outer = {.version = 6, .hop_limit = 64, .nexthdr = IPPROTO_IPV6};
   if (skb->protocol != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, ETH_HLEN, &ip, sizeof ip)) return TC_ACT_OK;
   struct address vip, *machine;
   __builtin_memcpy(&vip, &ip.daddr, sizeof vip);
   machine = bpf_map_lookup_elem(&machines, &vip);
   if (!machine) return TC_ACT_OK;
   __builtin_memcpy(&outer.daddr, machine, sizeof *machine);
-  outer.saddr.s6_addr32[0] = bpf_htonl(0xfd000009), outer.saddr.s6_addr32[3] = bpf_htonl(1);
+  outer.saddr.s6_addr32[0] = bpf_htonl(0xfd000009);
+  outer.saddr.s6_addr32[3] = bpf_htonl(1);
   outer.payload_len = bpf_htons(bpf_ntohs(ip.payload_len) + sizeof ip);
   if (bpf_skb_adjust_room(skb, sizeof outer, BPF_ADJ_ROOM_MAC, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 | BPF_F_ADJ_ROOM_FIXED_GSO))
     return TC_ACT_SHOT;

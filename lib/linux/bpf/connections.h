@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // New connections from a MUX to an endpoint of this host. The kernel translates their packets from the SYN on, and logs
 // the headers. The agent reads the log every 20 ms, and before it does anything else. Its pipeline then tracks the
 // connections as if it had translated these packets, and soon adds those that last to the known flows.
@@ -13,8 +14,8 @@
 
 #define LOG_SIZE 16384
 #define LOG_SPARE 1024 // for packets that other processors are writing
-#define HEAD_BYTES \
-  144 // all headers of nearly every packet. It is fixed, because an agent takes over its forerunner's log
+// All headers of nearly every packet. The length is fixed, because an agent takes over its forerunner's log.
+#define HEAD_BYTES 144
 #define YOUNG_SEEN 1000 // life of a connection here, in units of 2^20 ns
 #define ALIVE_SEEN 1000 // the same for the silence of the agent
 
@@ -45,49 +46,24 @@ struct logged {
   __u8 head[HEAD_BYTES];
 };
 
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 16384);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct endpoint_key);
-  __type(value, struct endpoint);
-} endpoints SEC(".maps");
+HASH_MAP(endpoints, struct endpoint_key, struct endpoint, 16384);
 // The key is that of packets from the machine.
-struct {
-  __uint(type, BPF_MAP_TYPE_LRU_HASH);
-  __uint(max_entries, 65536);
-  __type(key, struct flow_key);
-  __type(value, struct connection);
-} connections SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_ARRAY);
-  __uint(max_entries, 1);
-  __uint(map_flags, BPF_F_MMAPABLE);
-  __type(key, __u32);
-  __type(value, struct log_state);
-} log_state SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_ARRAY);
-  __uint(max_entries, LOG_SIZE);
-  __uint(map_flags, BPF_F_MMAPABLE);
-  __type(key, __u32);
-  __type(value, struct logged);
-} log_packets SEC(".maps");
+LRU_MAP(connections, struct flow_key, struct connection, 65536);
+SHARED_ARRAY(log_state, struct log_state, 1);
+SHARED_ARRAY(log_packets, struct logged, LOG_SIZE);
 
-static __always_inline int is_same(const struct address *a, const struct address *b) {
+static __always_inline bool is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-// First bits of addresses.
-enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
-
 // True for sources that the pipeline may refuse, because no router forwards them (`lib/packet/address-scope.ts`).
-static __always_inline int is_odd_source(const struct address *source) {
+static __always_inline bool is_odd_source(const struct address *source) {
   const __u32 *word = source->word;
   __u32 high = bpf_ntohl(word[0]);
   if (high || word[1]) return high >> 22 == IPV6_LINK_LOCAL || high >> 24 == IPV6_MULTICAST;
-  if (word[2] != bpf_htonl(0xffff)) return 1;
-  __u32 address = bpf_ntohl(word[3]), first = address >> 24;
+  if (word[2] != bpf_htonl(IPV4_MAPPED)) return true;
+  __u32 address = bpf_ntohl(word[3]);
+  __u32 first = address >> 24;
   return first == 0 || first == LOOPBACK || address >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
 }
 
@@ -103,28 +79,29 @@ static __always_inline bool is_young(const struct connection *known, const struc
 }
 
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
-static __always_inline int has_usual_options(struct __sk_buff *skb, const struct hit *hit) {
+static __always_inline bool has_usual_options(struct __sk_buff *skb, const struct hit *hit) {
   __u8 option[2];
-  __u32 at = ETH_HLEN + hit->outer_bytes + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) +
-             sizeof(struct tcphdr);
-  if (hit->tcp_bytes == sizeof(struct tcphdr)) return 1;
-  return !bpf_skb_load_bytes(skb, at, option, sizeof option) && option[0] == 2 && option[1] == 4;
+  __u32 at = ETH_HLEN + hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + sizeof(struct tcphdr);
+  if (hit->tcp_bytes == sizeof(struct tcphdr)) return true;
+  return !bpf_skb_load_bytes(skb, at, option, sizeof option) && option[0] == TCP_OPTION_MSS &&
+         option[1] == TCP_OPTION_MSS_BYTES;
 }
 
-// Handles a packet that `judge` has left to the agent. Returns KNOWN if it belongs to a new connection. With `acts` 0
-// it changes nothing.
-static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum side side, struct hit *hit, int acts) {
-  if (!hit->has_key || (hit->key.protocol & 0xff) != IPPROTO_TCP) return FOR_AGENT;
+// Handles a packet that `classify` has left to the agent. Returns KNOWN if it belongs to a new connection. Without
+// `commit` it changes nothing.
+static __always_inline enum verdict classify_connection(struct __sk_buff *skb, enum side side, struct hit *hit,
+                                                        bool commit) {
+  if (!hit->has_key || (__u8)hit->key.protocol != IPPROTO_TCP) return FOR_AGENT;
   if (side != WIRE && (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN) {
     // The machine begins a connection itself. The agent then decides about a client that uses the same ports.
     struct connection taken = {};
-    if (acts) bpf_map_update_elem(&connections, &hit->key, &taken, BPF_ANY);
+    if (commit) bpf_map_update_elem(&connections, &hit->key, &taken, BPF_ANY);
     return FOR_AGENT;
   }
-  __u32 zero = 0, now = bpf_ktime_get_ns() >> 20;
-  struct log_state *state = bpf_map_lookup_elem(&log_state, &zero);
+  __u32 now = seen_now();
+  struct log_state *state = only_value(&log_state);
   if (!state || !state->epoch || state->written - state->read >= LOG_SIZE - LOG_SPARE) return FOR_AGENT;
-  __u32 ip_bytes = hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
+  __u32 ip_bytes = ip_header_bytes(hit->is_ipv6);
   if (hit->outer_bytes + ip_bytes + hit->tcp_bytes > HEAD_BYTES) return FOR_AGENT;
   if ((hit->tcp_flags & TCP_SYN) && !has_usual_options(skb, hit)) return FOR_AGENT;
 
@@ -136,7 +113,7 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
     if (!endpoint) return FOR_AGENT;
     struct flow_key inside = {endpoint->in.address, hit->key.source,      {{0, 0, 0, endpoint->from}},
                               endpoint->in.port,    hit->key.source_port, IPPROTO_TCP};
-    if ((hit->tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) == TCP_SYN) {
+    if (is_opening(hit->tcp_flags)) {
       if (!is_logged_for_agent(state, now) || is_odd_source(&hit->key.source) ||
           is_same(&hit->key.source, &endpoint->in.address))
         return FOR_AGENT;
@@ -145,7 +122,7 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
       known = bpf_map_lookup_elem(&connections, &inside);
       if (known && !known->epoch) return FOR_AGENT;
       struct connection begun = {to, state->epoch, now};
-      if (acts) bpf_map_update_elem(&connections, &inside, &begun, BPF_ANY);
+      if (commit) bpf_map_update_elem(&connections, &inside, &begun, BPF_ANY);
     } else {
       known = bpf_map_lookup_elem(&connections, &inside);
       if (!known || !is_young(known, state, now) || known->endpoint.port != to.port ||
@@ -167,15 +144,16 @@ static __always_inline enum verdict judge_connection(struct __sk_buff *skb, enum
 
 // Logs the headers of a packet, before it is changed.
 static __always_inline void log_packet(struct __sk_buff *skb, enum side side) {
-  __u32 zero = 0, bytes = skb->len - ETH_HLEN;
-  struct log_state *state = bpf_map_lookup_elem(&log_state, &zero);
+  __u32 bytes = skb->len - ETH_HLEN;
+  struct log_state *state = only_value(&log_state);
   if (!state) return;
-  __u32 number = __sync_fetch_and_add(&state->written, 1), at = number & (LOG_SIZE - 1);
+  __u32 number = __sync_fetch_and_add(&state->written, 1);
+  __u32 at = number & (LOG_SIZE - 1);
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
   logged->interface = side == WIRE ? 0 : interface_of(skb);
   logged->length = bytes;
-  logged->seen = bpf_ktime_get_ns() >> 20;
+  logged->seen = seen_now();
   if (bytes > HEAD_BYTES) bytes = HEAD_BYTES;
   if (bytes < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, bytes)) logged->length = 0;
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
@@ -183,11 +161,12 @@ static __always_inline void log_packet(struct __sk_buff *skb, enum side side) {
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.
 static __always_inline int clamp_mss(struct __sk_buff *skb, const struct hit *hit) {
-  __u32 transport = ETH_HLEN + (hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)),
-        at = transport + sizeof(struct tcphdr) + 2;
-  __u16 mss, max = bpf_htons(hit->mss_max);
+  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
+  __u32 at = transport + sizeof(struct tcphdr) + TCP_OPTION_MSS_BYTES - sizeof(__u16);
+  __u16 mss;
+  __u16 max = bpf_htons(hit->mss_max);
   if (bpf_skb_load_bytes(skb, at, &mss, sizeof mss)) return -1;
   if (bpf_ntohs(mss) <= hit->mss_max) return 0;
-  return bpf_l4_csum_replace(skb, transport + offsetof(struct tcphdr, check), mss, max, 2) ||
+  return bpf_l4_csum_replace(skb, transport + offsetof(struct tcphdr, check), mss, max, sizeof mss) ||
          bpf_skb_store_bytes(skb, at, &max, sizeof max, 0);
 }

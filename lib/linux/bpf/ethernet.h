@@ -2,13 +2,7 @@
 //
 // Reads and writes Ethernet headers with few instructions. clang would copy the packed `struct ethhdr` byte by byte.
 #pragma once
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "common.h"
 
 // Destination and source address, 12 bytes in network order.
 struct macs {
@@ -29,6 +23,8 @@ static __always_inline struct macs reversed(struct macs macs) {
 // `family` is 4 or 6.
 static __always_inline void write_ethernet(void *eth, struct macs macs, int family) {
   __u32 *word = eth;
-  word[0] = macs.word[0], word[1] = macs.word[1], word[2] = macs.word[2];
+  word[0] = macs.word[0];
+  word[1] = macs.word[1];
+  word[2] = macs.word[2];
   *(__u16 *)(word + 3) = family == 4 ? bpf_htons(ETH_P_IP) : bpf_htons(ETH_P_IPV6);
 }

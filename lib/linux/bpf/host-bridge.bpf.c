@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // Machines on a bridge. A bridge passes frames from port to port, and the programs at the bridge's own interface
 // (host.bpf.c) see only those that are addressed to it. These programs lift the other frames that concern a VIP up to
 // that interface, before the bridge and its firewall (br_netfilter) see them.
@@ -18,13 +19,7 @@ struct bridge {
 };
 
 // Bridges by the interface index of their ports.
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 16384);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, __u32);
-  __type(value, struct bridge);
-} bridges SEC(".maps");
+HASH_MAP(bridges, __u32, struct bridge, 16384);
 
 static __always_inline int lift(struct __sk_buff *skb, const struct bridge *bridge, __u32 mark) {
   if (bpf_skb_store_bytes(skb, 0, bridge->mac, ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
@@ -42,7 +37,7 @@ static __always_inline bool is_addressed_to(struct __sk_buff *skb, const struct 
 enum route_of_frame { BY_PORTS, BRIDGED, UP_FROM_WIRE, UP_FROM_MACHINE };
 
 // Decides by the IP header if that is enough.
-static __noinline enum route_of_frame classify(struct __sk_buff *skb, const struct bridge *bridge) {
+static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *skb, const struct bridge *bridge) {
   struct ip ip;
   bool is_ipv6 = skb->protocol == bpf_htons(ETH_P_IPV6);
   if (skb->vlan_present || (!is_ipv6 && skb->protocol != bpf_htons(ETH_P_IP))) return BRIDGED;
@@ -53,7 +48,7 @@ static __noinline enum route_of_frame classify(struct __sk_buff *skb, const stru
   }
   if (!is_addressed_to(skb, bridge)) return BY_PORTS;
   // The bridge itself passes the frame up. With br_netfilter it would join fragments to a packet that is too long.
-  if (ip.is_whole && ip.protocol != IPV6_FRAGMENT) return BRIDGED;
+  if (ip.is_whole && ip.protocol != IPPROTO_FRAGMENT) return BRIDGED;
   return has_flag(&ip.source, MACHINE) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_MACHINE : BRIDGED;
 }
 
@@ -69,7 +64,7 @@ SEC("tc") int ananta_port(struct __sk_buff *skb) {
   __u32 port = interface_of(skb);
   const struct bridge *bridge = bpf_map_lookup_elem(&bridges, &port);
   if (!bridge) return TC_ACT_UNSPEC;
-  enum route_of_frame route = classify(skb, bridge);
+  enum route_of_frame route = classify_by_addresses(skb, bridge);
   if (route == BY_PORTS) route = classify_by_ports(skb, bridge);
   if (route == BRIDGED) return TC_ACT_UNSPEC;
   return lift(skb, bridge, route == UP_FROM_MACHINE ? LIFTED : 0);

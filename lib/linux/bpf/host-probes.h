@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) for an agent that is late. A host that is only
 // busy therefore stays in its pools, since its kernel still forwards.
 //
@@ -9,11 +10,6 @@
 // (L2) An agent that has not answered for `HUNG_SEEN` is not late, but hangs. Its host falls silent.
 #pragma once
 #include "host-routes.h"
-
-#define HOST_PROBE_ADDRESS 0xa9feff05
-#define HOST_PROBE_MAGIC 0x41485031
-#define HOST_PROBE 1
-#define HOST_ANSWER 2
 
 // Times in units of 2^20 ns.
 #define LATE_SEEN 280 // more than the pause between two probes, and less than the silence that a MUX tolerates
@@ -31,17 +27,9 @@ struct probe {
 struct answers {
   __u32 by_agent, by_kernel, agent_mark[2];
 };
-struct {
-  __uint(type, BPF_MAP_TYPE_ARRAY);
-  __uint(max_entries, 1);
-  __type(key, __u32);
-  __type(value, struct answers);
-} answers SEC(".maps");
+ARRAY(answers, struct answers, 1);
 
-static __always_inline struct answers *last_answers(void) {
-  __u32 zero = 0;
-  return bpf_map_lookup_elem(&answers, &zero);
-}
+static __always_inline struct answers *last_answers(void) { return only_value(&answers); }
 
 // True if the agent's process exists, and the kernel answers for it.
 static __always_inline bool is_agent_late(__u32 now) {
@@ -64,7 +52,7 @@ static __noinline int note_answer(struct __sk_buff *skb, __u32 outer_bytes) {
   struct probe answer;
   struct answers *last = last_answers();
   if (!last || !read_probe(skb, outer_bytes, HOST_ANSWER, &answer)) return 0;
-  __u32 now = bpf_ktime_get_ns() >> 20;
+  __u32 now = seen_now();
   if (!answer.udp.check) {
     last->by_kernel = now; // (L1)
     return 0;
@@ -94,7 +82,7 @@ static __noinline int answer_if_late(struct __sk_buff *skb, __u32 outer_bytes, b
   struct answers *last = last_answers();
   struct routing *routing = routing_state();
   if (!last || !last->by_agent || !routing || !routing->tap) return TC_ACT_SHOT;
-  __u32 silence = (__u32)(bpf_ktime_get_ns() >> 20) - last->by_agent;
+  __u32 silence = seen_now() - last->by_agent;
   if (silence < LATE_SEEN || silence > HUNG_SEEN) return TC_ACT_SHOT; // (L2)
   if (!read_probe(skb, outer_bytes, HOST_PROBE, &probe)) return TC_ACT_SHOT;
   probe.udp.check = 0;

@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // The way of packets that leave a host: answers to clients, outbound flows, and tunnel packets of the agent.
 //
 //   destination -> `routes` (longest prefix) -> one of its hops, by the flow's hash -> the kernel finds the neighbour
@@ -16,7 +17,8 @@
 
 #define AF_INET 2
 #define AF_INET6 10
-#define UDP_HEADER_BYTES 8
+#define WHOLE_ADDRESS 128 // length of a prefix
+#define GOLDEN_RATIO 0x9e3779b1
 
 enum hop_kind {
   ON_LINK,     // the destination is the neighbour
@@ -28,7 +30,9 @@ enum hop_kind {
 // `is_forced`: the kernel might choose another hop, such as a router that does not answer.
 struct hop {
   struct address to;
-  __u32 interface, kind, mtu, is_forced;
+  __u32 interface;
+  enum hop_kind kind;
+  __u32 mtu, is_forced;
 };
 struct prefix {
   __u32 bits;
@@ -50,39 +54,13 @@ struct routing {
   __u64 lost[LOSSES];
 };
 
-struct {
-  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
-  __uint(max_entries, ROUTES_MAX);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct prefix);
-  __type(value, struct route);
-} routes SEC(".maps");
+PREFIX_MAP(routes, struct prefix, struct route, ROUTES_MAX);
 // Cards at which a strict rp_filter accepts packets for this server itself, by the prefix of their source.
-struct {
-  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
-  __uint(max_entries, ROUTES_MAX);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct prefix);
-  __type(value, __u32);
-} entry_cards SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_ARRAY);
-  __uint(max_entries, HOPS_MAX);
-  __type(key, __u32);
-  __type(value, struct hop);
-} hops SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_ARRAY);
-  __uint(max_entries, 1);
-  __uint(map_flags, BPF_F_MMAPABLE);
-  __type(key, __u32);
-  __type(value, struct routing);
-} routing SEC(".maps");
+PREFIX_MAP(entry_cards, struct prefix, __u32, ROUTES_MAX);
+ARRAY(hops, struct hop, HOPS_MAX);
+SHARED_ARRAY(routing, struct routing, 1);
 
-static __always_inline struct routing *routing_state(void) {
-  __u32 zero = 0;
-  return bpf_map_lookup_elem(&routing, &zero);
-}
+static __always_inline struct routing *routing_state(void) { return only_value(&routing); }
 
 // Counts a packet as lost, and returns the action that drops it.
 static __always_inline int lose(enum loss loss) {
@@ -95,7 +73,7 @@ static __always_inline int lose(enum loss loss) {
 static __always_inline __u32 entry_card(const struct address *source, __u32 otherwise) {
   struct routing *state = routing_state();
   if (!state || !state->entry_count) return otherwise;
-  struct prefix prefix = {128, *source};
+  struct prefix prefix = {WHOLE_ADDRESS, *source};
   __u32 *card = bpf_map_lookup_elem(&entry_cards, &prefix);
   return card ? *card : otherwise;
 }
@@ -108,13 +86,13 @@ static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
 
 // Returns the place in `hops` for the packet with this key, or `NO_HOP`.
 static __always_inline __u32 choose_hop(const struct flow_key *key) {
-  struct prefix prefix = {128, key->destination};
+  struct prefix prefix = {WHOLE_ADDRESS, key->destination};
   struct route *route = bpf_map_lookup_elem(&routes, &prefix);
   if (!route || !route->count) return NO_HOP;
   // Multiplicative hashing (Knuth). The source is left out: it differs before and after the translation.
-  __u32 hash = (key->destination.word[3] ^ key->destination.word[1]) * 0x9e3779b1;
-  hash = (hash ^ bpf_ntohs(key->destination_port)) * 0x9e3779b1;
-  hash = (hash ^ bpf_ntohs(key->source_port)) * 0x9e3779b1;
+  __u32 hash = (key->destination.word[3] ^ key->destination.word[1]) * GOLDEN_RATIO;
+  hash = (hash ^ bpf_ntohs(key->destination_port)) * GOLDEN_RATIO;
+  hash = (hash ^ bpf_ntohs(key->source_port)) * GOLDEN_RATIO;
   return route->hops[(hash >> 16) % route->count % HOPS_PER_ROUTE];
 }
 
@@ -158,8 +136,8 @@ static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 fro
 // Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.
 static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop, const struct hit *hit) {
   if (!hop) return lose(NO_ROUTE);
-  __u32 header_bytes = hit->is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
-  header_bytes += hit->tcp_bytes ? hit->tcp_bytes : UDP_HEADER_BYTES;
+  __u32 header_bytes = ip_header_bytes(hit->is_ipv6);
+  header_bytes += hit->tcp_bytes ? hit->tcp_bytes : sizeof(struct udphdr);
   __u32 longest = skb->gso_size ? header_bytes + skb->gso_size : skb->len - ETH_HLEN;
   if (longest > hop->mtu) return hand_over(skb, hop->mtu, 0);
   if (hop->kind == ON_LINK) return to_neighbour(hop->interface, &hit->key.destination, hit->is_ipv6);

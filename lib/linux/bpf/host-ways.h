@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // Machines that also have a way past the agent: the server itself (local.bpf.c), and machines on a bridge
 // (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
 // connections have a VIP. All other packets are the machine's own traffic.
@@ -10,10 +11,10 @@
 #pragma once
 #include "host-routes.h"
 
-#define IPV6_FRAGMENT 44
-// Ports of a MUX on this server: messages to other MUXes, and tests of the path.
-#define PEER_PORT 46802
-#define PATH_TEST_PORT 46803
+// Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
+#define PROBE_SOURCE 0xa9fe6401
+#define HAIRPIN_SOURCE 0xa9fe6402
+#define LINK_LOCAL_PREFIX 0xfe800000
 
 // Addresses and ports in network order.
 struct connection {
@@ -37,116 +38,93 @@ struct fragment {
   __u32 id;
 };
 
-struct {
-  __uint(type, BPF_MAP_TYPE_LRU_HASH);
-  __uint(max_entries, 2 * FLOWS_MAX);
-  __type(key, struct connection);
-  __type(value, struct ways);
-} connections SEC(".maps");
+LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
 // Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
 // connections of a VIP.
-struct {
-  __uint(type, BPF_MAP_TYPE_LRU_HASH);
-  __uint(max_entries, 65536);
-  __type(key, struct connection);
-  __type(value, __u32);
-} callers SEC(".maps");
+LRU_MAP(callers, struct connection, __u32, 65536);
 // Packets whose first fragment was sent to the agent.
-struct {
-  __uint(type, BPF_MAP_TYPE_LRU_HASH);
-  __uint(max_entries, 4096);
-  __type(key, struct fragment);
-  __type(value, __u32);
-} fragments SEC(".maps");
+LRU_MAP(fragments, struct fragment, __u32, 4096);
 // DIPs whose flows to the outside use a VIP as source.
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 1024);
-  __type(key, struct address);
-  __type(value, __u32);
-} outbound SEC(".maps");
+HASH_MAP(outbound, struct address, __u32, 1024);
 // Destinations to which the server nevertheless sends with its own address.
-struct {
-  __uint(type, BPF_MAP_TYPE_LPM_TRIE);
-  __uint(max_entries, 16384);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct prefix);
-  __type(value, __u32);
-} inside SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 65536);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct address);
-  __type(value, __u32);
-} vips SEC(".maps");
+PREFIX_MAP(inside, struct prefix, __u32, 16384);
+HASH_MAP(vips, struct address, __u32, 65536);
 
 struct packet {
   struct address source, destination;
   __u32 transport, fragment_id; // offset; identification of the fragmented packet
   __u16 source_port, destination_port;
-  __u8 is_ipv6, protocol, icmp_type, is_syn; // SYN without ACK
-  __u8 answers_syn;                          // SYN with ACK, or the reset of a closed port
-  __u8 is_fragment, is_later_fragment;       // later fragments have no ports
+  __u8 protocol, icmp_type;
+  bool is_ipv6;
+  bool is_syn;                         // SYN without ACK
+  bool answers_syn;                    // SYN with ACK, or the reset of a closed port
+  bool is_fragment, is_later_fragment; // later fragments have no ports
 };
 
-// Returns 0 if there is no IP packet, or an incomplete one.
-static __always_inline int parse(struct __sk_buff *skb, __u32 at, struct packet *packet) {
+// Returns false if there is no IP packet, or an incomplete one.
+static __always_inline bool parse(struct __sk_buff *skb, __u32 at, struct packet *packet) {
   struct ip ip;
   __u8 first;
   __builtin_memset(packet, 0, sizeof *packet);
-  if (bpf_skb_load_bytes(skb, at, &first, 1) || !read_ip(skb, BY_COPY, at, first >> 4 == 6, &ip)) return 0;
-  packet->source = ip.source, packet->destination = ip.destination;
-  packet->is_ipv6 = ip.is_ipv6, packet->protocol = ip.protocol;
+  if (bpf_skb_load_bytes(skb, at, &first, 1) || !read_ip(skb, BY_COPY, at, first >> 4 == 6, &ip)) return false;
+  packet->source = ip.source;
+  packet->destination = ip.destination;
+  packet->is_ipv6 = ip.is_ipv6;
+  packet->protocol = ip.protocol;
   packet->transport = at + (ip.is_ipv6 ? sizeof(struct ipv6hdr) : (first & 15) * 4);
   if (!ip.is_ipv6) {
     struct {
       __u16 id, offset;
     } part;
-    if (bpf_skb_load_bytes(skb, at + offsetof(struct iphdr, id), &part, sizeof part)) return 0;
+    if (bpf_skb_load_bytes(skb, at + offsetof(struct iphdr, id), &part, sizeof part)) return false;
     packet->fragment_id = part.id;
-    packet->is_fragment = (part.offset & bpf_htons(0x3fff)) != 0;
-    packet->is_later_fragment = (part.offset & bpf_htons(0x1fff)) != 0;
-  } else if (ip.protocol == IPV6_FRAGMENT) {
+    packet->is_fragment = (part.offset & bpf_htons(IPV4_FRAGMENTED)) != 0;
+    packet->is_later_fragment = (part.offset & bpf_htons(IPV4_FRAGMENT_OFFSET)) != 0;
+  } else if (ip.protocol == IPPROTO_FRAGMENT) {
     struct {
       __u8 next, unused;
       __u16 offset;
       __u32 id;
     } part;
-    if (bpf_skb_load_bytes(skb, packet->transport, &part, sizeof part)) return 0;
-    packet->protocol = part.next, packet->fragment_id = part.id, packet->transport += sizeof part;
-    packet->is_fragment = 1, packet->is_later_fragment = (part.offset & bpf_htons(0xfff8)) != 0;
+    if (bpf_skb_load_bytes(skb, packet->transport, &part, sizeof part)) return false;
+    packet->protocol = part.next;
+    packet->fragment_id = part.id;
+    packet->transport += sizeof part;
+    packet->is_fragment = true;
+    packet->is_later_fragment = (part.offset & bpf_htons(IPV6_FRAGMENT_OFFSET)) != 0;
   }
-  if (packet->is_later_fragment) return 1;
+  if (packet->is_later_fragment) return true;
   if (packet->protocol == (packet->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP))
     return !bpf_skb_load_bytes(skb, packet->transport, &packet->icmp_type, 1);
-  if (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP) return 1;
-  if (bpf_skb_load_bytes(skb, packet->transport, &packet->source_port, 4)) return 0; // both ports
-  if (packet->protocol == IPPROTO_UDP) return 1;
+  if (packet->protocol != IPPROTO_TCP && packet->protocol != IPPROTO_UDP) return true;
+  if (bpf_skb_load_bytes(skb, packet->transport, &packet->source_port, 2 * sizeof(__u16))) return false; // both ports
+  if (packet->protocol == IPPROTO_UDP) return true;
   struct {
     __u32 sequence, acknowledged;
     __u8 length, flags;
     __u16 window;
   } tcp;
-  if (bpf_skb_load_bytes(skb, packet->transport + offsetof(struct tcphdr, seq), &tcp, sizeof tcp)) return 0;
+  if (bpf_skb_load_bytes(skb, packet->transport + offsetof(struct tcphdr, seq), &tcp, sizeof tcp)) return false;
   __u8 flags = tcp.flags & (TCP_SYN | TCP_ACK | TCP_RST);
   packet->is_syn = flags == TCP_SYN;
   packet->answers_syn = flags == (TCP_SYN | TCP_ACK) || (flags == (TCP_RST | TCP_ACK) && !tcp.sequence);
-  return 1;
+  return true;
 }
 
-static __always_inline int has_ports(const struct packet *packet) {
+static __always_inline bool has_ports(const struct packet *packet) {
   return !packet->is_later_fragment && (packet->protocol == IPPROTO_TCP || packet->protocol == IPPROTO_UDP);
 }
-static __always_inline int is_icmp(const struct packet *packet) {
+static __always_inline bool is_icmp(const struct packet *packet) {
   return !packet->is_later_fragment && packet->protocol == (packet->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP);
 }
-static __always_inline int is_echo(const struct packet *packet) {
-  return is_icmp(packet) && packet->icmp_type == (packet->is_ipv6 ? 128 : 8);
+static __always_inline bool is_echo(const struct packet *packet) {
+  return is_icmp(packet) && packet->icmp_type == (packet->is_ipv6 ? ICMPV6_ECHO : ICMP_ECHO);
 }
-static __always_inline int is_icmp_error(const struct packet *packet) {
+static __always_inline bool is_icmp_error(const struct packet *packet) {
   __u8 type = packet->icmp_type;
-  return is_icmp(packet) && (packet->is_ipv6 ? type > 0 && type < 5 : type == 3 || type == 11 || type == 12);
+  if (!is_icmp(packet)) return false;
+  if (packet->is_ipv6) return type >= ICMPV6_UNREACHABLE && type <= ICMPV6_PARAMETER_PROBLEM;
+  return type == ICMP_UNREACHABLE || type == ICMP_TIME_EXCEEDED || type == ICMP_PARAMETER_PROBLEM;
 }
 
 // Connection of a packet that a machine sends, and of one that it receives.
@@ -161,14 +139,15 @@ static __always_inline struct connection received(const struct packet *packet) {
 
 // True for addresses used only between the agent and the server: sources of health probes, and of the server's
 // connections to itself (agent/dataplane/reserved.ts).
-static __always_inline int is_reserved(const struct address *address) {
+static __always_inline bool is_reserved(const struct address *address) {
   const __u32 *word = address->word;
-  if (word[3] != bpf_htonl(0xa9fe6401) && word[3] != bpf_htonl(0xa9fe6402)) return 0;
-  return !word[1] && (word[0] ? word[0] == bpf_htonl(0xfe800000) && !word[2] : word[2] == bpf_htonl(0xffff));
+  if (word[3] != bpf_htonl(PROBE_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
+  return !word[1] &&
+         (word[0] ? word[0] == bpf_htonl(LINK_LOCAL_PREFIX) && !word[2] : word[2] == bpf_htonl(IPV4_MAPPED));
 }
 
 static __always_inline bool is_inside(const struct address *address) {
-  struct prefix prefix = {128, *address};
+  struct prefix prefix = {WHOLE_ADDRESS, *address};
   return bpf_map_lookup_elem(&inside, &prefix) != 0;
 }
 
@@ -237,7 +216,7 @@ enum owner {
 // True if the packet that the error quotes belongs to a VIP's connection.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct packet *error) {
   struct packet quoted;
-  if (!parse(skb, error->transport + 8, &quoted)) return false;
+  if (!parse(skb, error->transport + ICMP_HEADER_BYTES, &quoted)) return false;
   struct connection connection = received(&quoted);
   struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
   return ways && (has_vip(ways) || ways->asked == BY_VIP); // a firewall may reject the SYN

@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. Known flows then go on,
 // and no other packet of a machine leaves this server.
 //
@@ -10,14 +11,6 @@
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
 #include "connections.h"
 #include "host-routes.h"
-
-#define PACKET_OUTGOING 4
-#define TCP_LENGTH_AT 12 // the high four bits have the header's length in words
-
-// Messages inside tunnels (lib/dataplane/stray-flows.ts), and the mark of relayed packets.
-#define FASTPATH_ADDRESS 0xa9feff04
-#define STRAY_FLOWS_PORT 46803
-#define RELAY_ID 0xa17a
 
 // BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a network card has verified.
 volatile const __u64 ipv6_flag = 0;
@@ -41,14 +34,27 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit)
 // it. On the way to the tap device the kernel cuts it.
 static __always_inline bool has_datagrams(struct __sk_buff *skb, enum side side, const struct hit *hit) {
   if (side == WIRE || !hit->has_key) return false;
-  return hit->key.protocol == IPPROTO_UDP && ((volatile struct __sk_buff *)skb)->gso_size;
+  return hit->key.protocol == IPPROTO_UDP && RELOAD(skb, gso_size);
+}
+
+// Removes the outer headers. Returns 0 if successful.
+static __always_inline int decapsulate(struct __sk_buff *skb, const struct hit *hit) {
+  __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
+  // A card that calls a datagram's checksum correct has not seen the inner one.
+  if (hit->outer_bytes == overhead_bytes(hit->outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
+  if (hit->outer_is_ipv6 != hit->is_ipv6) {
+    flags |= hit->is_ipv6 ? INNER_IS_IPV6 : INNER_IS_IPV4; // since Linux 6.3
+    __be16 type = bpf_htons(hit->is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
+    if (bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_proto), &type, sizeof type, 0)) return -1;
+  }
+  return bpf_skb_adjust_room(skb, -(int)hit->outer_bytes, BPF_ADJ_ROOM_MAC, flags);
 }
 
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   struct hit hit;
-  enum verdict verdict = judge(skb, side, IN_PLACE, interface_of(skb), &hit);
+  enum verdict verdict = classify(skb, side, IN_PLACE, interface_of(skb), &hit);
   if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
-  if (verdict == FOR_AGENT) verdict = judge_connection(skb, side, &hit, 1);
+  if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit, true);
   if (verdict == FOR_AGENT && side == WIRE && hit.has_key && hit.outer_bytes &&
       hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
     return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
@@ -57,17 +63,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
     count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
   else
     log_packet(skb, side);
-  if (hit.outer_bytes) {
-    __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
-    // A card that calls a datagram's checksum correct has not seen the inner one.
-    if (hit.outer_bytes == overhead_bytes(hit.outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
-    if (hit.outer_is_ipv6 != hit.is_ipv6) {
-      flags |= hit.is_ipv6 ? 1 << 8 : 1 << 7; // BPF_F_ADJ_ROOM_DECAP_L3_IPV6 or _IPV4, since Linux 6.3
-      __be16 type = bpf_htons(hit.is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
-      if (bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_proto), &type, 2, 0)) return lose(NOT_REWRITTEN);
-    }
-    if (bpf_skb_adjust_room(skb, -(int)hit.outer_bytes, BPF_ADJ_ROOM_MAC, flags)) return lose(NOT_REWRITTEN);
-  }
+  if (hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
     return lose(NOT_REWRITTEN);
   if (hit.is_congested) bpf_skb_ecn_set_ce(skb);
@@ -122,15 +118,15 @@ static __noinline bool is_for_mux(struct __sk_buff *skb) {
 
 static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side side) {
   struct hit hit;
-  if (skb->pkt_type == PACKET_OUTGOING || judge(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT) return false;
-  return !has_datagrams(skb, side, &hit) && judge_connection(skb, side, &hit, 0) == FOR_AGENT;
+  if (skb->pkt_type == PACKET_OUTGOING || classify(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT)
+    return false;
+  return !has_datagrams(skb, side, &hit) && classify_connection(skb, side, &hit, false) == FOR_AGENT;
 }
 
 // A function of its own, so that its stack frame and that of `is_for_mux` do not add up.
 static __noinline bool is_left_at_wire(struct __sk_buff *skb) { return is_left_to_agent(skb, WIRE); }
 
-// Result of a socket filter: the number of bytes to receive.
-static __always_inline int accept_if(bool is_wanted) { return is_wanted ? 0xffffffff : 0; }
+static __always_inline int accept_if(bool is_wanted) { return is_wanted ? ACCEPT : IGNORE; }
 
 SEC("socket") int hears_wire(struct __sk_buff *skb) { return accept_if(is_left_at_wire(skb) && !is_for_mux(skb)); }
 SEC("socket") int hears_cable(struct __sk_buff *skb) { return accept_if(is_left_to_agent(skb, CABLE)); }

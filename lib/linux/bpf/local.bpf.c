@@ -1,4 +1,5 @@
-// SPDX-License-Identifier: MIT OR GPL-2.0
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
 // The server itself as a machine behind VIPs: its own address is the DIP. These programs replace the machine's cable.
 // The agent uses a tap device, on which it gets the packets that only it can handle. If the agent ends, the tap device
 // disappears and such packets are dropped. They never leave with the server's own address.
@@ -12,8 +13,6 @@
 // All other packets pass unchanged. `ananta_wire` (host.bpf.c) handles tunnel packets from MUXes.
 #include "host-ways.h"
 
-#define PACKET_HOST 0
-
 volatile const __u32 uplink = 0; // interface indexes
 volatile const __u32 tap = 0;
 volatile const __u64 ipv6_flag = 0; // as in host.bpf.c
@@ -25,7 +24,7 @@ static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
 }
 
 // Returns who handles a packet that leaves.
-static __noinline enum owner classify(struct __sk_buff *skb) {
+static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   struct packet packet;
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
   return has_flag(&packet.source, SERVER) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
@@ -34,9 +33,9 @@ static __noinline enum owner classify(struct __sk_buff *skb) {
 // Translates a packet of a known flow, and returns its action. `otherwise`: action for all other packets.
 static __noinline int send_known(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
-  if (judge(skb, CABLE, IN_PLACE, uplink, &hit) != KNOWN) return otherwise;
-  count(hit.record, 1, skb->gso_segs, skb->len - ETH_HLEN, hit.acknowledged);
-  if (translate(skb, &hit, 1, ipv6_flag)) return lose(NOT_REWRITTEN);
+  if (classify(skb, CABLE, IN_PLACE, uplink, &hit) != KNOWN) return otherwise;
+  count(hit.record, true, skb->gso_segs, skb->len - ETH_HLEN, hit.acknowledged);
+  if (translate(skb, &hit, true, ipv6_flag)) return lose(NOT_REWRITTEN);
   const struct hop *hop = hop_of(&hit);
   // On the same card, the kernel's own choice of the router stays.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
@@ -46,7 +45,7 @@ static __noinline int send_known(struct __sk_buff *skb, int otherwise) {
 #define TO_AGENT 64 // no action of tc
 
 SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
-  enum owner owner = classify(skb);
+  enum owner owner = owner_of_leaving(skb);
   if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
   int action = send_known(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;

@@ -11,15 +11,10 @@
 // With `layer2` the server therefore learns from the MUX's answer that a VIP has its own hardware address, and forgets
 // it as it forgets any neighbour.
 #pragma once
-#include <linux/pkt_cls.h>
-#include <stddef.h>
 #include "mux.h"
 
-#define FOR_AGENT 0x4d // mark of `side-exits.ts`
-
 #define ARP_TARGET_AT (ETH_HLEN + 24)
-#define NEIGHBOUR_SOLICITATION 135
-#define NEIGHBOUR_ADVERTISEMENT 136
+#define GROUP_BIT 0x0100 // in the first two bytes of a hardware address: multicast or broadcast
 
 // A solicitation or an advertisement (RFC 4861).
 struct discovery {
@@ -32,7 +27,7 @@ struct discovery {
 
 // True if the frame asks for the hardware address of a VIP, or announces it.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
-  struct discovery message = {.target.word[2] = bpf_htonl(0xffff)};
+  struct discovery message = {.target.word[2] = bpf_htonl(IPV4_MAPPED)};
   if (type == bpf_htons(ETH_P_ARP)) {
     if (bpf_skb_load_bytes(skb, ARP_TARGET_AT, &message.target.word[3], sizeof(__u32))) return false;
   } else {
@@ -40,7 +35,7 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
     if (message.ip.nexthdr != IPPROTO_ICMPV6) return false;
     if (message.type != NEIGHBOUR_SOLICITATION && message.type != NEIGHBOUR_ADVERTISEMENT) return false;
   }
-  __u32 *what = bpf_map_lookup_elem(&listed, &message.target);
+  enum listing *what = bpf_map_lookup_elem(&listed, &message.target);
   return what && *what == ALL;
 }
 
@@ -51,14 +46,14 @@ SEC("tc") int ananta_turn(struct __sk_buff *skb) {
     __u16 to[3], from[3], type;
   } eth;
   if (bpf_skb_load_bytes(skb, 0, &eth, sizeof eth)) return TC_ACT_UNSPEC;
-  if (eth.to[0] & bpf_htons(0x0100)) { // multicast or broadcast
+  if (eth.to[0] & bpf_htons(GROUP_BIT)) {
     if (is_about_vip(skb, eth.type)) bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
     return TC_ACT_UNSPEC;
   }
   if (eth.to[0] != eth.from[0] || eth.to[1] != eth.from[1] || eth.to[2] != eth.from[2]) return TC_ACT_UNSPEC;
   if (eth.type != bpf_htons(ETH_P_IP) && eth.type != bpf_htons(ETH_P_IPV6) && eth.type != bpf_htons(ETH_P_ARP))
     return TC_ACT_UNSPEC;
-  if (skb->mark != FOR_AGENT) return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
+  if (skb->mark != TO_OWN_AGENT) return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
   skb->mark = 0;
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
 }

@@ -6,7 +6,7 @@
 // changed. A processor handles packets one after another, at both hooks. Each therefore has its own `queue` of counters
 // and records, which needs no lock.
 //
-// `mux/dataplane/kernel-tables.ts` declares the same layouts for the pipeline.
+// `mux/dataplane/kernel-tables.ts` is the other side.
 #pragma once
 #include "measure.h"
 #include "ours.h"
@@ -47,7 +47,7 @@ struct young {
 struct vip {
   __u32 epoch, drop, unused[2];
   __u64 packets, bytes;
-}; // [queue * vip_count + vip]
+};
 // The pipeline writes this, in host order. `longest` is the maximum length in bytes of an inner packet that fits the
 // path. Packets of up to `longest_udp` bytes take the tunnel in UDP, and longer ones IP-in-IP.
 struct dip {
@@ -55,49 +55,55 @@ struct dip {
 };
 struct dip_traffic {
   __u64 packets, bytes;
-}; // [queue * dip_count + dip]
+};
 struct entry {
-  __u32 epoch, seen;
-}; // `seen`: the pipeline's clock at the flow's last packet
+  __u32 epoch;
+  __u32 seen; // the pipeline's clock at the flow's last packet
+};
 
 // How a packet leaves, see `hop-table.ts`. Packets of a hop without one of these bits are for the pipeline.
 enum way { OWN_INTERFACE = 1, OTHER_INTERFACE = 2, TO_AGENT = 4, HAS_FAR_END = 8 };
 #define ALL_WAYS (OWN_INTERFACE | OTHER_INTERFACE | TO_AGENT)
 struct hop {
   struct macs macs;
-  __u32 way, interface;
+  enum way way;
+  __u32 interface;
 };
 struct route {
-  struct hop hops[HOPS];
-}; // by the low bits of the flow hash
+  struct hop hops[HOPS]; // by the low bits of the flow hash
+};
 
 // Tables that select the DIP of a new connection. Addresses are in host order.
 struct vip_address {
-  __u32 address[4], id, vip, unused[2];
-}; // id 0: free
+  __u32 address[4];
+  __u32 id; // 0: free
+  __u32 vip, unused[2];
+};
 struct vip_bucket {
   struct vip_address vips[IN_BUCKET];
 };
 struct rule {
-  __u32 vip_id, service, pool, distribution;
-}; // service: protocol and port; 0: free
+  __u32 vip_id;
+  __u32 service; // protocol and port; 0: free
+  __u32 pool, distribution;
+};
 struct rule_bucket {
   struct rule rules[IN_BUCKET];
 };
 struct pool {
-  __u32 first, slots;
-}; // place of its Maglev table in `maglev`
+  __u32 first, slots; // place of its Maglev table in `maglev`
+};
 // Values of a BPF array have at least 8 bytes, so these contain two words each.
 struct two_slots {
-  __u32 members[2];
-}; // of all Maglev tables
+  __u32 members[2]; // of all Maglev tables
+};
 struct two_members {
-  __s32 dips[2];
-}; // -1: the member has no host
+  __s32 dips[2]; // -1: the member has no host
+};
 
 // What the pipeline reads about connections that `balance` has begun: first the SYN, then some of the next packets.
 // A FIN or a RST of any flow is reported as `BEGUN`, so that it keeps its order with SYNs.
-enum new_flow_kind { BEGUN, CONFIRMED };
+enum new_flow_kind { BEGUN, CONFIRMED, NEW_FLOW_KINDS };
 struct new_flow {
   __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags;
 };
@@ -107,7 +113,7 @@ struct queue {
   __u64 outer_bytes;                    // of their outer headers
   __u64 dropped_packets, dropped_bytes; // dropped because their VIP exceeded its fair share
   __u64 samples;                        // number of samples written so far
-  __u64 new_flows[2];                   // number of new flows written so far, by kind
+  __u64 new_flows[NEW_FLOW_KINDS];      // number of new flows written so far, by kind
 };
 struct sample {
   __u32 source[4], destination[4], ports, protocol, vip, dip, bytes, tcp_flags, unused[2];
@@ -130,45 +136,24 @@ struct shared {
 } shared;
 
 // The process that loads the programs sets the sizes.
-#define TABLE(name, kind)              \
-  struct {                             \
-    __uint(type, BPF_MAP_TYPE_ARRAY);  \
-    __uint(map_flags, BPF_F_MMAPABLE); \
-    __uint(max_entries, 1);            \
-    __type(key, __u32);                \
-    __type(value, struct kind);        \
-  } name SEC(".maps")
-#define FLOWS(name, flow_key, kind, count) \
-  struct {                                 \
-    __uint(type, BPF_MAP_TYPE_LRU_HASH);   \
-    __uint(max_entries, count);            \
-    __type(key, struct flow_key);          \
-    __type(value, struct kind);            \
-  } name SEC(".maps")
-
-TABLE(vips, vip);
-TABLE(dips, dip);
-TABLE(routes, route);
-TABLE(dip_traffic, dip_traffic);
-TABLE(entries, entry);
-TABLE(vip_buckets, vip_bucket);
-TABLE(rule_buckets, rule_bucket);
-TABLE(pools, pool);
-TABLE(maglev, two_slots);
-TABLE(members, two_members);
-TABLE(new_flows, new_flow); // [(queue * 2 + kind) * NEW_FLOWS + number % NEW_FLOWS]
-FLOWS(flows4, flow_key4, flow, 1);
-FLOWS(flows6, flow_key6, flow, 1);
-FLOWS(young4, flow_key4, young, YOUNG_FLOWS);
-FLOWS(young6, flow_key6, young, YOUNG_FLOWS);
+SHARED_ARRAY(vips, struct vip, 1); // [queue * vip_count + vip]
+SHARED_ARRAY(dips, struct dip, 1);
+SHARED_ARRAY(routes, struct route, 1);
+SHARED_ARRAY(dip_traffic, struct dip_traffic, 1); // [queue * dip_count + dip]
+SHARED_ARRAY(entries, struct entry, 1);
+SHARED_ARRAY(vip_buckets, struct vip_bucket, 1);
+SHARED_ARRAY(rule_buckets, struct rule_bucket, 1);
+SHARED_ARRAY(pools, struct pool, 1);
+SHARED_ARRAY(maglev, struct two_slots, 1);
+SHARED_ARRAY(members, struct two_members, 1);
+SHARED_ARRAY(new_flows, struct new_flow, NEW_FLOW_KINDS *NEW_FLOWS); // so many for each queue
+LRU_MAP(flows4, struct flow_key4, struct flow, 1);
+LRU_MAP(flows6, struct flow_key6, struct flow, 1);
+LRU_MAP(young4, struct flow_key4, struct young, YOUNG_FLOWS);
+LRU_MAP(young6, struct flow_key6, struct young, YOUNG_FLOWS);
 
 // The connection whose SYN this processor handles. The stack has no room for it.
-struct {
-  __uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-  __uint(max_entries, 1);
-  __type(key, __u32);
-  __type(value, struct young);
-} beginning SEC(".maps");
+PER_PROCESSOR(beginning, struct young);
 
 volatile const __u32 own_address = 0;      // outer IPv4 source, in network order
 volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise

@@ -7,45 +7,12 @@
 //   address in `listed`, SHARED    the same, but tunnel packets are for the Host Agent unless they are meant for a MUX
 //   anything else                  for the kernel: BGP, BFD, ssh, the Managers
 #pragma once
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <linux/tcp.h>
-#include <linux/udp.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
 #include "tunnel.h"
 
-#define ALL 1
-#define TUNNELS 2
-#define SHARED 3
+enum listing { ALL = 1, TUNNELS, SHARED };
 
-#define PEER_PORT 46802
-#define RELAY_ID 0xa17a             // `lib/packet/relay-mark.ts`
-#define FASTPATH_ADDRESS 0xa9feff04 // `lib/dataplane/stray-flows.ts`
-#define STRAY_FLOWS_PORT 46803
-#define HOST_PROBE_ADDRESS 0xa9feff05 // `lib/dataplane/host-probe.ts`
-#define HOST_PROBE 1
-
-struct address {
-  __u32 word[4];
-}; // IPv4 as ::ffff:a.b.c.d
-
-struct {
-  __uint(type, BPF_MAP_TYPE_XSKMAP);
-  __uint(max_entries, 64);
-  __type(key, __u32);
-  __type(value, __u32);
-} sockets SEC(".maps");
-struct {
-  __uint(type, BPF_MAP_TYPE_HASH);
-  __uint(max_entries, 65536);
-  __uint(map_flags, BPF_F_NO_PREALLOC);
-  __type(key, struct address);
-  __type(value, __u32);
-} listed SEC(".maps");
+MAP(sockets, BPF_MAP_TYPE_XSKMAP, __u32, __u32, 64, 0);
+HASH_MAP(listed, struct address, enum listing, 65536);
 
 struct packet {
   struct address to;
@@ -60,7 +27,7 @@ static __always_inline int parse(void *data, void *end, struct packet *packet) {
   if (eth->h_proto == bpf_htons(ETH_P_IP)) {
     struct iphdr *ip = (void *)(eth + 1);
     if ((void *)(ip + 1) > end) return 0;
-    packet->to = (struct address){{0, 0, bpf_htonl(0xffff), ip->daddr}};
+    packet->to = mapped_ipv4(ip->daddr);
     packet->protocol = ip->protocol;
     packet->transport = ip + 1;
     return 4;
@@ -68,27 +35,44 @@ static __always_inline int parse(void *data, void *end, struct packet *packet) {
   if (eth->h_proto != bpf_htons(ETH_P_IPV6)) return 0;
   struct ipv6hdr *ip = (void *)(eth + 1);
   if ((void *)(ip + 1) > end) return 0;
-  __builtin_memcpy(&packet->to, &ip->daddr, 16);
+  __builtin_memcpy(&packet->to, &ip->daddr, sizeof packet->to);
   packet->protocol = ip->nexthdr;
   packet->transport = ip + 1;
   return 6;
 }
 
+// ICMP errors quote the outer header, and at least the ports behind it.
+struct error4 {
+  __u8 icmp[ICMP_HEADER_BYTES];
+  struct iphdr ip;
+  __u16 source_port, destination_port;
+};
+struct error6 {
+  __u8 icmp[ICMP_HEADER_BYTES];
+  struct ipv6hdr ip;
+  __u16 source_port, destination_port;
+};
+
 // True for packets of tunnels, among the packets to this server's own address.
-static __always_inline int is_of_tunnels(const struct packet *packet, int family, void *end) {
-  if (is_ip_in_ip(packet->protocol)) return 1;
+static __always_inline bool is_of_tunnels(const struct packet *packet, int family, void *end) {
+  if (is_ip_in_ip(packet->protocol)) return true;
   __u8 *at = packet->transport;
   if (packet->protocol == IPPROTO_UDP) {
-    if ((void *)(at + sizeof(struct udphdr)) > end) return 0;
-    __u16 port = *(__u16 *)(at + 2);
+    if ((void *)(at + sizeof(struct udphdr)) > end) return false;
+    __u16 port = ((struct udphdr *)at)->dest;
     return port == bpf_htons(PEER_PORT) || is_tunnel_port(IPPROTO_UDP, port);
   }
-  // An error quotes the outer header, and at least the ports behind it.
-  if (family == 4 && packet->protocol == IPPROTO_ICMP)
-    return (void *)(at + 32) <= end && (at[0] == 3 || at[0] == 11) && is_to_tunnel(at[17], *(__u16 *)(at + 30));
-  if (family == 6 && packet->protocol == IPPROTO_ICMPV6)
-    return (void *)(at + 52) <= end && at[0] < 128 && is_to_tunnel(at[14], *(__u16 *)(at + 50));
-  return 0;
+  if (family == 4 && packet->protocol == IPPROTO_ICMP) {
+    struct error4 *error = packet->transport;
+    return (void *)(error + 1) <= end && is_path_error(error->icmp[0], false) &&
+           is_to_tunnel(error->ip.protocol, error->destination_port);
+  }
+  if (family == 6 && packet->protocol == IPPROTO_ICMPV6) {
+    struct error6 *error = packet->transport;
+    return (void *)(error + 1) <= end && is_path_error(error->icmp[0], true) &&
+           is_to_tunnel(error->ip.nexthdr, error->destination_port);
+  }
+  return false;
 }
 
 // The beginning of a message between a host and a MUX, inside a tunnel.
@@ -111,7 +95,7 @@ static __always_inline bool is_meant_for_mux(const struct packet *packet, int fa
 // True for neighbour discovery (RFC 4861), whose messages can be sent to a VIP.
 static __always_inline bool is_discovery(const struct packet *packet, void *end) {
   __u8 *type = packet->transport;
-  return packet->protocol == IPPROTO_ICMPV6 && (void *)(type + 1) <= end && *type >= 133 && *type <= 137;
+  return packet->protocol == IPPROTO_ICMPV6 && (void *)(type + 1) <= end && is_discovery_type(*type);
 }
 
 enum receiver { KERNEL, PIPELINE, BOTH };
@@ -121,7 +105,7 @@ static __always_inline enum receiver receiver_of(void *eth, void *end) {
   struct packet packet;
   int family = parse(eth, end, &packet);
   if (!family) return KERNEL;
-  __u32 *what = bpf_map_lookup_elem(&listed, &packet.to);
+  enum listing *what = bpf_map_lookup_elem(&listed, &packet.to);
   if (!what || is_discovery(&packet, end)) return KERNEL;
   if (*what == ALL) return PIPELINE;
   if (!is_of_tunnels(&packet, family, end)) return KERNEL;

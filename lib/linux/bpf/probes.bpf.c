@@ -2,14 +2,7 @@
 //
 // Programs that ask the kernel whether a helper accepts a flag (features.ts). They run once, on a test frame with an
 // IPv6 header, and are never attached. Each returns 1 if the kernel accepts the flag.
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/ipv6.h>
-#include <bpf/bpf_helpers.h>
-
-// Older headers lack these flags.
-#define CHECKSUM_OF_IPV6 (1ULL << 7) // BPF_F_IPV6
-#define INNER_IS_IPV4 (1ULL << 7)    // BPF_F_ADJ_ROOM_DECAP_L3_IPV4
+#include "common.h"
 
 SEC("tc") int checksum_flag(struct __sk_buff *skb) {
   return bpf_l4_csum_replace(skb, ETH_HLEN + sizeof(struct ipv6hdr), 0, 0, BPF_F_PSEUDO_HDR | CHECKSUM_OF_IPV6) == 0;

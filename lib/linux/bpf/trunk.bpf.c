@@ -2,11 +2,7 @@
 //
 // Makes a port of a Linux bridge carry one VLAN with tags, also on kernels that are built without VLAN devices. Only
 // `npm run lab -- kernels` uses it, for the switch at a guest's bond.
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/pkt_cls.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "common.h"
 
 #define VLAN 7 // as in test/lab/kernels/layouts.ts
 #define VLAN_ID_MASK 0xfff

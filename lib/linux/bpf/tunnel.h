@@ -5,14 +5,7 @@
 //   IP-in-IP     [ IP | inner packet ]                 RFC 2003, RFC 2473
 //   GRE-in-UDP   [ IP | UDP | GRE | inner packet ]     RFC 8086
 #pragma once
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <stdbool.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "common.h"
 
 #define TUNNEL_PORT 4754
 #define ENTROPY_PORT_FIRST 0xc000 // the source port has 14 bits of the flow hash
@@ -52,7 +45,7 @@ static __always_inline int family_in_udp(const struct gre_in_udp *udp) {
 
 // Number of bytes that the tunnel adds to a packet.
 static __always_inline __u32 overhead_bytes(bool is_ipv6, bool is_udp) {
-  return (is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + (is_udp ? sizeof(struct gre_in_udp) : 0);
+  return ip_header_bytes(is_ipv6) + (is_udp ? sizeof(struct gre_in_udp) : 0);
 }
 
 // Flags of `bpf_skb_adjust_room` by which the kernel can later cut a super-packet that has these outer headers.
@@ -62,11 +55,12 @@ static __always_inline __u64 room_flags(bool is_ipv6, bool is_udp) {
 }
 
 static __always_inline __u32 tos_of(const void *ip, int family) {
-  return family == 4 ? ((const __u8 *)ip)[1] : bpf_ntohl(*(const __u32 *)ip) >> 20 & 0xff;
+  return family == 4 ? ((const struct iphdr *)ip)->tos : bpf_ntohl(*(const __u32 *)ip) >> 20 & 0xff;
 }
 
 static __always_inline __u32 length_of(const void *ip, int family) {
-  return family == 4 ? bpf_ntohs(((const __u16 *)ip)[1]) : bpf_ntohs(((const __u16 *)ip)[2]) + sizeof(struct ipv6hdr);
+  if (family == 4) return bpf_ntohs(((const struct iphdr *)ip)->tot_len);
+  return bpf_ntohs(((const struct ipv6hdr *)ip)->payload_len) + sizeof(struct ipv6hdr);
 }
 
 static __always_inline __u32 outer_protocol(int family, bool is_udp) {
@@ -86,8 +80,9 @@ static __always_inline void write_gre_in_udp(__u32 *udp, __u32 inner_bytes, int 
 static __always_inline void write_tunnel4(__u32 *outer, __u32 from, __u32 to, const void *inner, int family,
                                           bool is_udp, __u32 hash) {
   __u32 inner_bytes = length_of(inner, family);
-  __u32 first = 0x45 | tos_of(inner, family) << 8 | bpf_htons(inner_bytes + overhead_bytes(false, is_udp)) << 16;
-  __u32 second = bpf_htons(0x4000) << 16; // don't fragment
+  __u32 first =
+      IPV4_WITHOUT_OPTIONS | tos_of(inner, family) << 8 | bpf_htons(inner_bytes + overhead_bytes(false, is_udp)) << 16;
+  __u32 second = bpf_htons(IPV4_DONT_FRAGMENT) << 16;
   __u32 third = OUTER_TTL | outer_protocol(family, is_udp) << 8;
   __u32 sum = (first & 0xffff) + (first >> 16) + (second >> 16) + third;
   sum += (from & 0xffff) + (from >> 16) + (to & 0xffff) + (to >> 16);
@@ -106,7 +101,7 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
                                           int family, bool is_udp, __u32 hash) {
   __u32 inner_bytes = length_of(inner, family);
   __u32 payload_bytes = inner_bytes + (is_udp ? sizeof(struct gre_in_udp) : 0);
-  outer[0] = bpf_htonl(6u << 28 | tos_of(inner, family) << 20 | (hash & 0xfffff));
+  outer[0] = bpf_htonl(6u << 28 | tos_of(inner, family) << 20 | (hash & IPV6_FLOW_LABEL));
   outer[1] = bpf_htons(payload_bytes) | outer_protocol(family, is_udp) << 16 | OUTER_TTL << 24;
   for (int at = 0; at < 4; at++) {
     outer[2 + at] = from[at];
