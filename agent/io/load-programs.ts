@@ -1,4 +1,6 @@
 /** Loads the kernel programs of an agent without touching an interface, so that `--check` meets what a start would. */
+import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { BRIDGE_OBJECT } from "../../lib/linux/bpf/host-bridges.js";
 import { ipv6Flag, loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
@@ -29,7 +31,8 @@ export function loadPrograms(config: LinuxIoConfig, dips: readonly DipConfig[]):
       host.program(`ananta_${side}`);
       for (const filter of Object.values(FILTERS[side])) if (filter !== null) host.program(`hears_${filter}`);
     }
-    if (dips.some(({ nic }) => nic === null)) loadAll(LOCAL_OBJECT, Uint32Array.of(1, 1, ipv6Flag(), 0));
+    if (dips.some(({ nic }) => nic === null))
+      loadAll(LOCAL_OBJECT, structOf(LOCAL_BPF.constants, { uplink: 1, tap: 1, ipv6_flag: ipv6Flag() }));
     if (sides.some((side) => side === "bridge" || side === "shared")) loadAll(BRIDGE_OBJECT);
   } finally {
     host.close();

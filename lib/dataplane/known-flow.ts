@@ -4,6 +4,8 @@
  * record` in `lib/linux/bpf/host.h`.
  */
 import type { AddressWords } from "../packet/ipv6.js";
+import { HOST_BPF } from "./kernel-layouts.js";
+import { inWords } from "./struct-layout.js";
 
 /** A flow of a machine of this host, with what both directions need. */
 export interface KnownFlow {
@@ -30,8 +32,8 @@ export interface KernelEndpoint {
   readonly mssBytes: number;
 }
 
-/** Maximum number of these endpoints: size of the table in `lib/linux/bpf/connections.h`. */
-export const KERNEL_ENDPOINTS_MAX = 16_384;
+/** Maximum number of these endpoints. */
+export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.endpoints.entries;
 
 /** The kernel's table of known flows. */
 export interface KernelFlows {
@@ -75,12 +77,13 @@ export interface InheritedFlow extends KnownFlow {
   readonly idleMs: number;
 }
 
-// Number of words in a record. Pairs of words are 64-bit counters: of the remote end, and of the machine.
-export const RECORD_WORDS = 16;
-export const RECORD_VERSION = 0;
-export const RECORD_SEEN = 1;
-export const RECORD_ACKNOWLEDGED = 2;
-export const RECORD_PACKETS = 4;
-export const RECORD_BYTES = 8;
+const RECORD = inWords(HOST_BPF.structs.record);
+// Size of a record, and offsets in it, in words. Counters have two words: first the remote end's, then the machine's.
+export const RECORD_WORDS = RECORD.words;
+export const RECORD_VERSION = RECORD.version;
+export const RECORD_SEEN = RECORD.seen;
+export const RECORD_ACKNOWLEDGED = RECORD.acknowledged;
+export const RECORD_PACKETS = RECORD.packets;
+export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
-export const RECORD_NOTES = 12;
+export const RECORD_NOTES = RECORD.notes;

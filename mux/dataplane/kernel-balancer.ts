@@ -1,6 +1,6 @@
 /**
- * Tables from which the kernel's program selects the DIP of a new TCP connection (`lib/linux/bpf/balance.h`). They repeat
- * the VIPs, rules and Maglev tables of the pipeline, so both select the same DIP.
+ * Tables from which the kernel's program selects the DIP of a new TCP connection (`lib/linux/bpf/balance.h`). They
+ * repeat the VIPs, rules and Maglev tables of the pipeline, so both select the same DIP.
  *
  *     vipBuckets   hash of the address           -> id and slot of the VIP
  *     ruleBuckets  hash of VIP id and service    -> pool, distribution
@@ -12,6 +12,7 @@
  * here is left to the pipeline: the program passes it the SYNs that it cannot handle.
  */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MuxRuleItem } from "../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
@@ -20,7 +21,7 @@ import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-tables.js";
 import type { Pool } from "./pool-table.js";
 
 /** Number of VIPs or rules in a bucket. */
-const IN_BUCKET = 8;
+const IN_BUCKET = MUX_BPF.lengths.vip_bucket.vips;
 
 const { vip_address: VIP, rule: RULE, pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
 

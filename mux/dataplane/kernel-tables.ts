@@ -11,12 +11,14 @@
  *     newFlows     per queue                                  | connections that the program has begun
  *
  * A flow in the kernel stores the epochs that it was added with. Incrementing an epoch invalidates all flows that
- * depend on it: the kernel passes their next packets to the pipeline. `lib/linux/bpf/mux.h` declares the same layouts as C
- * structs, and a test compares them. `kernel-balancer.ts` writes the tables for new connections.
+ * depend on it: the kernel passes their next packets to the pipeline. `lib/linux/bpf/mux.h` declares the layouts.
+ * `kernel-balancer.ts` writes the tables for new connections.
  *
  * Numbers are 32-bit words in host byte order; counters have two words.
  */
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
 
@@ -58,57 +60,31 @@ export interface KernelRoutes {
   onChange: ((a: number, b: number, c: number, d: number, route: number) => void) | null;
 }
 
+const { structs, lengths, maps } = MUX_BPF;
+
 /** Offsets of fields and sizes of records, in words. */
 export const KERNEL_LAYOUT = {
-  vip: { epoch: 0, drop: 1, packets: 4, bytes: 6, words: 8 },
-  dip: { locator: 0, epoch: 4, longest: 5, is_ipv6: 6, longest_udp: 7, route: 8, words: 10 },
-  dip_traffic: { packets: 0, bytes: 2, words: 4 },
-  entry: { epoch: 0, seen: 1, words: 2 },
-  queue: {
-    packets: 0,
-    bytes: 2,
-    outer_bytes: 4,
-    dropped_packets: 6,
-    dropped_bytes: 8,
-    samples: 10,
-    new_flows: 12,
-    words: 16,
-  },
-  sample: { source: 0, destination: 4, ports: 8, protocol: 9, vip: 10, dip: 11, bytes: 12, tcp_flags: 13, words: 16 },
-  shared: {
-    now: 0,
-    map_epoch: 1,
-    balances: 4,
-    hash_key: 5,
-    changes: 7,
-    queues: 16,
-    samples: 16 + 256 * 16,
-    words: 16 + 256 * 16 + 256 * 64 * 16,
-  },
-  new_flow: {
-    source: 0,
-    destination: 4,
-    ports: 8,
-    hash: 9,
-    vip: 10,
-    member: 11,
-    now: 12,
-    opening: 13,
-    sequence: 14,
-    tcp_flags: 15,
-    words: 16,
-  },
-  vip_address: { address: 0, id: 4, vip: 5, words: 8 },
-  rule: { vip_id: 0, service: 1, pool: 2, distribution: 3, words: 4 },
-  pool: { first: 0, slots: 1, words: 2 },
+  vip: inWords(structs.vip),
+  dip: inWords(structs.dip),
+  dip_traffic: inWords(structs.dip_traffic),
+  entry: inWords(structs.entry),
+  queue: inWords(structs.queue),
+  sample: inWords(structs.sample),
+  shared: inWords(structs.shared),
+  new_flow: inWords(structs.new_flow),
+  vip_address: inWords(structs.vip_address),
+  rule: inWords(structs.rule),
+  pool: inWords(structs.pool),
+  flow: inWords(structs.flow),
 } as const;
 /** Kinds of records about new flows: after the SYN, and after the next packet. */
 export const NEW_FLOW_BEGUN = 0;
 export const NEW_FLOW_CONFIRMED = 1;
+const NEW_FLOW_KINDS = lengths.queue.new_flows;
 /** Number of records that can wait per queue and kind. Further ones replace them. */
-export const NEW_FLOWS_PER_QUEUE = 1_024;
+export const NEW_FLOWS_PER_QUEUE = maps.new_flows.entries / NEW_FLOW_KINDS;
 /** Number of samples that can wait per queue. Further samples are lost. */
-export const SAMPLES_PER_QUEUE = 64;
+export const SAMPLES_PER_QUEUE = lengths.shared.samples / lengths.shared.queues;
 
 const {
   vip: VIP,
@@ -174,7 +150,7 @@ export class KernelTables {
     this.#queueCounts = new Uint32Array(memory.shared);
     this.#sampled = new Float64Array(memory.queueCount);
     this.#newFlows = new Int32Array(memory.newFlows);
-    this.#newFlowsRead = new Int32Array(memory.queueCount * 2);
+    this.#newFlowsRead = new Int32Array(memory.queueCount * NEW_FLOW_KINDS);
     this.#sentBefore = new Float64Array(memory.dipCount);
     this.#mtus = new Int32Array(memory.dipCount);
     this.#formats = new Uint8Array(memory.dipCount);
@@ -375,7 +351,7 @@ export class KernelTables {
     const words = this.#newFlows;
     for (let queue = 0; queue < this.memory.queueCount; queue++) {
       const counterAt = SHARED.queues + queue * QUEUE.words + QUEUE.new_flows + kind * 2;
-      const place = queue * 2 + kind;
+      const place = queue * NEW_FLOW_KINDS + kind;
       let number = this.#newFlowsRead[place]!;
       const written = this.memory.ordered.load(this.#shared, counterAt);
       if (number === written) continue;

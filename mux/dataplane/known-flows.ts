@@ -9,9 +9,10 @@
  * A change that concerns the flow increments an epoch. This invalidates the flow even while it is being written to the
  * kernel's table. It is then counted and listed again.
  */
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
-import type { KernelTables } from "./kernel-tables.js";
+import { KERNEL_LAYOUT, type KernelTables } from "./kernel-tables.js";
 
 /**
  * Number of packets before a flow is listed. A connection with one request and one answer has about five packets
@@ -23,10 +24,8 @@ const COUNTED = 65_536;
 /** Maximum number of flows of one family per event-loop turn. Further flows are listed with a later packet. */
 const NOTES = 1_024;
 
-/** Sizes in bytes of `struct flow_key4`, `struct flow_key6` and `struct flow` in `lib/linux/bpf/mux.bpf.c`. */
-export const KEY_BYTES = 12;
-export const KEY_IPV6_BYTES = 36;
-export const FLOW_BYTES = 40;
+const { flow_key4: KEY, flow_key6: KEY_IPV6 } = MUX_BPF.structs;
+const FLOW = KERNEL_LAYOUT.flow;
 
 /** Slots in the tables of VIPs and DIPs. */
 interface Slots {
@@ -37,7 +36,7 @@ interface Slots {
 /** Keys and values in contiguous arrays, as the kernel's batch operations expect them. */
 export class FlowNotes {
   readonly keys: DataView;
-  readonly values = new Int32Array((NOTES * FLOW_BYTES) / 4);
+  readonly values = new Int32Array(NOTES * FLOW.words);
   count = 0;
 
   constructor(keyBytes: number) {
@@ -46,8 +45,8 @@ export class FlowNotes {
 }
 
 export class KnownFlows {
-  readonly ipv4 = new FlowNotes(KEY_BYTES);
-  readonly ipv6 = new FlowNotes(KEY_IPV6_BYTES);
+  readonly ipv4 = new FlowNotes(KEY.sizeof);
+  readonly ipv6 = new FlowNotes(KEY_IPV6.sizeof);
   /** Upper half of the flow's hash, and its number of packets, per place. */
   readonly #counts = new Int32Array(COUNTED);
   readonly #tables: KernelTables;
@@ -111,40 +110,39 @@ export class KnownFlows {
     writeKey(notes.keys, notes.count, header);
     const { values } = notes;
     const tables = this.#tables;
-    const at = (notes.count * FLOW_BYTES) / 4;
+    const at = notes.count * FLOW.words;
     const hasEntry = entry !== NOT_FOUND;
-    values[at] = header.protocol;
-    values[at + 1] = vipSlot;
-    values[at + 2] = dipSlot;
-    values[at + 3] = hasEntry ? entry : tables.memory.entryCount - 1;
-    values[at + 4] = tables.vipEpoch(vipSlot);
-    values[at + 5] = tables.dipEpoch(dipSlot);
-    values[at + 6] = hasEntry ? tables.noteEntry(entry, nowMs) : 0;
-    values[at + 7] = isMapped ? tables.mapEpoch : 0;
-    values[at + 8] = hash;
-    values[at + 9] = 0; // not checked yet
+    values[at + FLOW.protocol] = header.protocol;
+    values[at + FLOW.vip] = vipSlot;
+    values[at + FLOW.dip] = dipSlot;
+    values[at + FLOW.entry] = hasEntry ? entry : tables.memory.entryCount - 1;
+    values[at + FLOW.vip_epoch] = tables.vipEpoch(vipSlot);
+    values[at + FLOW.dip_epoch] = tables.dipEpoch(dipSlot);
+    values[at + FLOW.entry_epoch] = hasEntry ? tables.noteEntry(entry, nowMs) : 0;
+    values[at + FLOW.map_epoch] = isMapped ? tables.mapEpoch : 0;
+    values[at + FLOW.hash] = hash;
+    values[at + FLOW.checked] = 0; // not checked yet
     notes.count++;
   }
 }
 
 function writeKey(keys: DataView, index: number, header: PacketHeader): void {
+  const ports = (header.sourcePort << 16) | header.destinationPort;
   if (header.family === 4) {
-    const at = index * KEY_BYTES;
-    keys.setInt32(at, header.source3);
-    keys.setInt32(at + 4, header.destination3);
-    keys.setUint16(at + 8, header.sourcePort);
-    keys.setUint16(at + 10, header.destinationPort);
+    const at = index * KEY.sizeof;
+    keys.setInt32(at + KEY.source, header.source3);
+    keys.setInt32(at + KEY.destination, header.destination3);
+    keys.setInt32(at + KEY.ports, ports);
     return;
   }
-  const at = index * KEY_IPV6_BYTES;
-  keys.setInt32(at, header.source0);
-  keys.setInt32(at + 4, header.source1);
-  keys.setInt32(at + 8, header.source2);
-  keys.setInt32(at + 12, header.source3);
-  keys.setInt32(at + 16, header.destination0);
-  keys.setInt32(at + 20, header.destination1);
-  keys.setInt32(at + 24, header.destination2);
-  keys.setInt32(at + 28, header.destination3);
-  keys.setUint16(at + 32, header.sourcePort);
-  keys.setUint16(at + 34, header.destinationPort);
+  const at = index * KEY_IPV6.sizeof;
+  keys.setInt32(at + KEY_IPV6.source, header.source0);
+  keys.setInt32(at + KEY_IPV6.source + 4, header.source1);
+  keys.setInt32(at + KEY_IPV6.source + 8, header.source2);
+  keys.setInt32(at + KEY_IPV6.source + 12, header.source3);
+  keys.setInt32(at + KEY_IPV6.destination, header.destination0);
+  keys.setInt32(at + KEY_IPV6.destination + 4, header.destination1);
+  keys.setInt32(at + KEY_IPV6.destination + 8, header.destination2);
+  keys.setInt32(at + KEY_IPV6.destination + 12, header.destination3);
+  keys.setInt32(at + KEY_IPV6.ports, ports);
 }

@@ -1,23 +1,29 @@
 /**
- * All BPF programs in lib/linux/bpf/: the committed objects are compiled from the current sources, and the kernel accepts
- * them.
+ * All BPF programs in lib/linux/bpf/: the committed objects are compiled from the current sources, and the kernel
+ * accepts them.
  */
 import { fileURLToPath } from "node:url";
 import { describe, expect, it } from "vitest";
+import * as layouts from "../../lib/dataplane/kernel-layouts.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { readBpfObject } from "./bpf-object.js";
+import { constantWords, digestOf } from "./bpf-object.js";
 import { programStacks } from "./bpf-stack.js";
 
 interface BuildScript {
   programNames(): string[];
   sourceDigest(name: string): string;
+  kernelLayouts(): object;
 }
 const buildScript = new URL("../../scripts/build-bpf.mjs", import.meta.url).href;
-const { programNames, sourceDigest } = (await import(buildScript)) as BuildScript;
+const { kernelLayouts, programNames, sourceDigest } = (await import(buildScript)) as BuildScript;
 const objectOf = (name: string): string => fileURLToPath(new URL(`../../lib/linux/bpf/${name}.bpf.o`, import.meta.url));
 
 it.each(programNames())("%s.bpf.o is compiled from the current sources", (name) => {
-  expect(readBpfObject(objectOf(name)).digest, "run: npm run build:bpf").toBe(sourceDigest(name));
+  expect(digestOf(objectOf(name)), "run: npm run build:bpf").toBe(sourceDigest(name));
+});
+
+it("the layouts in TypeScript are those of the objects", () => {
+  expect({ ...layouts }, "run: npm run build:bpf").toEqual(kernelLayouts());
 });
 
 const STACK_BYTES_MAX = 512;
@@ -33,14 +39,14 @@ it.each(programNames())("the programs of %s.bpf.o leave spare stack on the oldes
 // A constant removes code before the kernel verifies the rest, so that one value may pass and another fail.
 const isRoot = process.getuid?.() === 0;
 describe.skipIf(!isRoot).each(programNames())("the kernel accepts every program of %s (needs root)", (name) => {
-  const { constants } = readBpfObject(objectOf(name));
+  const constants = constantWords(objectOf(name));
   const all = 2 ** constants.length - 1;
   const alone = constants.map((_, index) => 1 << index);
   // Each constant is set alone, and left out alone.
   it.each([...new Set([0, all, ...alone, ...alone.map((bit) => all ^ bit)])])(
     "with the constants of mask %i",
     (set) => {
-      const values = constants.flatMap(({ words }, index) => Array<number>(words).fill((set >>> index) & 1));
+      const values = constants.flatMap((words, index) => Array<number>(words).fill((set >>> index) & 1));
       const object = new BpfObject(objectOf(name), values.length === 0 ? undefined : Uint32Array.from(values));
       for (const program of object.programNames) expect(object.program(program)).toBeGreaterThan(0);
       object.close();

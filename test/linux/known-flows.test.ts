@@ -1,5 +1,6 @@
 /** Known flows in the kernel's maps, when the way to their machine changes and when a new process takes them over. */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
 import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "../../lib/linux/bpf/bpf-batch.js";
@@ -33,8 +34,9 @@ const processOf = (tookOver: boolean, object = host): KnownFlows => {
 /** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
 function directWays(): readonly (number | null)[] {
   const ways: (number | null)[] = [];
-  readMap(host.map("flows").fd, { keyBytes: 56, valueBytes: 48 }, (key, value) => {
-    if (key.getUint32(52, true) === (6 | 256)) ways.push(value.getUint16(46, true) === 1 ? value.getInt32(16) : null);
+  readMap(host.map("flows").fd, HOST_BPF.maps.flows, (key, value) => {
+    const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
+ if (key.getUint32(KEY.protocol, true) === (6 | 256)) ways.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
   });
   return ways;
 }

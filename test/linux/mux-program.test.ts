@@ -1,17 +1,15 @@
 /**
- * Compares the MUX's XDP program with the pipeline. The layouts are read from the compiled object. Packets go through
- * the loaded program by BPF_PROG_TEST_RUN, which needs root and no network.
+ * Compares the MUX's XDP program with the pipeline. Packets go through the loaded program by
+ * BPF_PROG_TEST_RUN, which needs root and no network.
  */
-import { fileURLToPath } from "node:url";
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress, VipId } from "../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { runXdp, type TestRun } from "../../lib/linux/bpf/bpf.js";
-import { bareHop, HOP_LAYOUT, WAY } from "../../lib/linux/bpf/hop-table.js";
-import { flowsFor, MuxProgram, SHARED_LAYOUT } from "../../lib/linux/bpf/mux-program.js";
+import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
+import { flowsFor, MuxProgram } from "../../lib/linux/bpf/mux-program.js";
 import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
-import { FLOW_BYTES, KEY_BYTES, KEY_IPV6_BYTES } from "../../mux/dataplane/known-flows.js";
 import {
   dipItem,
   equalMembers,
@@ -28,49 +26,7 @@ import {
   vipItem,
 } from "../mux/dataplane/mux-kit.js";
 import { tcp, udp } from "../packet/packet-kit.js";
-import { readBpfObject } from "./bpf-object.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
-
-const OBJECT = fileURLToPath(new URL("../../lib/linux/bpf/mux.bpf.o", import.meta.url));
-
-describe("the layouts shared by the pipeline and the XDP program", () => {
-  const { structs, constants } = readBpfObject(OBJECT);
-
-  it.each(Object.keys(KERNEL_LAYOUT) as (keyof typeof KERNEL_LAYOUT)[])("are equal for struct %s", (name) => {
-    const { words, ...fields } = KERNEL_LAYOUT[name];
-    const struct = structs.get(name)!;
-    const places = Object.fromEntries(Object.keys(fields).map((field) => [field, struct[field]! / 4]));
-    expect({ ...places, words: struct.size / 4 }).toEqual({ ...fields, words });
-  });
-
-  it("are equal for next hops and for the interface", () => {
-    expect(structs.get("hop")).toMatchObject(HOP_LAYOUT);
-    expect(structs.get("shared")).toMatchObject(SHARED_LAYOUT);
-  });
-
-  it("are equal for the keys and values of known flows", () => {
-    expect(["flow_key4", "flow_key6", "flow"].map((name) => structs.get(name)!.size)).toEqual([
-      KEY_BYTES,
-      KEY_IPV6_BYTES,
-      FLOW_BYTES,
-    ]);
-  });
-
-  it("have the constants in the order in which they are set", () => {
-    expect(constants.map(({ name }) => name)).toEqual([
-      "is_measured",
-      "own_address",
-      "own_address6",
-      "vip_count",
-      "dip_count",
-      "no_entry",
-      "vip_bucket_mask",
-      "rule_bucket_mask",
-      "queue_mask",
-      "reorders_stores",
-    ]);
-  });
-});
 
 it("the kernel stores as many flows as fit into a small part of the memory", () => {
   const gib = 2 ** 30;

@@ -2,36 +2,35 @@
  * Next hops of a MUX's routes, in memory that the process shares with the programs (`struct route` in `mux.h`). Each
  * route has 16 places, which its next hops share by weight. The low bits of a flow's hash select one.
  */
+import { MUX_BPF } from "../../dataplane/kernel-layouts.js";
 import { MAC_BYTES, macOf } from "../network/neighbour.js";
 
 /** Number of routes. */
 export const ROUTES = 16_384;
-const PLACES = 16;
+const PLACES = MUX_BPF.lengths.route.hops;
 
-/** Offsets in `struct hop`, after the two addresses of the Ethernet header. */
-export const HOP_LAYOUT = { way: 12, interface: 16, size: 20 } as const;
-export const HOP_TABLE_BYTES = ROUTES * PLACES * HOP_LAYOUT.size;
+const HOP = MUX_BPF.structs.hop;
+const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_FAR_END } = MUX_BPF.enums.way;
 
 /** How a packet leaves; `enum way` in `mux.h`. The programs leave packets of the first and last way to the process. */
 export const WAY = {
   /** Through the kernel's IP stack, which waits for a neighbour's address and knows all kinds of interfaces. */
   stack: 0,
   /** By the MUX's own interface. */
-  own: 1,
+  own: OWN_INTERFACE,
   /** By another Ethernet interface. */
-  other: 2,
+  other: OTHER_INTERFACE,
   /** To the Host Agent of this server, as if the packet had arrived at its interface. */
-  agent: 4,
+  agent: TO_AGENT,
   /** Not at all. */
   none: 16,
 } as const;
-/** Flag beside a way: the interface is a veth whose other end is in another network namespace. */
-const FAR_END = 8;
 
 export interface Hop {
   readonly way: (typeof WAY)[keyof typeof WAY];
   /** Index of the interface. */
   readonly interface: number;
+  /** True for a veth whose other end is in another network namespace. */
   readonly hasFarEnd: boolean;
   /** Hardware addresses as text. */
   readonly to: string;
@@ -71,23 +70,23 @@ export class HopTable {
       weights += hop.weight;
       for (; place < Math.round((PLACES * weights) / total); place++) {
         const at = this.hopAt(route, place);
-        this.#bytes.set(addresses, at);
-        this.view.setUint32(at + HOP_LAYOUT.interface, hop.interface, true);
-        this.view.setUint32(at + HOP_LAYOUT.way, hop.way | (hop.hasFarEnd ? FAR_END : 0), true);
+        this.#bytes.set(addresses, at + HOP.macs);
+        this.view.setUint32(at + HOP.interface, hop.interface, true);
+        this.view.setUint32(at + HOP.way, hop.way | (hop.hasFarEnd ? HAS_FAR_END : 0), true);
       }
     }
   }
 
   /** Returns the offset in `view` of a flow's hop. The addresses of its Ethernet header lie there. */
   hopAt(route: number, hash: number): number {
-    return (route * PLACES + (hash & (PLACES - 1))) * HOP_LAYOUT.size;
+    return (route * PLACES + (hash & (PLACES - 1))) * HOP.sizeof;
   }
 
   wayAt(at: number): number {
-    return this.view.getUint32(at + HOP_LAYOUT.way, true) & ~FAR_END;
+    return this.view.getUint32(at + HOP.way, true) & ~HAS_FAR_END;
   }
 
   interfaceAt(at: number): number {
-    return this.view.getUint32(at + HOP_LAYOUT.interface, true);
+    return this.view.getUint32(at + HOP.interface, true);
   }
 }

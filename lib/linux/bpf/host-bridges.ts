@@ -1,4 +1,5 @@
 /** Programs at the ports of bridges with machines (`host-bridge.bpf.c`). */
+import { BRIDGE_BPF } from "../../dataplane/kernel-layouts.js";
 import { macOf } from "../network/neighbour.js";
 import type { Link } from "../network/netlink-messages.js";
 import { programFile } from "./bpf.js";
@@ -8,8 +9,7 @@ import type { HookKind } from "./tc-hook.js";
 
 export const BRIDGE_OBJECT = programFile("host-bridge.bpf.o");
 const FAMILY: ProgramFamily = { handle: 0xa17c, directions: { ananta_port: "ingress", ananta_noting: "egress" } };
-/** `struct bridge`. */
-const BRIDGE = { interface: 0, mac: 4, isUplink: 10, bytes: 12 };
+const BRIDGE = BRIDGE_BPF.structs.bridge;
 
 export interface ServedBridge {
   readonly link: Link;
@@ -60,10 +60,10 @@ export class HostBridges {
 }
 
 function describe({ link, isUplink }: ServedBridge): Uint8Array {
-  const value = new Uint8Array(BRIDGE.bytes);
+  const value = new Uint8Array(BRIDGE.sizeof);
   new DataView(value.buffer).setUint32(BRIDGE.interface, link.index, true);
   value.set(macOf(link.mac), BRIDGE.mac);
-  value[BRIDGE.isUplink] = isUplink ? 1 : 0;
+  value[BRIDGE.is_uplink] = isUplink ? 1 : 0;
   return value;
 }
 

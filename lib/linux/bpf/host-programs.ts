@@ -3,6 +3,8 @@
  * open. Both therefore stay when this process ends, however it ends, and the next process uses them. Nothing is pinned.
  */
 import type { IpAddress } from "../../core/brands.js";
+import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
+import { structOf } from "../../dataplane/struct-layout.js";
 import { addressWords } from "../../packet/address-words.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import { type BpfMap, BpfObject, programFile } from "./bpf.js";
@@ -26,13 +28,12 @@ const FAMILY: ProgramFamily = {
 /** Packets that a socket gets: those from the wire and from machines at a shared bridge have a socket each. */
 export type Filter = Exclude<Side, "shared"> | "unlifted" | "lifted";
 
-// Flags of an address, as in host.h.
-export const LOCATOR = 1;
-export const SERVER = 2;
-export const GATEWAY = 4;
-export const MACHINE = 8;
+const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
-/** Value of `skb->mark` of packets that the agent delivers to a bridge, as in host.h. */
+/** Flags of an address, see host.h. */
+export const { LOCATOR, SERVER, GATEWAY, MACHINE } = HOST_BPF.enums.address_flag;
+
+/** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */
 export const DELIVERED = 0x41;
 
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
@@ -108,7 +109,7 @@ export class HostPrograms {
     );
     for (const { key, value } of wanted.values()) this.#addresses.set(key, Uint32Array.of(value));
     const gone: DataView[] = [];
-    readMap(this.#addresses.fd, { keyBytes: 16, valueBytes: 4 }, (key) => {
+    readMap(this.#addresses.fd, HOST_BPF.maps.addresses, (key) => {
       if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
     });
     for (const key of gone) this.#addresses.delete(key);
@@ -123,12 +124,12 @@ export const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap
 export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BPF_F_IPV6 : 0);
 
 export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()): BpfObject {
-  return new BpfObject(OBJECT, Uint32Array.of(ipv6Flag(), 0), shared);
+  return new BpfObject(OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), shared);
 }
 
 /** Key of an address in the maps, in network order. */
 export function addressKey(words: AddressWords): DataView {
-  const key = new DataView(new ArrayBuffer(16));
+  const key = new DataView(new ArrayBuffer(ADDRESS.sizeof));
   writeAddress(key, 0, words);
   return key;
 }
@@ -136,9 +137,9 @@ export function addressKey(words: AddressWords): DataView {
 /** Key of a prefix such as "10.0.0.0/8" in a trie (`struct prefix`). IPv4 prefixes lie within ::ffff:0:0/96. */
 export function prefixKey(prefix: string): DataView {
   const [address = "", bits = "0"] = prefix.split("/");
-  const key = new DataView(new ArrayBuffer(20));
-  key.setUint32(0, Number(bits) + (address.includes(":") ? 0 : 96), true);
-  writeAddress(key, 4, addressWords(address)!); // the caller passes valid prefixes
+  const key = new DataView(new ArrayBuffer(PREFIX.sizeof));
+  key.setUint32(PREFIX.bits, Number(bits) + (address.includes(":") ? 0 : 96), true);
+  writeAddress(key, PREFIX.address, addressWords(address)!); // the caller passes valid prefixes
   return key;
 }
 

@@ -1,28 +1,31 @@
 /** The routes of a host in the maps of `host-routes.h`. */
 import { randomInt } from "node:crypto";
+import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
+import { inWords } from "../../dataplane/struct-layout.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import type { PortLosses } from "../ports/port.js";
 import { mapMemory } from "../system.js";
 import { BpfMap } from "./bpf.js";
 import { prefixKey, writeAddress } from "./host-programs.js";
 
-// As in host-routes.h.
-export const ROUTES_MAX = 16_384;
-const HOPS_MAX = 4_096;
-const HOPS_PER_ROUTE = 32;
+const { structs, lengths, enums, maps: MAPS } = HOST_BPF;
+const { hop: HOP, route: ROUTE } = structs;
+const ROUTING = inWords(structs.routing);
+export const ROUTES_MAX: number = MAPS.routes.entries;
+const HOPS_PER_ROUTE = lengths.route.hops;
 const HOP_TO_SERVER = 0;
-const HOP_KINDS = ["on-link", "router-ipv4", "router-ipv6", "by-frame", "into-server"] as const;
+const HOP_KINDS = {
+  "on-link": enums.hop_kind.ON_LINK,
+  "router-ipv4": enums.hop_kind.ROUTER_IPV4,
+  "router-ipv6": enums.hop_kind.ROUTER_IPV6,
+  "by-frame": enums.hop_kind.BY_FRAME,
+  "into-server": enums.hop_kind.INTO_SERVER,
+};
+/** In the order of `enum loss`. */
 const LOSSES = ["no_route", "too_long", "not_rewritten"] as const;
-const HOP = { to: 0, interface: 16, kind: 20, mtu: 24, isForced: 28, bytes: 32 };
-const ROUTE_BYTES = 4 + 2 * HOPS_PER_ROUTE;
-// Words in `struct routing`.
-const EPOCH = 0;
-const TAP = 1;
-const ENTRY_COUNT = 2;
-const LOST = 4;
 
 export interface Hop {
-  readonly kind: (typeof HOP_KINDS)[number];
+  readonly kind: keyof typeof HOP_KINDS;
   readonly interface: number;
   /** The router's address, or the first 12 bytes of frames. */
   readonly to: AddressWords;
@@ -52,7 +55,7 @@ export class HostRouteMaps {
   /** Places in `hops` by the name of the hop. */
   readonly #places = new Map<string, number>();
   /** Unused places. The one that has been free longest is taken first, since programs may still read a recent one. */
-  readonly #free = Array.from({ length: HOPS_MAX - 1 }, (_, at) => at + 1);
+  readonly #free = Array.from({ length: MAPS.hops.entries - 1 }, (_, at) => at + 1);
   readonly #counted = LOSSES.map(() => 0);
   #intoServer = "";
   #storedCards: ReadonlyMap<string, number> = new Map();
@@ -62,14 +65,14 @@ export class HostRouteMaps {
     this.#routes = new BpfMap(maps.get("routes")!); // all are there
     this.#entryCards = new BpfMap(maps.get("entry_cards")!);
     this.#hops = new BpfMap(maps.get("hops")!);
-    this.#state = new Uint32Array(mapMemory(4 * LOST + 8 * LOSSES.length, maps.get("routing")).bytes);
+    this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
     // Known flows have stored the epochs of earlier processes.
-    this.#state[EPOCH] = randomInt(1, 2 ** 31);
+    this.#state[ROUTING.epoch] = randomInt(1, 2 ** 31);
   }
 
   /** Sets the index of the device that gets packets which are too long for their hop. */
   setTap(index: number): void {
-    this.#state[TAP] = index;
+    this.#state[ROUTING.tap] = index;
   }
 
   /** Puts these routes in force, also for known flows. Writes only what has changed. */
@@ -92,14 +95,14 @@ export class HostRouteMaps {
     const gone = [...before.keys()].filter((prefix) => !stored.has(prefix));
     for (const prefix of gone) this.#routes.delete(prefixKey(prefix));
     this.#stored = stored;
-    if (hasChanged || gone.length > 0) Atomics.add(this.#state, EPOCH, 1);
+    if (hasChanged || gone.length > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
     for (const [name, place] of this.#places) if (!used.has(place) && this.#places.delete(name)) this.#free.push(place);
   }
 
   /** Adds the packets that the programs have dropped since the last call. */
   takeLost(losses: PortLosses): void {
     LOSSES.forEach((reason, at) => {
-      const count = this.#state[LOST + 2 * at]!; // the low word
+      const count = this.#state[ROUTING.lost + 2 * at]!; // the low word
       losses[reason] += (count - this.#counted[at]!) >>> 0;
       this.#counted[at] = count;
     });
@@ -111,7 +114,7 @@ export class HostRouteMaps {
       if (before.get(prefix) !== index) this.#entryCards.set(prefixKey(prefix), Uint32Array.of(index));
     for (const prefix of before.keys()) if (!cards.has(prefix)) this.#entryCards.delete(prefixKey(prefix));
     this.#storedCards = cards;
-    this.#state[ENTRY_COUNT] = cards.size;
+    this.#state[ROUTING.entry_count] = cards.size;
   }
 
   /** Returns undefined if the map is full. */
@@ -126,19 +129,19 @@ export class HostRouteMaps {
   }
 
   #writeHop(place: number, hop: Hop): void {
-    const value = new DataView(new ArrayBuffer(HOP.bytes));
+    const value = new DataView(new ArrayBuffer(HOP.sizeof));
     writeAddress(value, HOP.to, hop.to);
     value.setUint32(HOP.interface, hop.interface, true);
-    value.setUint32(HOP.kind, HOP_KINDS.indexOf(hop.kind), true);
+    value.setUint32(HOP.kind, HOP_KINDS[hop.kind], true);
     value.setUint32(HOP.mtu, hop.mtuBytes, true);
-    value.setUint32(HOP.isForced, hop.isForced === true ? 1 : 0, true);
+    value.setUint32(HOP.is_forced, hop.isForced === true ? 1 : 0, true);
     this.#hops.set(Uint32Array.of(place), value);
   }
 
   #writeRoute(prefix: string, places: readonly number[]): void {
-    const value = new DataView(new ArrayBuffer(ROUTE_BYTES));
-    value.setUint32(0, places.length, true);
-    places.forEach((place, at) => value.setUint16(4 + 2 * at, place, true));
+    const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
+    value.setUint32(ROUTE.count, places.length, true);
+    places.forEach((place, at) => value.setUint16(ROUTE.hops + 2 * at, place, true));
     this.#routes.set(prefixKey(prefix), value);
   }
 }

@@ -2,6 +2,7 @@
  * Known flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in memory
  * that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system call.
  */
+import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -17,26 +18,18 @@ import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
 import type { FrameAddresses } from "../ports/packet-port.js";
-import { ENDPOINT_BYTES, ENDPOINT_KEY_BYTES, type EndpointRecord, type NewConnections } from "./new-connections.js";
+import type { EndpointRecord, NewConnections } from "./new-connections.js";
 import { idleMs, seenNow } from "./seen-clock.js";
 import { mapMemory } from "../system.js";
 
-/** Number of records: `FLOWS_MAX` of host.h. */
-const RECORDS = 131_072;
-const KEY_BYTES = 56;
-const FLOW_BYTES = 48;
-const BYTES = { keyBytes: KEY_BYTES, valueBytes: FLOW_BYTES };
+const { flow_key: KEY, flow: FLOW, endpoint_key: ENDPOINT_KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
+const MAPS = HOST_BPF.maps;
 /** Maximum number of entries that wait for `flush`. */
 const WAITING = 512;
+/** Flag in the protocol of a key, see host.h. */
 const OF_WIRE = 256;
-
-// Offsets in `struct flow_key` and `struct flow`.
-const KEY = { source: 0, destination: 16, at: 32, sourcePort: 48, destinationPort: 50, protocol: 52 };
-const FLOW = { address: 0, nextHop: 16, interface: 32, record: 36, version: 40, port: 44, hasFarEnd: 46 };
-
-// Offsets in `struct endpoint_key` and `struct endpoint` of connections.h.
-const ENDPOINT_KEY = { at: 0, vip: 16, port: 32 };
-const ENDPOINT = { in: 0, out: FLOW_BYTES, from: 2 * FLOW_BYTES, mss: 2 * FLOW_BYTES + 4 };
+/** Offset of the last word in an address. */
+const LAST_WORD = HOST_BPF.structs.address.sizeof - 4;
 
 /** Interfaces of a machine. */
 export interface MachineInterfaces {
@@ -64,11 +57,11 @@ export class KnownFlows implements KernelFlows {
   readonly #machines = new Map<number, MachineInterfaces>();
   /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
-  readonly #key = new DataView(new ArrayBuffer(KEY_BYTES));
-  readonly #flow = new DataView(new ArrayBuffer(FLOW_BYTES));
+  readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
+  readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
   /** Keys and values that wait for `flush`, in contiguous arrays. */
-  readonly #keys = new Uint8Array(WAITING * KEY_BYTES);
-  readonly #values = new Uint8Array(WAITING * FLOW_BYTES);
+  readonly #keys = new Uint8Array(WAITING * KEY.sizeof);
+  readonly #values = new Uint8Array(WAITING * FLOW.sizeof);
   #waiting = 0;
   readonly #mayMixFamilies = kernelFeatures().canDecapsulateOtherFamily;
   #muxKeys = new Map<string, DataView>();
@@ -83,8 +76,10 @@ export class KnownFlows implements KernelFlows {
     this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all four
     this.#muxes = new BpfMap(maps.get("muxes")!);
     this.tookOver = tookOver;
-    this.records = new Uint32Array(mapMemory(RECORDS * RECORD_WORDS * 4, maps.get("records")).bytes);
-    if (tookOver) readMap(this.#muxes.fd, { keyBytes: 16, valueBytes: 4 }, (key) => this.#noteMux(key));
+    this.records = new Uint32Array(
+      mapMemory(MAPS.records.entries * MAPS.records.valueBytes, maps.get("records")).bytes,
+    );
+    if (tookOver) readMap(this.#muxes.fd, MAPS.muxes, (key) => this.#noteMux(key));
   }
 
   /**
@@ -126,11 +121,11 @@ export class KnownFlows implements KernelFlows {
     const { dipId, locator, vip, vipPort, dip, dipPort, mssBytes } = endpoint;
     const machine = this.#machines.get(dipId);
     if (machine === undefined || machine.to === 0 || !this.#canTranslate({ locator, remote: vip })) return null;
-    const key = new DataView(new ArrayBuffer(ENDPOINT_KEY_BYTES));
+    const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
     writeAddress(key, ENDPOINT_KEY.at, locator);
     writeAddress(key, ENDPOINT_KEY.vip, vip);
     key.setUint16(ENDPOINT_KEY.port, vipPort);
-    const value = new DataView(new ArrayBuffer(ENDPOINT_BYTES));
+    const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
     writeTranslation(value, ENDPOINT.in, dip, dipPort, hopTo(machine));
     writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
@@ -155,11 +150,11 @@ export class KnownFlows implements KernelFlows {
     const count = this.#waiting;
     if (count === 0) return;
     this.#waiting = 0;
-    const refused = this.#flows.setBatch(this.#keys, this.#values, count, BYTES);
+    const refused = this.#flows.setBatch(this.#keys, this.#values, count, MAPS.flows);
     if (refused.length === 0) return;
     // The map is full, or memory is short. These flows are forgotten as a whole, and added with a later packet.
     const values = new DataView(this.#values.buffer);
-    const records = new Set(refused.map((entry) => values.getUint32(entry * FLOW_BYTES + FLOW.record, true)));
+    const records = new Set(refused.map((entry) => values.getUint32(entry * FLOW.sizeof + FLOW.record, true)));
     for (const record of records) this.records[record * RECORD_WORDS]!++;
   }
 
@@ -224,9 +219,9 @@ export class KnownFlows implements KernelFlows {
         dip: readAddress(value, FLOW.address),
         dipPort: value.getUint16(FLOW.port),
         remote: readAddress(key, KEY.source),
-        remotePort: key.getUint16(KEY.sourcePort),
+        remotePort: key.getUint16(KEY.source_port),
         vip: readAddress(key, KEY.destination),
-        vipPort: key.getUint16(KEY.destinationPort),
+        vipPort: key.getUint16(KEY.destination_port),
       });
     });
     return found.sort((a, b) => b.idleMs - a.idleMs);
@@ -245,7 +240,7 @@ export class KnownFlows implements KernelFlows {
   #walk(entry: (key: DataView, value: DataView) => void): void {
     this.flush();
     const left: DataView[] = [];
-    readMap(this.#flows.fd, BYTES, (key, value) => {
+    readMap(this.#flows.fd, MAPS.flows, (key, value) => {
       const version = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS];
       if (version === value.getUint32(FLOW.version, true)) entry(key, value);
       else left.push(copyOf(key));
@@ -280,8 +275,8 @@ export class KnownFlows implements KernelFlows {
 
   #append(key: DataView, value: DataView): void {
     if (this.#waiting === WAITING) this.flush();
-    this.#keys.set(new Uint8Array(key.buffer), this.#waiting * KEY_BYTES);
-    this.#values.set(new Uint8Array(value.buffer), this.#waiting * FLOW_BYTES);
+    this.#keys.set(new Uint8Array(key.buffer), this.#waiting * KEY.sizeof);
+    this.#values.set(new Uint8Array(value.buffer), this.#waiting * FLOW.sizeof);
     this.#waiting++;
   }
 
@@ -291,7 +286,7 @@ export class KnownFlows implements KernelFlows {
 
   #fromMachine({ dip, remote, dipPort, remotePort, protocol }: KnownFlow, { from }: MachineInterfaces): DataView {
     const key = this.#writeKey(dip, remote, NOWHERE, dipPort, remotePort, protocol);
-    key.setUint32(KEY.at + 12, from, true);
+    key.setUint32(KEY.at + LAST_WORD, from, true);
     return key;
   }
 
@@ -307,8 +302,8 @@ export class KnownFlows implements KernelFlows {
     writeAddress(key, KEY.source, source);
     writeAddress(key, KEY.destination, destination);
     writeAddress(key, KEY.at, at);
-    key.setUint16(KEY.sourcePort, sourcePort);
-    key.setUint16(KEY.destinationPort, destinationPort);
+    key.setUint16(KEY.source_port, sourcePort);
+    key.setUint16(KEY.destination_port, destinationPort);
     key.setUint32(KEY.protocol, protocol, true);
     return key;
   }
@@ -334,10 +329,10 @@ const isSame = (a: MachineInterfaces, b: MachineInterfaces): boolean =>
 function writeTranslation(value: DataView, at: number, address: AddressWords, port: number, hop: Hop): void {
   const { frame = null } = hop;
   writeAddress(value, at + FLOW.address, address);
-  writeAddress(value, at + FLOW.nextHop, frame === null ? hop.neighbour : [...frame, 0]);
+  writeAddress(value, at + FLOW.next_hop, frame === null ? hop.neighbour : [...frame, 0]);
   value.setUint32(at + FLOW.interface, hop.interface, true);
   value.setUint16(at + FLOW.port, port);
-  value.setUint16(at + FLOW.hasFarEnd, frame === null ? 0 : 1, true);
+  value.setUint16(at + FLOW.has_far_end, frame === null ? 0 : 1, true);
 }
 
 function readAddress(from: DataView, at: number): AddressWords {

@@ -168,7 +168,10 @@ static __always_inline bool count(const struct flow *flow, struct vip *vip, __u3
   }
   __u32 traffic_at = from->queue * dip_count + flow->dip;
   struct dip_traffic *traffic = bpf_map_lookup_elem(&dip_traffic, &traffic_at);
-  if (traffic) traffic->packets += packets, traffic->bytes += bytes;
+  if (traffic) {
+    traffic->packets += packets;
+    traffic->bytes += bytes;
+  }
   __u64 before = queue->packets;
   queue->packets += packets;
   queue->bytes += bytes;

@@ -4,9 +4,11 @@
  */
 import { totalmem } from "node:os";
 import type { IpAddress } from "../../core/brands.js";
+import { MUX_BPF } from "../../dataplane/kernel-layouts.js";
+import { structOf } from "../../dataplane/struct-layout.js";
 import { addressWords } from "../../packet/address-words.js";
 import { BpfObject, programFile, type BpfMap } from "./bpf.js";
-import { HOP_TABLE_BYTES, HopTable, ROUTES } from "./hop-table.js";
+import { HopTable, ROUTES } from "./hop-table.js";
 import { MAC_BYTES, macOf } from "../network/neighbour.js";
 import type { Link } from "../network/netlink-messages.js";
 import { mapMemory } from "../system.js";
@@ -14,49 +16,15 @@ import { freedWhenUnused } from "../unused-memory.js";
 
 const PROGRAM = programFile("mux.bpf.o");
 
+const { structs, lengths, enums, maps, constants } = MUX_BPF;
+const { shared: SHARED, dip: DIP } = structs;
 /** Maximum number of queues. Further processors share them. */
-const QUEUES = 256;
-/** Sizes of the C structs in bytes. */
-const BYTES = {
-  shared: 64 + QUEUES * 64 + QUEUES * 64 * 64,
-  vip: 32,
-  dip: 40,
-  dipTraffic: 16,
-  entry: 8,
-  newFlow: 64,
-  vipBucket: 256,
-  ruleBucket: 128,
-  pool: 8,
-  slot: 4,
-  member: 4,
-} as const;
-/** The same for keys and values of known flows. */
-const FLOW = { keyBytes: 12, valueBytes: 40 };
-const FLOW_IPV6 = { keyBytes: 36, valueBytes: 40 };
-/** Records of new flows per queue: two kinds of 1,024. */
-const NEW_FLOWS = 2_048;
+const QUEUES = lengths.shared.queues;
 /** Mean number of VIPs or rules per bucket if the tables are full. A bucket has room for eight. */
 const PER_BUCKET = 2;
 /** Slots of all Maglev tables together. SYNs to pools beyond that are left to the pipeline. */
 const MAGLEV_SLOTS = 4_194_304;
-/** Connections per family that have begun lately. */
-const YOUNG_FLOWS = 65_536;
-/** Which packets to an address this process takes; see ours.h. */
-const ALL = 1;
-const TUNNELS = 2;
-const SHARED = 3;
-/** Offsets in the struct `shared` of the fields that describe the interface. */
-export const SHARED_LAYOUT = {
-  socket_packet_bytes: 8,
-  agent_interface: 12,
-  interface: 32,
-  macs: 36,
-  failed: 48,
-} as const;
 
-/** Offset of `changes` in the struct `shared`, and of `epoch` in the struct `dip`. */
-const CHANGES_AT = 28;
-const DIP_EPOCH_AT = 16;
 /** Distance between the epochs of a predecessor and its successor. The former never counts that far in between. */
 const EPOCH_STEP = 2 ** 24;
 
@@ -130,53 +98,60 @@ export class MuxProgram {
     this.dipCount = dipCount;
     this.entryCount = entryCount;
     const flows = options.flows ?? flowsFor(totalmem());
-    const own = addressBytes(address).getUint32(12, true);
-    const ownIpv6 = addressBytes(addressIpv6 ?? ("::" as IpAddress));
-    const word = (at: number): number => ownIpv6.getUint32(at * 4, true);
+    const own = new Uint32Array(addressBytes(address).buffer);
+    const ownIpv6 = new Uint32Array(addressBytes(addressIpv6 ?? ("::" as IpAddress)).buffer);
     const [vipBuckets, ruleBuckets] = [bucketsFor(vipCount), bucketsFor(ruleCount)];
-    const young = Math.min(flows, YOUNG_FLOWS);
+    const young = Math.min(flows, maps.young4.entries);
     const { predecessor } = options;
     const inherited = predecessor === undefined ? [] : ["flows4", "flows6"];
+    const sizes = {
+      vips: vipCount * queueCount,
+      dips: dipCount,
+      routes: ROUTES,
+      dip_traffic: dipCount * queueCount,
+      entries: entryCount,
+      young4: young,
+      young6: young,
+      new_flows: queueCount * maps.new_flows.entries,
+      vip_buckets: vipBuckets,
+      rule_buckets: ruleBuckets,
+      pools: poolCount,
+      maglev: MAGLEV_SLOTS / lengths.two_slots.members,
+      members: Math.ceil(memberCount / lengths.two_members.dips),
+    };
     this.object = new BpfObject(
       PROGRAM,
-      Uint32Array.of(
-        ...[options.isMeasured === true ? 1 : 0, own, word(0), word(1), word(2), word(3)],
-        ...[vipCount, dipCount, entryCount - 1, vipBuckets - 1, ruleBuckets - 1, queueCount - 1],
-        process.arch === "x64" ? 0 : 1,
-      ),
+      structOf(constants, {
+        is_measured: options.isMeasured === true ? 1 : 0,
+        own_address: own[3]!,
+        own_address6: [...ownIpv6],
+        vip_count: vipCount,
+        dip_count: dipCount,
+        no_entry: entryCount - 1,
+        vip_bucket_mask: vipBuckets - 1,
+        rule_bucket_mask: ruleBuckets - 1,
+        queue_mask: queueCount - 1,
+        reorders_stores: process.arch === "x64" ? 0 : 1,
+      }),
       new Map(inherited.map((name) => [name, predecessor!.object.map(name).fd])),
-      {
-        vips: vipCount * queueCount,
-        dips: dipCount,
-        routes: ROUTES,
-        dip_traffic: dipCount * queueCount,
-        entries: entryCount,
-        ...(predecessor === undefined ? { flows4: flows, flows6: flows } : {}),
-        young4: young,
-        young6: young,
-        new_flows: queueCount * NEW_FLOWS,
-        vip_buckets: vipBuckets,
-        rule_buckets: ruleBuckets,
-        pools: poolCount,
-        maglev: MAGLEV_SLOTS / 2, // two words each
-        members: Math.ceil(memberCount / 2),
-      },
+      predecessor === undefined ? { ...sizes, flows4: flows, flows6: flows } : sizes,
     );
-    const table = (name: string, bytes: number): ArrayBuffer =>
+    const memoryOf = (name: string, bytes: number): ArrayBuffer =>
       freedWhenUnused(mapMemory(bytes, this.object.map(name).fd)).bytes;
-    this.shared = table(".bss", BYTES.shared);
+    const table = (name: keyof typeof sizes): ArrayBuffer => memoryOf(name, sizes[name] * maps[name].valueBytes);
+    this.shared = memoryOf(".bss", SHARED.sizeof);
     this.#shared = new DataView(this.shared);
-    this.hops = new HopTable(table("routes", HOP_TABLE_BYTES));
-    this.vips = table("vips", BYTES.vip * vipCount * queueCount);
-    this.dips = table("dips", BYTES.dip * dipCount);
-    this.dipTraffic = table("dip_traffic", BYTES.dipTraffic * dipCount * queueCount);
-    this.entries = table("entries", BYTES.entry * entryCount);
-    this.newFlows = table("new_flows", BYTES.newFlow * NEW_FLOWS * queueCount);
-    this.vipBuckets = table("vip_buckets", BYTES.vipBucket * vipBuckets);
-    this.ruleBuckets = table("rule_buckets", BYTES.ruleBucket * ruleBuckets);
-    this.pools = table("pools", BYTES.pool * poolCount);
-    this.maglev = table("maglev", BYTES.slot * MAGLEV_SLOTS);
-    this.members = table("members", BYTES.member * 2 * Math.ceil(memberCount / 2));
+    this.hops = new HopTable(table("routes"));
+    this.vips = table("vips");
+    this.dips = table("dips");
+    this.dipTraffic = table("dip_traffic");
+    this.entries = table("entries");
+    this.newFlows = table("new_flows");
+    this.vipBuckets = table("vip_buckets");
+    this.ruleBuckets = table("rule_buckets");
+    this.pools = table("pools");
+    this.maglev = table("maglev");
+    this.members = table("members");
     this.#flows = this.object.map("flows4");
     this.#flowsIpv6 = this.object.map("flows6");
     this.#listed = this.object.map("listed");
@@ -187,14 +162,14 @@ export class MuxProgram {
   #outdate(predecessor: MuxProgram): void {
     const advance = (to: DataView, from: DataView, at: number): void =>
       to.setInt32(at, from.getInt32(at, true) + EPOCH_STEP, true);
-    advance(this.#shared, predecessor.#shared, CHANGES_AT);
+    advance(this.#shared, predecessor.#shared, SHARED.changes);
     const [dips, before] = [new DataView(this.dips), new DataView(predecessor.dips)];
-    for (let dip = 0; dip < this.dipCount; dip++) advance(dips, before, dip * BYTES.dip + DIP_EPOCH_AT);
+    for (let dip = 0; dip < this.dipCount; dip++) advance(dips, before, dip * DIP.sizeof + DIP.epoch);
   }
 
   /** Passes all packets to this VIP to the process. */
   list(vip: IpAddress): void {
-    this.#listed.set(addressBytes(vip), Uint32Array.of(ALL));
+    this.#listed.set(addressBytes(vip), Uint32Array.of(enums.listing.ALL));
   }
 
   /**
@@ -202,7 +177,7 @@ export class MuxProgram {
    * a locator of the server's Host Agent, the process takes only those that are meant for a MUX.
    */
   listOwn(address: IpAddress, isLocator: boolean): void {
-    this.#listed.set(addressBytes(address), Uint32Array.of(isLocator ? SHARED : TUNNELS));
+    this.#listed.set(addressBytes(address), Uint32Array.of(isLocator ? enums.listing.SHARED : enums.listing.TUNNELS));
   }
 
   unlist(address: IpAddress): void {
@@ -211,23 +186,23 @@ export class MuxProgram {
 
   /** Sets the MUX's interface. */
   set link({ index, mac }: Link) {
-    this.#shared.setUint32(SHARED_LAYOUT.interface, index, true);
-    new Uint8Array(this.shared, SHARED_LAYOUT.macs).set([...macOf(mac), ...macOf(mac)].slice(0, 2 * MAC_BYTES));
+    this.#shared.setUint32(SHARED.interface, index, true);
+    new Uint8Array(this.shared, SHARED.macs).set([...macOf(mac), ...macOf(mac)].slice(0, 2 * MAC_BYTES));
   }
 
   /** Sets the index of the interface at which the Host Agent of this server takes tunnel packets. */
   set agentInterface(index: number) {
-    this.#shared.setUint32(SHARED_LAYOUT.agent_interface, index, true);
+    this.#shared.setUint32(SHARED.agent_interface, index, true);
   }
 
   /** Sets the length of the longest IP packet that the XDP program passes to an AF_XDP socket. */
   set socketPacketBytes(bytes: number) {
-    this.#shared.setUint32(SHARED_LAYOUT.socket_packet_bytes, bytes, true);
+    this.#shared.setUint32(SHARED.socket_packet_bytes, bytes, true);
   }
 
   /** Number of packets to which the kernel could not add an outer header, modulo 2^32. */
   get failed(): number {
-    return this.#shared.getUint32(SHARED_LAYOUT.failed, true);
+    return this.#shared.getUint32(SHARED.failed, true);
   }
 
   /**
@@ -236,8 +211,8 @@ export class MuxProgram {
    */
   note(ipv4: Notes, ipv6: Notes): void {
     for (const [flows, notes, bytes] of [
-      [this.#flows, ipv4, FLOW],
-      [this.#flowsIpv6, ipv6, FLOW_IPV6],
+      [this.#flows, ipv4, maps.flows4],
+      [this.#flowsIpv6, ipv6, maps.flows6],
     ] as const) {
       if (notes.count > 0) flows.setBatch(notes.keys, notes.values, notes.count, bytes);
       notes.count = 0;
@@ -257,7 +232,7 @@ const bucketsFor = (records: number): number => 2 ** Math.max(0, Math.ceil(Math.
 /** Returns 16 bytes in network order; IPv4 as ::ffff:a.b.c.d. */
 function addressBytes(address: IpAddress): DataView {
   const words = addressWords(address)!; // an IpAddress always parses
-  const view = new DataView(new ArrayBuffer(16));
+  const view = new DataView(new ArrayBuffer(structs.address.sizeof));
   for (let word = 0; word < 4; word++) view.setInt32(word * 4, words[word]!);
   return view;
 }

@@ -2,33 +2,20 @@
  * New connections that the kernel translates by itself, and its log of their packets (`connections.h`). The state of
  * the log and its records are in memory that this process shares with the kernel, so reading needs no system call.
  */
+import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
+import { inWords } from "../../dataplane/struct-layout.js";
 import { BpfMap } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { copyOf, nameOfKey } from "./host-programs.js";
 import { seenNow } from "./seen-clock.js";
 import { mapMemory } from "../system.js";
 
-/** Number of records in the log: `LOG_SIZE` of connections.h. */
-const LOG_SIZE = 16_384;
-const LOGGED_BYTES = 160;
-const STATE_BYTES = 16;
-// Words in `struct log_state`.
-const EPOCH = 0;
-const WRITTEN = 1;
-const READ = 2;
-const ALIVE = 3;
-// Words in `struct logged`.
-const NUMBER = 0;
-const INTERFACE = 1;
-const LENGTH = 2;
-const SEEN = 3;
-const HEAD_AT = 16;
-/** Maximum length of a logged head. */
-const HEAD_BYTES = 144;
-
-// Sizes of `struct endpoint_key` and `struct endpoint`.
-export const ENDPOINT_KEY_BYTES = 36;
-export const ENDPOINT_BYTES = 104;
+const { structs, lengths, maps: MAPS } = HOST_BPF;
+const STATE = inWords(structs.log_state);
+const LOGGED = inWords(structs.logged);
+/** Number of records in the log. */
+const LOG_SIZE = MAPS.log_packets.entries;
+const HEAD_BYTES = lengths.logged.head;
 
 /** Key and value of an endpoint as in connections.h. */
 export interface EndpointRecord {
@@ -61,13 +48,13 @@ export class NewConnections {
   constructor(maps: ReadonlyMap<string, number>) {
     this.#endpoints = new BpfMap(maps.get("endpoints")!); // all four are there, also below
     this.#connections = new BpfMap(maps.get("connections")!);
-    this.#state = new Int32Array(mapMemory(STATE_BYTES, maps.get("log_state")).bytes);
-    const log = mapMemory(LOG_SIZE * LOGGED_BYTES, maps.get("log_packets")).bytes;
+    this.#state = new Int32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
+    const log = mapMemory(LOG_SIZE * structs.logged.sizeof, maps.get("log_packets")).bytes;
     this.#log = new Int32Array(log);
     this.#bytes = new Uint8Array(log);
-    this.#epoch = this.#state[EPOCH]!;
+    this.#epoch = this.#state[STATE.epoch]!;
     // endpoints of an earlier process
-    readMap(this.#endpoints.fd, { keyBytes: ENDPOINT_KEY_BYTES, valueBytes: ENDPOINT_BYTES }, (key, value) => {
+    readMap(this.#endpoints.fd, MAPS.endpoints, (key, value) => {
       this.#stored.set(nameOfKey(key), { key: copyOf(key), value: copyOf(value) });
     });
   }
@@ -81,7 +68,7 @@ export class NewConnections {
         const before = this.#stored.get(name);
         return before !== undefined && nameOfKey(before.value) === nameOfKey(value);
       });
-    if (isSame && (this.#state[EPOCH] !== 0 || records.length === 0)) return;
+    if (isSame && (this.#state[STATE.epoch] !== 0 || records.length === 0)) return;
     this.stop();
     for (const [name, { key }] of this.#stored) if (!wanted.has(name)) this.#endpoints.delete(key);
     this.#stored.clear();
@@ -91,7 +78,7 @@ export class NewConnections {
     }
     if (wanted.size === 0) return;
     this.#epoch = (this.#epoch + 1) | 0 || 1; // never 0
-    Atomics.store(this.#state, EPOCH, this.#epoch);
+    Atomics.store(this.#state, STATE.epoch, this.#epoch);
   }
 
   /** Ends a connection. `key`: that of packets from its machine (`struct flow_key`). */
@@ -101,7 +88,7 @@ export class NewConnections {
 
   /** Makes the kernel pass all new connections to this process. */
   stop(): void {
-    Atomics.store(this.#state, EPOCH, 0);
+    Atomics.store(this.#state, STATE.epoch, 0);
   }
 
   /**
@@ -110,26 +97,26 @@ export class NewConnections {
    */
   waiting(): number {
     const state = this.#state;
-    state[ALIVE] = seenNow();
-    return (Atomics.load(state, WRITTEN) - state[READ]!) | 0;
+    state[STATE.alive] = seenNow();
+    return (Atomics.load(state, STATE.written) - state[STATE.read]!) | 0;
   }
 
   /** Returns the oldest packet in the log that has not been read, and removes it. Null: there is none. */
   read(): LoggedPacket | null {
     const state = this.#state;
-    const number = state[READ]!;
-    if (number === Atomics.load(state, WRITTEN)) return null;
-    const at = (number & (LOG_SIZE - 1)) * LOGGED_BYTES;
+    const number = state[STATE.read]!;
+    if (number === Atomics.load(state, STATE.written)) return null;
+    const at = (number & (LOG_SIZE - 1)) * structs.logged.sizeof;
     const log = this.#log;
     const word = at >> 2;
-    if (Atomics.load(log, word + NUMBER) !== ((number + 1) | 0)) return null; // another processor is writing it
+    if (Atomics.load(log, word + LOGGED.number) !== ((number + 1) | 0)) return null; // another processor is writing it
     const packet = this.#packet;
-    packet.interface = log[word + INTERFACE]!;
-    packet.length = log[word + LENGTH]!;
-    packet.seen = log[word + SEEN]! >>> 0;
+    packet.interface = log[word + LOGGED.interface]!;
+    packet.length = log[word + LOGGED.length]!;
+    packet.seen = log[word + LOGGED.seen]! >>> 0;
     const bytes = this.#bytes;
-    for (let byte = 0; byte < HEAD_BYTES; byte++) packet.head[byte] = bytes[at + HEAD_AT + byte]!;
-    Atomics.store(state, READ, (number + 1) | 0);
+    for (let byte = 0; byte < HEAD_BYTES; byte++) packet.head[byte] = bytes[at + structs.logged.head + byte]!;
+    Atomics.store(state, STATE.read, (number + 1) | 0);
     return packet;
   }
 }

@@ -6,7 +6,9 @@
  *     send      packets for the server, as if they came from the uplink
  */
 import type { IpAddress } from "../../core/brands.js";
+import { LOCAL_BPF } from "../../dataplane/kernel-layouts.js";
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
+import { structOf } from "../../dataplane/struct-layout.js";
 import { programFile } from "../bpf/bpf.js";
 import { type ProgramFamily, removeFamily } from "../bpf/host-hooks.js";
 import { ipv6Flag } from "../bpf/host-programs.js";
@@ -114,7 +116,7 @@ export class LocalPort implements Port {
   #load(uplink: number): WayPrograms {
     const { maps, hooks } = this.#options;
     const before = this.#programs ?? undefined;
-    const constants = Uint32Array.of(uplink, this.#tap.index, ipv6Flag(), 0);
+    const constants = structOf(LOCAL_BPF.constants, { uplink, tap: this.#tap.index, ipv6_flag: ipv6Flag() });
     const programs = new WayPrograms({ file: LOCAL_OBJECT, family: FAMILY, hooks, constants, maps, before });
     try {
       new TcHook(this.#tap.index, "ingress", hooks).attach(programs.object.program(ARRIVING), ARRIVING);
