@@ -36,7 +36,8 @@ function directWays(): readonly (number | null)[] {
   const ways: (number | null)[] = [];
   readMap(host.map("flows").fd, HOST_BPF.maps.flows, (key, value) => {
     const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
- if (key.getUint32(KEY.protocol, true) === (6 | 256)) ways.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
+    if (key.getUint32(KEY.protocol, true) === (6 | 256))
+      ways.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
   });
   return ways;
 }

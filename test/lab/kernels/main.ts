@@ -60,7 +60,7 @@ async function boot(series: Series): Promise<Guest | null> {
 async function checkGuest(series: Series, guest: Guest): Promise<void> {
   const loads: Check = {
     title: "the kernel accepts every BPF program",
-    run: () => guest.run(`node ${PACKAGE}/dist/lab/kernels/load-programs.js`),
+    run: () => guest.run(`node ${PACKAGE}/dist/test/lab/kernels/load-programs.js`),
   };
   await run(series, [loads].filter(isAsked));
   for (const layout of LAYOUTS) {
