@@ -48,6 +48,8 @@ export class HostPacket {
   ecn = 0;
   /** NAT entry of the packet's flow, or `NOT_FOUND`. */
   entry = NOT_FOUND;
+  /** Closed connection that had the inside tuple of this SYN from a machine, or `NOT_FOUND`. It is detached. */
+  closedEntry = NOT_FOUND;
   /** The machine talks to itself through a VIP. */
   isHairpin = false;
   /** The packet has waited for a SNAT port, and is tried again. It is not put into the queue a second time. */

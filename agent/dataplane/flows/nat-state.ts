@@ -20,6 +20,7 @@
  *       only for another remote address: its filtering is address-dependent (RFC 4787 REQ-8), so any port of the remote
  *       may answer.
  *  (N3) Lingering datagrams give way when the table is three quarters full, so a flood gains no room by them.
+ *  (N4) Closed connections and answered queries give way when it is seven eighths full, so they keep no flow out.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
@@ -44,6 +45,8 @@ export const UDP_ANSWERED = 7;
 export const UDP_UNANSWERED = 8;
 /** Idle TCP connection. The machine was sent a keepalive and has not answered yet. */
 export const KEEPALIVE = 9;
+/** Queues of flows that are over, in the order in which they give way. Only the last one guards a remote's TIME-WAIT. */
+const FLOWS_OVER = [UDP_ANSWERED, HOLD_OWN, HOLD_RESET, HOLD_REMOTE];
 /** First queue for idle times that rules set. Each distinct time has its own queue. */
 const IDLE_CLASS_FIRST = 10;
 /** Distances from the queue of an idle time to those of lingering datagrams and connections with the same time. */
@@ -203,13 +206,11 @@ export class NatState {
     return this.#byRemoteAddress.find(hash, remote, vip, vipPort, slot);
   }
 
-  /** True if another flow to the same remote uses the VIP's port (N2). `SnatPorts.allocate` calls it. */
-  isTaken({ remote, vip, remotePort, protocol, slot }: NatFlow, port: number): boolean {
-    const entry =
-      protocol === PROTOCOL_UDP
-        ? this.findByRemoteAddress(remote, vip, port, slot)
-        : this.findOutside(remote, vip, remotePort, port, protocol, slot);
-    return entry !== NOT_FOUND;
+  /** Flow to the same remote that uses the VIP's port (N2), or `NOT_FOUND`. */
+  holderOfPort({ remote, vip, remotePort, protocol, slot }: NatFlow, port: number): number {
+    return protocol === PROTOCOL_UDP
+      ? this.findByRemoteAddress(remote, vip, port, slot)
+      : this.findOutside(remote, vip, remotePort, port, protocol, slot);
   }
 
   /** New entry, or `NOT_FOUND` if the table is full. The caller has checked that neither index has the flow. */
@@ -376,6 +377,8 @@ export class NatState {
       if (entry === NO_RECORD) entry = isCrowded ? queues.oldest(datagrams) : queues.expired(datagrams, nowMs);
       if (entry !== NO_RECORD) return entry;
     }
+    if (8 * this.size <= 7 * this.capacity) return NOT_FOUND;
+    for (const queue of FLOWS_OVER) if (queues.sizes[queue]! > 0) return queues.oldest(queue); // (N4)
     return NOT_FOUND;
   }
 

@@ -268,18 +268,17 @@ function noteFin(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket, f
 export function restartTcp(nat: NatState, entry: number, nowMs: number): void {
   nat.tcpFlags[entry] = 0;
   nat.acks[entry] = 0;
+  nat.timestamp[entry] = 0;
   nat.history.begin(entry, nowMs);
   nat.queues.move(entry, HALF_OPEN, nowMs);
 }
 
 /**
- * The machine's SYN may reuse the port of its own closed connection at once: either the machine closed first, so its
- * own TIME-WAIT has allowed it, or its timestamp shows the remote that the segment is newer (RFC 6191).
+ * The machine's SYN may reuse the port of its own closed connection at once: after a reset; if the machine closed first,
+ * so that its own TIME-WAIT has allowed it; or if its timestamp shows the remote that the segment is newer (RFC 6191).
  */
-export function mayReuse(nat: NatState, { batch, inner, entry }: HostPacket): boolean {
-  const queue = nat.queues.queueOf[entry];
-  if (queue === HOLD_OWN) return true;
-  if (queue !== HOLD_REMOTE) return false;
+export function mayReuse(nat: NatState, { batch, inner }: HostPacket, entry: number): boolean {
+  if (nat.queues.queueOf[entry] !== HOLD_REMOTE) return true;
   const timestamp = readTimestamp(batch.view, inner.transportOffset, inner.payloadOffset);
   const before = nat.timestamp[entry]!;
   return timestamp >= 0 && before !== 0 && ((timestamp - before) | 0) > 0;

@@ -12,9 +12,10 @@ import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { NatFlow } from "../flows/nat-flow.js";
+import { NO_PORT, type TakenPorts } from "./port-search.js";
 import type { SnatPorts } from "./snat-ports.js";
 
-export class EndpointMappings {
+export class EndpointMappings implements TakenPorts {
   readonly #ports: SnatPorts;
   readonly #records: RecordTable;
   /** Ports of mappings by VIP. No other mapping may use them. */
@@ -48,7 +49,7 @@ export class EndpointMappings {
     flow.protocol = PROTOCOL_UDP;
     flow.vip = vip;
     const port = this.#ports.allocate(this, dipId, flow, nowMs);
-    return port < 0 ? NOT_FOUND : this.#add(slot, dipPort, vip, port, nowMs);
+    return port === NO_PORT ? NOT_FOUND : this.#add(slot, dipPort, vip, port, nowMs);
   }
 
   /**
@@ -114,5 +115,10 @@ export class EndpointMappings {
   /** True if another mapping uses the VIP's port. `SnatPorts.allocate` calls it. */
   isTaken({ vip }: NatFlow, port: number): boolean {
     return this.#taken.find(vip, port) !== NOT_FOUND;
+  }
+
+  /** A mapping keeps its port for as long as it has a flow. */
+  reclaim(flow: NatFlow, port: number): boolean {
+    return !this.isTaken(flow, port);
   }
 }

@@ -1,8 +1,8 @@
 /**
  * First packets of flows that wait for a SNAT port. Their number is limited, in total and per DIP, and so is their
  * time: 3 s, or 0 to 10 s as set on the VIP. When the DIP gets ports, they are sent in order of arrival. Otherwise the
- * machine gets an error (`answers.ts`). Of a TCP flow only the SYN waits, because the machine repeats it. Datagrams are
- * not repeated, so up to `DATAGRAMS_MAX` of a flow wait.
+ * machine gets an error (`answers.ts`). Of a TCP flow only the SYN waits, because the machine repeats it. Datagrams and
+ * pings are not repeated, so up to `DATAGRAMS_MAX` of a flow wait.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
@@ -10,7 +10,7 @@ import { HELD_PACKET_BYTES, type HostLayout } from "../../../lib/dataplane/layou
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
 import type { Addresses } from "../tables/addresses.js";
-import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostPacket } from "../host-packet.js";
 
 /** Longest time that a VIP may set, in s. Each whole second has its own queue. */
@@ -60,11 +60,12 @@ export class HeldPackets {
     return this.#queue.size;
   }
 
-  /** Number of waiting packets of a DIP and protocol. Walks all waiting packets: for control, not for packets. */
+  /** Number of packets of a DIP that wait for a port of this protocol. Walks all waiting packets: only for control. */
   waiting(dipSlot: number, protocol: number): number {
     let count = 0;
     for (let record = this.oldest(); record !== NOT_FOUND; record = this.newer(record)) {
-      if (this.dipSlot[record] === dipSlot && this.#flows.keys[record * 4 + 3]! >>> 24 === protocol) count++;
+      const isTcp = this.#flows.keys[record * 4 + 3]! >>> 24 === PROTOCOL_TCP;
+      if (this.dipSlot[record] === dipSlot && isTcp === (protocol === PROTOCOL_TCP)) count++;
     }
     return count;
   }
@@ -81,7 +82,7 @@ export class HeldPackets {
   /** Keeps a datagram behind the first one of its flow, which waits already. False: the packet is not kept. */
   holdBehind(packet: HostPacket, seconds: number | undefined, nowMs: number): boolean {
     const first = this.#find(packet);
-    if (packet.inner.protocol !== PROTOCOL_UDP || this.#behind[first]! >= DATAGRAMS_MAX) return false;
+    if (packet.inner.protocol === PROTOCOL_TCP || this.#behind[first]! >= DATAGRAMS_MAX) return false;
     if (!this.hold(packet, seconds, nowMs)) return false;
     this.#behind[first]!++;
     return true;

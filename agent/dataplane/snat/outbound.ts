@@ -16,7 +16,7 @@ import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { hasPorts, parseIpHeader, parsePorts } from "../../../lib/packet/parse.js";
+import { parseIpHeader, parsePorts } from "../../../lib/packet/parse.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import { answerUnreachable } from "../answers.js";
 import type { FlowLife } from "../flows/flow-life.js";
@@ -27,16 +27,20 @@ import type { OutboundVip } from "../tables/outbound-vips.js";
 import { CONTINUE, HELD, type Verdict } from "../verdict.js";
 import type { PacketSender } from "../packet-sender.js";
 import { homeOf } from "./port-demand.js";
+import { PortReuse } from "./port-reuse.js";
+import { NO_PORT } from "./port-search.js";
 
 export class Outbound {
   readonly #parts: HostParts;
   readonly #sender: PacketSender;
   readonly #life: FlowLife;
+  readonly #reuse: PortReuse;
 
   constructor(parts: HostParts, sender: PacketSender, life: FlowLife) {
     this.#parts = parts;
     this.#sender = sender;
     this.#life = life;
+    this.#reuse = new PortReuse(parts, life);
   }
 
   /** Sends the first packet of a flow with a SNAT port, or lets it wait for one. */
@@ -66,7 +70,6 @@ export class Outbound {
       this.#life.track(packet, nowMs);
       return this.#sender.toWire(packet, flow.vip, flow.vipPort, counter, out);
     }
-    if (!hasPorts(inner.protocol)) return DROP.snat_hold_full; // a ping does not wait: the next one comes in a second
     return packet.isRetried ? HELD : this.#hold(packet, vips[0]!, nowMs, out);
   }
 
@@ -84,15 +87,15 @@ export class Outbound {
   /** Creates `packet.entry` with a port of this VIP. `HELD`: no port is free. */
   #create(packet: HostPacket, leavesBy: OutboundVip, nowMs: number): Verdict {
     const { nat, ports, counters } = this.#parts;
-    const { dipId, flow } = packet;
+    const { flow } = packet;
     const isTcp = flow.protocol === PROTOCOL_TCP;
     flow.vip = leavesBy.vip;
     if (leavesBy.mapsEndpointIndependently && flow.protocol === PROTOCOL_UDP) {
       const mapped = this.#createMapped(packet, nowMs);
       if (mapped !== CONTINUE) return mapped;
     } else {
-      flow.vipPort = ports.allocate(nat, dipId, flow, nowMs, isTcp ? PROTOCOL_TCP : PROTOCOL_UDP);
-      if (flow.vipPort < 0) return HELD;
+      flow.vipPort = this.#reuse.allocate(packet, nowMs);
+      if (flow.vipPort === NO_PORT) return HELD;
       const { allocatedRange, allocatedUse } = ports;
       packet.entry = nat.create(flow, OUTBOUND, isTcp ? HALF_OPEN : UDP_ACTIVE, nowMs);
       if (packet.entry === NOT_FOUND) {
@@ -138,8 +141,10 @@ export class Outbound {
       return DROP.snat_hold_expired;
     }
     if (!held.hold(packet, holdSeconds, nowMs)) {
+      // The machine repeats its SYN in a second. By then a burst has got its ports, unless others have waited in vain.
+      if (protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
       withoutPorts.failed(dipId as DipId, nowMs);
-      answerUnreachable(packet, dipId, out);
+      if (answersExhaustion) answerUnreachable(packet, dipId, out);
       return DROP.snat_hold_full;
     }
     events.push(EVENT_HOLD, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);

@@ -8,8 +8,7 @@
  * One port serves several flows at a time if their destinations differ (Ananta §3.5.1); for UDP their addresses must
  * differ, because the answer may come from any port of the remote (RFC 4787 REQ-8). Ports are therefore exhausted per
  * destination, which the use count shows at once. A new flow gets a random port of those that are free for its
- * destination: it is hard to guess (RFC 6056), and a port that was just freed is rarely reused at once. If few are
- * free, it gets the least recently used one.
+ * destination. If few are free, it takes the port of a flow that is over (`port-search.ts`, `port-reuse.ts`).
  *
  * Invariants
  *  (S1) `flowsOf[range]` is the number of NAT entries on the ports of the range. The count of a use is the number of
@@ -18,19 +17,20 @@
  *  (S3) Ranges of a port set are in `usable` unless they are stopped or recalled. A recalled range keeps its flows and
  *       gets no new ones. The Managers recall certain ranges, or a number of ranges. For a number, the ranges with the
  *       fewest flows are chosen, and chosen again at every look at returnable ranges, so that idle ranges go first.
- *  (S4) After a search without result, a destination is not searched again until a flow towards it ends, a range
- *       becomes usable, or `FULL_MS` have passed. A machine that opens connections in vain then costs one look-up each.
+ *  (S4) After a search without result, the ports are not walked again for its destination until a flow towards it is
+ *       removed, a range becomes usable, or `FULL_MS` have passed. A connection in vain then costs a few look-ups.
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
 import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
-import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { NewFlowRate } from "./new-flow-rate.js";
+import { NO_PORT, PortSearch, type TakenPorts } from "./port-search.js";
 
 /** Demand for ports of a DIP and protocol. */
 export interface PortDemand {
@@ -40,7 +40,7 @@ export interface PortDemand {
   portsOwned: number;
   /** Lower bound of the ports that are free for the busiest destination. Flows on recalled ranges count as well. */
   portsFree: number;
-  /** Rate of new flows, smoothed over about a second. A burst counts at once. */
+  /** Rate of new flows on free ports, smoothed over about a second. A burst counts at once. */
   newFlowsPerSecond: number;
 }
 
@@ -57,11 +57,6 @@ export interface RangeRef {
   readonly protocol: PortProtocol;
   readonly range: number;
   readonly dipId: DipId;
-}
-
-/** Reports whether a VIP port is already in use for a destination. */
-export interface TakenPorts {
-  isTaken(flow: NatFlow, port: number): boolean;
 }
 
 /** Ports of a DIP at a VIP and protocol: number of those with a live flow, and of those with closed flows only. */
@@ -90,12 +85,13 @@ interface PortSet {
 }
 
 /**
- * Number of random tries before all ports are walked. If half of the ports are in use, all eight fail once in 256
- * times.
+ * Number of random tries for the port of a flow that is over, and the same after a search without result (S4). If every
+ * fourth port suits, 32 tries fail once in 10,000 times.
  */
-const RANDOM_TRIES = 8;
+const RECLAIM_TRIES = 32;
+const RECLAIM_TRIES_FULL = 8;
 
-/** Time in ms for (S4). The end of a shared mapping makes room without changing the use count. */
+/** Time in ms for (S4). A flow that closes makes room without changing the use count. */
 const FULL_MS = 100;
 
 export class SnatPorts {
@@ -108,9 +104,8 @@ export class SnatPorts {
   readonly #dipId: Uint32Array;
   readonly #setOf: Uint32Array;
   readonly #stopped: Uint8Array;
+  readonly #isUsable: Uint8Array;
   readonly #lastUsedMs: Float64Array;
-  /** Time in ms, modulo 2^32, of the last use of each port, by range record and port. */
-  readonly #portUsedMs: Int32Array;
   /** Ranges that the Managers recalled. This host may not own them yet. */
   readonly #recalled = new Map<string, { readonly vip: number; readonly protocol: number; readonly range: number }>();
   /** Number of ranges of a port set that the Managers recalled. This host may not have the port set yet. */
@@ -128,7 +123,7 @@ export class SnatPorts {
    */
   readonly #fullAt: Float64Array;
   readonly #fullUntilMs: Float64Array;
-  readonly #random: Random;
+  readonly #search: PortSearch;
   readonly #addresses: Addresses;
 
   constructor(rangeCapacity: number, flowCapacity: number, random: Random, addresses: Addresses) {
@@ -139,13 +134,13 @@ export class SnatPorts {
     this.#setOf = new Uint32Array(rangeCapacity);
     this.#stopped = new Uint8Array(rangeCapacity);
     this.#lastUsedMs = new Float64Array(rangeCapacity);
-    this.#portUsedMs = new Int32Array(rangeCapacity * RANGE_PORTS);
+    this.#isUsable = new Uint8Array(rangeCapacity);
     this.#setTable = new RecordTable(rangeCapacity);
     this.#uses = new RecordTable(flowCapacity);
     this.#useCount = new Uint32Array(flowCapacity);
     this.#fullAt = new Float64Array(flowCapacity);
     this.#fullUntilMs = new Float64Array(flowCapacity);
-    this.#random = random;
+    this.#search = new PortSearch(this.#ranges, random);
   }
 
   get rangeCount(): number {
@@ -182,6 +177,11 @@ export class SnatPorts {
     return set === NOT_FOUND ? 0 : this.#sets[set]!.usable.length;
   }
 
+  /** True if new flows may use the range (S3). */
+  isUsable(rangeRecord: number): boolean {
+    return this.#isUsable[rangeRecord] === 1;
+  }
+
   ownerOf(rangeRecord: number): DipId {
     return this.#dipId[rangeRecord]! as DipId;
   }
@@ -211,55 +211,38 @@ export class SnatPorts {
   }
 
   /**
-   * Port of the flow's VIP that the DIP owns and that is free for the flow's remote, or -1. Sets `allocatedRange` and
-   * `allocatedUse`, and counts the flow. The caller then creates the NAT entry or calls `release`. `protocol`: protocol
-   * of the port ranges, which is UDP for ICMP echo.
+   * Port of the flow's VIP that the DIP owns and that is free for the flow's remote, or `NO_PORT`. Sets `allocatedRange`
+   * and `allocatedUse`, and counts the flow. The caller then creates the NAT entry or calls `release`.
    */
-  allocate(taken: TakenPorts, dipId: number, flow: NatFlow, nowMs: number, protocol = flow.protocol): number {
+  allocate(taken: TakenPorts, dipId: number, flow: NatFlow, nowMs: number): number {
+    const protocol = flow.protocol === PROTOCOL_TCP ? PROTOCOL_TCP : PROTOCOL_UDP; // ICMP echo uses the UDP ranges
     const setRecord = this.#setTable.find(dipId, flow.vip, protocol);
-    if (setRecord === NOT_FOUND) return -1;
-    const set = this.#sets[setRecord]!;
-    const ports = set.usable.length * RANGE_PORTS;
+    if (setRecord === NOT_FOUND || this.#sets[setRecord]!.usable.length === 0) return NO_PORT;
+    const port = this.#find(taken, setRecord, flow, nowMs);
+    if (port === NO_PORT) return NO_PORT;
+    return this.#take(setRecord, this.findRange(flow.vip, protocol, port >>> RANGE_SHIFT), flow, nowMs)
+      ? port
+      : NO_PORT;
+  }
+
+  #find(taken: TakenPorts, setRecord: number, flow: NatFlow, nowMs: number): number {
+    const search = this.#search;
+    const { usable, ranges, gains, rate } = this.#sets[setRecord]!;
     const use = this.#uses.find(setRecord, flow.remote, sharedBy(flow));
-    // Some flows may be on recalled ranges, so only a search shows whether a port is free.
-    if (ports === 0 || (use !== NOT_FOUND && this.#isFull(use, set, nowMs))) return -1;
-    const place = this.#findFree(taken, set, flow, nowMs);
-    if (place < 0) {
-      if (use === NOT_FOUND) return -1;
-      this.#fullAt[use] = set.gains + 1;
-      this.#fullUntilMs[use] = nowMs + FULL_MS;
-      return -1;
-    }
-    if (!this.#take(setRecord, set.usable[place >>> RANGE_SHIFT]!, flow, nowMs)) return -1; // place < ports
-    set.rate.flows++;
-    return this.#portAt(set, place);
-  }
-
-  /**
-   * Place of a free port in the set: a random one, or the least recently used one if the random tries fail; -1: none.
-   */
-  #findFree(taken: TakenPorts, set: PortSet, flow: NatFlow, nowMs: number): number {
-    const ports = set.usable.length * RANGE_PORTS;
-    for (let tries = 0; tries < RANDOM_TRIES; tries++) {
-      const place = this.#random.below(ports);
-      if (!taken.isTaken(flow, this.#portAt(set, place))) return place;
-    }
-    let oldest = -1;
-    let longestMs = -1;
-    const now = nowMs | 0;
-    for (let place = 0; place < ports; place++) {
-      const at = set.usable[place >>> RANGE_SHIFT]! * RANGE_PORTS + (place & (RANGE_PORTS - 1)); // place < ports
-      const unusedMs = (now - this.#portUsedMs[at]!) >>> 0;
-      if (unusedMs <= longestMs || taken.isTaken(flow, this.#portAt(set, place))) continue;
-      longestMs = unusedMs;
-      oldest = place;
-    }
-    return oldest;
-  }
-
-  #portAt(set: PortSet, place: number): number {
-    const record = set.usable[place >>> RANGE_SHIFT]!; // place < ports
-    return ((this.#ranges.keyWord(record, 1) & 0xffff) << RANGE_SHIFT) | (place & (RANGE_PORTS - 1));
+    if (use !== NOT_FOUND && this.#fullAt[use] === gains + 1 && nowMs < this.#fullUntilMs[use]!)
+      return search.randomReclaimed(taken, usable, flow, RECLAIM_TRIES_FULL); // (S4)
+    // Only UDP flows to one destination may share a port. Some flows may be on recalled ranges.
+    const mayBeFree =
+      use === NOT_FOUND || flow.protocol === PROTOCOL_UDP || this.#useCount[use]! < ranges * RANGE_PORTS;
+    let port = mayBeFree ? search.randomFree(taken, usable, flow) : NO_PORT;
+    if (port !== NO_PORT) rate.flows++;
+    if (port === NO_PORT) port = search.randomReclaimed(taken, usable, flow, RECLAIM_TRIES);
+    if (port === NO_PORT && mayBeFree) port = search.oldestFree(taken, usable, flow, nowMs);
+    if (port === NO_PORT) port = search.nextReclaimed(taken, usable, flow);
+    if (port !== NO_PORT || use === NOT_FOUND) return port;
+    this.#fullAt[use] = gains + 1;
+    this.#fullUntilMs[use] = nowMs + FULL_MS;
+    return NO_PORT;
   }
 
   /** Adds a flow to the range and the use, on a port that another flow has. */
@@ -270,8 +253,8 @@ export class SnatPorts {
   }
 
   /**
-   * Like `allocate`, for a flow that has had port `flow.vipPort` since before this process started. False: the DIP does
-   * not own the port, or there is no room.
+   * Like `allocate`, for a flow whose port `flow.vipPort` is given. False: the DIP does not own the port, or there is no
+   * room.
    */
   adopt(dipId: number, flow: NatFlow, nowMs: number): boolean {
     const record = this.findRange(flow.vip, flow.protocol, flow.vipPort >>> RANGE_SHIFT);
@@ -294,15 +277,9 @@ export class SnatPorts {
     return true;
   }
 
-  #isFull(use: number, set: PortSet, nowMs: number): boolean {
-    // Each TCP flow to a destination has its own port. UDP flows may share one, so only a search counts their ports.
-    if (set.protocol !== PROTOCOL_UDP && this.#useCount[use]! >= set.ranges * RANGE_PORTS) return true;
-    return this.#fullAt[use] === set.gains + 1 && nowMs < this.#fullUntilMs[use]!; // (S4)
-  }
-
   /** Removes a flow on `port` from the range and the use. */
   release(rangeRecord: number, use: number, port: number, nowMs: number): void {
-    this.#portUsedMs[rangeRecord * RANGE_PORTS + (port & (RANGE_PORTS - 1))] = nowMs;
+    this.#search.released(rangeRecord, port, nowMs);
     this.flowsOf[rangeRecord]!--;
     this.#lastUsedMs[rangeRecord] = nowMs;
     this.#fullAt[use] = 0;
@@ -383,6 +360,7 @@ export class SnatPorts {
     );
     set.chosen.splice(0, Infinity, ...all.slice(0, wanted));
     set.usable.splice(0, Infinity, ...all.slice(wanted));
+    for (const [place, record] of all.entries()) this.#isUsable[record] = place < wanted ? 0 : 1;
     if (set.usable.some((record) => before.has(record))) set.gains++; // (S4)
   }
 
@@ -458,11 +436,13 @@ export class SnatPorts {
   #makeUsable(record: number): void {
     const set = this.#sets[this.#setOf[record]!]!;
     set.usable.push(record);
+    this.#isUsable[record] = 1;
     set.gains++;
   }
 
   #makeUnusable(record: number): void {
     const { usable, chosen } = this.#sets[this.#setOf[record]!]!;
+    this.#isUsable[record] = 0;
     for (const records of [usable, chosen]) {
       const place = records.indexOf(record);
       if (place < 0) continue;

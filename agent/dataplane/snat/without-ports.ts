@@ -35,6 +35,11 @@ export class WithoutPorts {
     known.connections++;
   }
 
+  /** True if a connection of the DIP has recently failed. */
+  isFailing(dipId: DipId, nowMs: number): boolean {
+    return nowMs - (this.#failures.get(dipId)?.lastMs ?? -Infinity) <= FORGET_MS;
+  }
+
   /** Returns the DIPs without ports. `demands`: current demand of every DIP with an outbound VIP. */
   list(demands: readonly SnatDemand[], nowMs: number): readonly DipWithoutPorts[] {
     const present = new Set(demands.map(({ dipId }) => dipId));

@@ -5,7 +5,7 @@ import { checksum } from "../../../lib/packet/checksum.js";
 import { writeUnreachable, unreachableBytes } from "../../../lib/packet/icmp.js";
 import { writeIpv4Header } from "../../../lib/packet/ipv4.js";
 import { address, read, tcp, udp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, HOST, rangeItem, VIP } from "./agent-kit.js";
+import { AgentBench, DIP, HOST, rangeItem, upsert, VIP } from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
 
@@ -101,10 +101,22 @@ describe("a ping of a machine", () => {
     expect(bench.agent.releasableRanges(bench.nowMs, 0)).toHaveLength(1);
   });
 
-  it("without a port is dropped, and never leaves untranslated", () => {
+  it("without a port waits for one, and never leaves untranslated", () => {
     const bench = new AgentBench();
     expect(bench.vm(ping(DIP, "192.0.2.8", 8, 77))).toEqual({ toWire: [], toVm: [] });
     expect(bench.fromMux(ping("192.0.2.8", VIP, 0, 5)).toVm).toEqual([]);
-    expect(bench.drops()).toEqual({ snat_hold_full: 1, icmp_unmatched: 1 });
+    expect(bench.drops()).toEqual({ icmp_unmatched: 1 });
+    expect(bench.agent.snatDemand(bench.nowMs).map(({ waiting }) => waiting)).toEqual([0, 1]);
+    bench.change(upsert(rangeItem(2_000, 1, 17)));
+    expect(bench.elapse(0).toWire.map((packet) => read(packet).source)).toEqual([VIP]);
+  });
+
+  it("takes the identifier of a ping that has all its replies, and of no other", () => {
+    const bench = new AgentBench([...HOST, rangeItem(2_000, 1, 17)]);
+    const send = (id: number): number[] =>
+      bench.vm(ping(DIP, "192.0.2.8", 8, id)).toWire.map((sent) => (sent[24]! << 8) | sent[25]!);
+    const [first] = Array.from({ length: 8 }, (_, id) => send(id)).flat();
+    bench.fromMux(ping("192.0.2.8", VIP, 0, first!));
+    expect([send(8), send(9)]).toEqual([[first], []]);
   });
 });

@@ -144,11 +144,14 @@ describe("a flow without a port", () => {
     expect(bench.drops()).toEqual({ snat_hold_expired: 2 });
   });
 
-  it("is refused at once when too many wait already", () => {
+  it("is left to repeat its SYN when too many wait already, and refused at once if others have waited in vain", () => {
     const bench = new AgentBench();
-    const { toVm } = bench.vm(...Array.from({ length: 10 }, (_, i) => syn(5_000 + i)));
-    expect(toVm.map((packet) => read(packet).flags)).toEqual(["RA", "RA"]);
+    const burst = (): readonly string[] =>
+      bench.vm(...Array.from({ length: 10 }, (_, i) => syn(5_000 + i))).toVm.map((packet) => read(packet).flags);
+    expect(burst()).toEqual([]);
     expect(bench.drops()).toEqual({ snat_hold_full: 2 });
+    expect(bench.elapse(3_000).toVm).toHaveLength(8);
+    expect(burst()).toEqual(["RA", "RA"]);
   });
 
   it("never leaves untranslated", () => {
