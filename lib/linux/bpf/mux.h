@@ -104,6 +104,7 @@ struct two_members {
 // What the pipeline reads about connections that `balance` has begun: first the SYN, then some of the next packets.
 // A FIN or a RST of any flow is reported as `BEGUN`, so that it keeps its order with SYNs.
 enum new_flow_kind { BEGUN, CONFIRMED, NEW_FLOW_KINDS };
+#define NEW_FLOWS_OF_QUEUE (NEW_FLOW_KINDS * NEW_FLOWS)
 struct new_flow {
   __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags;
 };
@@ -135,7 +136,7 @@ struct shared {
   struct sample samples[QUEUES][SAMPLES];
 } shared;
 
-// The process that loads the programs sets the sizes.
+// The process that loads the programs sets the sizes. It multiplies that of `new_flows` by the number of queues.
 SHARED_ARRAY(vips, struct vip, 1); // [queue * vip_count + vip]
 SHARED_ARRAY(dips, struct dip, 1);
 SHARED_ARRAY(routes, struct route, 1);
@@ -146,7 +147,7 @@ SHARED_ARRAY(rule_buckets, struct rule_bucket, 1);
 SHARED_ARRAY(pools, struct pool, 1);
 SHARED_ARRAY(maglev, struct two_slots, 1);
 SHARED_ARRAY(members, struct two_members, 1);
-SHARED_ARRAY(new_flows, struct new_flow, NEW_FLOW_KINDS *NEW_FLOWS); // so many for each queue
+SHARED_ARRAY(new_flows, struct new_flow, NEW_FLOWS_OF_QUEUE); // [queue][kind][number % NEW_FLOWS]
 LRU_MAP(flows4, struct flow_key4, struct flow, 1);
 LRU_MAP(flows6, struct flow_key6, struct flow, 1);
 LRU_MAP(young4, struct flow_key4, struct young, YOUNG_FLOWS);

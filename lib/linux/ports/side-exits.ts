@@ -15,8 +15,8 @@ const IPPROTO_RAW = 255;
 const SOL_SOCKET = 1;
 const SO_SNDBUFFORCE = 32;
 const SO_MARK = 36;
-/** Mark of frames for the Host Agent; `FOR_AGENT` in `mux-local.h`. */
-const FOR_AGENT = 0x4d;
+/** Mark of frames for the Host Agent; as in `common.h`. */
+const TO_OWN_AGENT = 0x4d;
 /** Room for packets that wait for a neighbour or for a network card. */
 const ROOM_BYTES = 4 << 20;
 
@@ -40,7 +40,7 @@ export class SideExits {
     try {
       this.#frames = checked("socket AF_PACKET", this.#open(AF_PACKET, 0));
       this.#toAgent = checked("socket AF_PACKET", this.#open(AF_PACKET, 0));
-      checked("SO_MARK", setsockopt(this.#toAgent, SOL_SOCKET, SO_MARK, Uint32Array.of(FOR_AGENT), 4));
+      checked("SO_MARK", setsockopt(this.#toAgent, SOL_SOCKET, SO_MARK, Uint32Array.of(TO_OWN_AGENT), 4));
       this.#ipv4 = checked("socket AF_INET", this.#open(AF_INET, IPPROTO_RAW));
       this.#ipv6 = this.#open(AF_INET6, IPPROTO_RAW);
     } catch (caught) {
