@@ -1,4 +1,4 @@
-// `npm run check`: runs every check that must pass before a commit.
+// `npm run check`: runs every check that must pass before a commit: the static ones, then `npm test`.
 //   --no-tests    only the static ones
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
@@ -10,9 +10,9 @@ const ruledFolders = ["agent", "cli", "lib", "manager", "mux", "test"];
 
 const steps = [
   ["types", tool("typescript-native", "bin", "tsc"), ["-p", "tsconfig.json"]],
-  ["lint with types", tool("oxlint", "bin", "oxlint"), ["--report-unused-disable-directives"]],
-  ["lint", tool("eslint", "bin", "eslint.js"), ["."]],
+  ["lint", tool("oxlint", "bin", "oxlint"), []],
   ["format", tool("oxfmt", "bin", "oxfmt"), ["--check"]],
+  ["format of C", join(root, "scripts", "format-c.mjs"), ["--check"]],
   [
     "import rules",
     tool("dependency-cruiser", "bin", "dependency-cruise.mjs"),
@@ -42,8 +42,7 @@ async function runSteps() {
       if (result.code !== 0) failed.push(name);
       const seconds = ((performance.now() - since) / 1000).toFixed(1);
       process.stderr.write(`[check] ${name}: ${result.code === 0 ? "ok" : "FAILED"} (${seconds}s)\n`);
-      if (result.output.trim() !== "" && (result.code !== 0 || name === "lint"))
-        process.stderr.write(`${result.output.trimEnd()}\n`);
+      if (result.code !== 0) process.stderr.write(`${result.output.trimEnd()}\n`);
     }
   };
   await Promise.all(Array.from({ length: Math.min(2, availableParallelism()) }, worker));

@@ -235,5 +235,5 @@ export class HandClock implements Clock {
 
 /** Runs everything that can happen without time passing. */
 export async function quiet(): Promise<void> {
-  for (let turn = 0; turn < 300; turn++) await new Promise<void>((resolve) => process.nextTick(resolve)); // eslint-disable-line no-restricted-syntax -- a microtask, not time
+  for (let turn = 0; turn < 300; turn++) await new Promise<void>((resolve) => process.nextTick(resolve)); // oxlint-disable-line no-restricted-properties -- a microtask, not time
 }

@@ -1,0 +1,45 @@
+/** Rules for the sources that oxlint lacks. */
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
+
+const ROOT = join(import.meta.dirname, "../..");
+
+interface Rule {
+  readonly title: string;
+  readonly forbidden: RegExp;
+  readonly bad: readonly string[];
+  readonly good: readonly string[];
+}
+
+const RULES: readonly Rule[] = [
+  {
+    title: "p-queue uses no timers of its own: deadlines belong on the clock of `env`",
+    forbidden: /\bnew PQueue\b[^;]*?[{,]\s*(?:timeout|interval|intervalCap|carryoverIntervalCount)\s*[:,}]/,
+    bad: ["new PQueue({ concurrency: max(1, n), timeout: 5 });", "new PQueue<A, B>({\n  intervalCap,\n});"],
+    good: ["new PQueue({ concurrency: 2 }); f({ timeout: 5 });"],
+  },
+  {
+    title: "`enum` is not declared, either: use a union of string literals",
+    forbidden: /^\s*(?:export )?declare (?:const )?enum\b/m,
+    bad: ["declare enum A {}", "export declare const enum A {}"],
+    good: ["// declare enum values in the .proto file"],
+  },
+];
+
+const sources = ["agent", "cli", "lib", "manager", "mux", "test"]
+  .flatMap((folder) => readdirSync(join(ROOT, folder), { recursive: true }).map((name) => join(folder, String(name))))
+  .filter((path) => path.endsWith(".ts") && join(ROOT, path) !== import.meta.filename)
+  .map((path) => ({ path, text: readFileSync(join(ROOT, path), "utf8") }));
+
+describe.each(RULES)("$title", ({ forbidden, bad, good }) => {
+  test("in the sources", () => {
+    expect(sources.length).toBeGreaterThan(1_000);
+    expect(sources.filter(({ text }) => forbidden.test(text)).map(({ path }) => path)).toEqual([]);
+  });
+
+  test("in examples", () => {
+    for (const text of bad) expect(text).toMatch(forbidden);
+    for (const text of good) expect(text).not.toMatch(forbidden);
+  });
+});
