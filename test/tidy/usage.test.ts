@@ -6,8 +6,9 @@ import { describe, expect, test } from "vitest";
 
 const ROOT = new URL("../../", import.meta.url);
 const text = (file: string): string => readFileSync(new URL(file, ROOT), "utf8");
-const help = (...words: readonly string[]): string =>
-  spawnSync(process.execPath, words, { cwd: fileURLToPath(ROOT), encoding: "utf8" }).stdout;
+const launch = (...words: readonly string[]) =>
+  spawnSync(process.execPath, ["scripts/run.mjs", ...words], { cwd: fileURLToPath(ROOT), encoding: "utf8" });
+const help = (...words: readonly string[]): string => launch(...words).stdout;
 
 describe("--help", () => {
   test.each([
@@ -18,7 +19,7 @@ describe("--help", () => {
     ["diagnosis", "test/lab/diagnosis"],
     ["upgrade-test", "test/upgrade"],
   ])("npm run %s shows %s/usage.txt", (script, folder) => {
-    expect(help(`scripts/${script}.mjs`, "--help")).toBe(text(`${folder}/usage.txt`));
+    expect(help(script, "--help")).toBe(text(`${folder}/usage.txt`));
   });
 
   test("lists every option of the simulator, and of chaos", () => {
@@ -32,8 +33,24 @@ describe("--help", () => {
   });
 
   test("a benchmark's options come from its sources", () => {
-    const told = help("scripts/bench.mjs", "policy", "--help");
-    expect(told).toContain("Usage: npm run bench:policy -- [options]");
+    const told = help("bench", "policy", "--help");
+    expect(told).toContain("Usage: npm run bench -- policy [options]");
     expect(told).toMatch(/--runs N +seeds per policy \(default 5\)/);
   });
+
+  test("`npm run bench` lists the benchmarks", () => {
+    expect(help("bench", "--help")).toMatch(/^Benchmarks: agent, dns, .*, xdp$/m);
+  });
+});
+
+test.each([
+  [["bench"], "name a benchmark"],
+  [["bench", "measure"], 'there is no benchmark "measure"'],
+  [["bench", "../sim/main"], 'there is no benchmark "../sim/main"'],
+  [["toString"], 'there is no program "toString"'],
+])("the launcher refuses %j before it builds anything", (words, message) => {
+  const { status, stderr } = launch(...words);
+  expect(stderr).toContain(message);
+  expect(stderr).not.toContain("[setup");
+  expect(status).toBe(2);
 });

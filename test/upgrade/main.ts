@@ -10,9 +10,11 @@ import { changedOwners, doublyOwned, longestGapMs } from "../../cli/start/owners
 import { exampleObjects } from "../../cli/start/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
+import { buildOf } from "../bench/measure/build-of.js";
+import type { Release } from "../released/releases.js";
 import { MixedSite, OLD } from "./mixed-site.js";
 import { planMoves } from "./moves.js";
-import { ObjectsLoad, specsOf } from "./objects-load.js";
+import { ObjectsLoad, objectsOfLevel, specsOf } from "./objects-load.js";
 import { parseOptions, type Options } from "./options.js";
 
 const REFUSED_MS = 300_000;
@@ -23,19 +25,24 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const say = (text: string): void =>
   void process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
 
-async function run({ seed, old, portsFrom, perRole }: Options): Promise<boolean> {
-  print(`seed ${seed} (the same order again: npm run upgrade-test -- --seed ${seed})`);
+async function run(release: Release, { seed, portsFrom, perRole }: Options): Promise<boolean> {
+  const { version, featureLevel } = release;
+  print(
+    `from ${version}, seed ${seed} (the same order again: npm run upgrade-test -- --from ${version} --seed ${seed})`,
+  );
   const problems: string[] = [];
-  const mixed = await MixedSite.start({ old, seed, portsFrom, client: GRANTS.name });
+  const mixed = await MixedSite.start({ old: buildOf(release.commit), seed, portsFrom, client: GRANTS.name });
   const { site } = mixed;
   const { env, api } = site;
   const pool = { tenant: "default", name: GRANTS.name };
+  for (let level = FEATURE_LEVEL_FIRST + 1; level <= featureLevel; level++) await raise(mixed, level);
   await site.apply([
     ...exampleObjects(site.plan),
+    ...objectsOfLevel(featureLevel, env.clock.wallMs()),
     { metadata: pool, backendPool: { members: DIPS.map((dip) => ({ dip })) } },
     { metadata: pool, vip: { address: GRANTS.vip, outbound: { pools: [GRANTS.name], maxPorts: 4_096 } } },
   ]);
-  const specs = await specsOf(api);
+  const specs = await specsOf(api, featureLevel);
   const ports = (await api.snatList({ endpoint: null, stale: false })).blocks;
   const grants = new GrantWorkload(mixed.client.env, mixed.client.api, {
     host: GRANTS.name,
@@ -53,7 +60,7 @@ async function run({ seed, old, portsFrom, perRole }: Options): Promise<boolean>
   for (const { title, to, names } of moves) {
     for (const name of names) {
       const old = mixed.names("manager").filter((other) => mixed.formOf(other).build === "old");
-      if (old.length > 0) problems.push(...(await refusedUpgrade(mixed, old)));
+      if (old.length > 0) problems.push(...(await refusedUpgrade(mixed, featureLevel, old)));
       await mixed.replace(name, to);
       await mixed.whenWell();
       say(`${name}: ${title}`);
@@ -69,7 +76,7 @@ async function run({ seed, old, portsFrom, perRole }: Options): Promise<boolean>
   await objects.stop();
 
   const { blocks } = await api.snatList({ endpoint: null, stale: false });
-  const after = await specsOf(api);
+  const after = await specsOf(api, featureLevel);
   const lost = grants.ledger.lost(blocks);
   const doubled = [...doublyOwned(blocks), ...grants.ledger.conflicts];
   const changed = [
@@ -86,6 +93,7 @@ async function run({ seed, old, portsFrom, perRole }: Options): Promise<boolean>
   print(`${replacements} replacements, ${grants.ledger.grants} grants, ${objects.applies} applies`);
   for (const problem of problems.slice(0, 30)) print(`PROBLEM ${problem}`);
   const result = {
+    from: version,
     grantsLost: lost.length,
     doublyOwnedRanges: doubled.length,
     objectsChanged: changed.length,
@@ -95,24 +103,25 @@ async function run({ seed, old, portsFrom, perRole }: Options): Promise<boolean>
   return problems.length === 0;
 }
 
-const raise = async ({ site }: MixedSite): Promise<number> => {
+const raise = async ({ site }: MixedSite, featureLevel: number): Promise<number> => {
   const limits = { deadlineMs: 10_000, hedgeMs: 5_000 };
-  const next = { featureLevel: FEATURE_LEVEL_FIRST + 1 };
-  const answer = await site.api.any(methods.CLUSTER_RAISE_FEATURE_LEVEL, next, limits);
+  const answer = await site.api.any(methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits);
   return answer.featureLevel ?? 0;
 };
 
 /**
  * While a replica runs the old build, the level cannot be raised. Any replica may be asked; an old one does not know
- * the call.
+ * the call, or the next level.
  */
-async function refusedUpgrade(mixed: MixedSite, old: readonly string[]): Promise<readonly string[]> {
+async function refusedUpgrade(mixed: MixedSite, level: number, old: readonly string[]): Promise<readonly string[]> {
   try {
-    return [`the level was raised to ${await raise(mixed)} while ${old.join(", ")} ran the old build`];
+    return [`the level was raised to ${await raise(mixed, level + 1)} while ${old.join(", ")} ran the old build`];
   } catch (caught) {
     const { code, message } = AnantaError.from(caught);
-    if (code === "UNIMPLEMENTED") return [];
-    const isNamed = old.some((name) => message.includes(`replica ${name.replace("manager-", "")} supports level 1`));
+    if (code === "UNIMPLEMENTED" || message.includes(`this build supports levels 1 to ${level},`)) return [];
+    const isNamed = old.some((name) =>
+      message.includes(`replica ${name.replace("manager-", "")} supports level ${level}`),
+    );
     return isNamed ? [] : [`raising the level was refused without a reason: ${code} ${message}`];
   }
 }
@@ -144,7 +153,9 @@ if ("problem" in options) {
   process.exit(2);
 }
 try {
-  process.exit((await run(options)) ? 0 : 1);
+  let isWhole = true;
+  for (const release of options.releases) if (!(await run(release, options))) isWhole = false;
+  process.exit(isWhole ? 0 : 1);
 } catch (caught) {
   process.stderr.write(`ananta: ${caught instanceof Error ? (stackOf(caught) ?? caught.message) : String(caught)}\n`);
   process.exit(1);

@@ -16,7 +16,7 @@ import { type childPlans, planSite, PORT_SPAN } from "../../cli/start/site.js";
 import { createNodeEnv, type NodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 
-/** How a process runs. The old build has no TLS. */
+/** How a process runs. The old build runs without TLS, which release 0.1.0 lacks. */
 export type Form = { readonly build: "old"; readonly tls: "off" } | { readonly build: "new"; readonly tls: TlsMode };
 export type Role = "manager" | "mux" | "agent";
 

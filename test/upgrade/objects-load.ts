@@ -78,10 +78,30 @@ const contentOf = ({ metadata, backendPool }: ApiObject): string => {
   return JSON.stringify([metadata?.labels, dip, weight, port, drainTimeoutSeconds, probe?.path]);
 };
 
+/** Feature level that each kind of the releases needs. */
+const LEVELS = { Tenant: 1, SecurityGroup: 1, BackendPool: 1, Vip: 1, GlobalEndpoint: 4, MirrorSession: 5 };
+const DAY_MS = 86_400_000;
+
+/** One object of each kind that the example site lacks and that a cluster at this level accepts. */
+export function objectsOfLevel(level: number, wallMs: number): readonly ApiObject[] {
+  const metadata = { tenant: "default", name: "kept" };
+  const globalEndpoint = { dnsName: "kept.example.com", endpoints: [{ name: "west", address: "203.0.113.10" }] };
+  // oxlint-disable-next-line no-restricted-globals -- reads no clock
+  const until = new Date(wallMs + DAY_MS).toISOString().replace(/\.\d+/, "");
+  const mirrorSession = { dip: "10.1.1.1", target: "10.1.3.2", until };
+  return [
+    { metadata: { name: "kept" }, tenant: {} },
+    { metadata, securityGroup: {} },
+    ...(level >= LEVELS.GlobalEndpoint ? [{ metadata, globalEndpoint }] : []),
+    ...(level >= LEVELS.MirrorSession ? [{ metadata, mirrorSession }] : []),
+  ];
+}
+
 /** All objects without their status, to compare before and after. */
-export async function specsOf(api: ManagerApi): Promise<ReadonlyMap<string, string>> {
+export async function specsOf(api: ManagerApi, level: number): Promise<ReadonlyMap<string, string>> {
   const specs = new Map<string, string>();
-  for (const kind of ["Tenant", "SecurityGroup", "BackendPool", "Vip"]) {
+  for (const [kind, needed] of Object.entries(LEVELS)) {
+    if (needed > level) continue;
     const { objects } = await api.any(methods.OPERATOR_LIST, { kind }, LIMITS);
     for (const { status: _status, ...object } of objects ?? [])
       specs.set(`${kind}/${object.metadata?.name ?? ""}`, JSON.stringify(object));

@@ -1,11 +1,13 @@
-/** Parser of the arguments of `npm run upgrade-test`. scripts/upgrade-test.mjs adds `--old`. */
+/** Parser of the arguments of `npm run upgrade-test`. */
+import { type Release, RELEASES } from "../released/releases.js";
+
 export interface Options {
   readonly seed: number;
   readonly portsFrom: number;
   /** Maximum number of processes of each role in the later steps. */
   readonly perRole: number;
-  /** Folder with the build of the old commit. */
-  readonly old: string;
+  /** Releases to upgrade from, one after the other. */
+  readonly releases: readonly Release[];
 }
 
 const BOUNDS: Readonly<Record<string, readonly [min: number, max: number]>> = {
@@ -20,12 +22,14 @@ export function parseOptions(args: readonly string[], drawnSeed: number): Option
     ["--ports-from", 26_000],
     ["--per-role", 5],
   ]);
-  let old = "";
+  let releases = RELEASES;
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     const text = inline ?? args[++at] ?? "";
-    if (name === "--old") {
-      old = text;
+    if (name === "--from") {
+      releases = RELEASES.filter(({ version }) => version === text);
+      const versions = RELEASES.map(({ version }) => version).join(" or ");
+      if (releases.length === 0) return { problem: `--from needs ${versions}, not "${text}"` };
       continue;
     }
     const [min, max] = BOUNDS[name] ?? [0, -1];
@@ -36,5 +40,5 @@ export function parseOptions(args: readonly string[], drawnSeed: number): Option
     numbers.set(name, value);
   }
   const valueOf = (name: string): number => numbers.get(name) ?? 0;
-  return { seed: valueOf("--seed"), portsFrom: valueOf("--ports-from"), perRole: valueOf("--per-role"), old };
+  return { seed: valueOf("--seed"), portsFrom: valueOf("--ports-from"), perRole: valueOf("--per-role"), releases };
 }

@@ -3,9 +3,8 @@
  * {json}` as the last line of stdout.
  */
 import "../../../lib/runtime/node/compile-early.js";
-import { spawnSync } from "node:child_process";
-import { fileURLToPath } from "node:url";
 import { mapStacksOnDemand, stackOf } from "../../../lib/runtime/stacks.js";
+import { buildOf } from "./build-of.js";
 import { machineText } from "./machine.js";
 import { tmpdir } from "node:os";
 
@@ -17,7 +16,7 @@ export interface Option {
 }
 
 export interface Benchmark<Name extends string> {
-  /** Name as in `npm run bench:raft`: "raft". */
+  /** Name as in `npm run bench -- raft`: "raft". */
   readonly name: string;
   /** Question that the benchmark answers, in one sentence. */
   readonly question: string;
@@ -75,20 +74,13 @@ function takeAgainst(args: string[]): string | null {
   return at < 0 ? null : (args.splice(at, 2)[1] ?? "");
 }
 
-/** Builds the commit and returns the folder of the build. If that fails, the script says why, and the process ends. */
-function buildOf(commit: string): string {
-  const script = fileURLToPath(new URL("../../../../scripts/old-commit.mjs", import.meta.url));
-  const { status, stdout } = spawnSync(process.execPath, [script, commit], { stdio: ["ignore", "pipe", "inherit"] });
-  return status === 0 ? stdout.toString() : process.exit(1);
-}
-
 function usage<Name extends string>({ name, question, options, comparesBuilds }: Benchmark<Name>): string {
   const rows = (Object.entries(options) as [Name, Option][]).map(
     ([option, { meaning, default: preset }]) => `  --${option} N`.padEnd(24) + `${meaning} (default ${preset})`,
   );
   if (comparesBuilds === true)
     rows.push("  --against COMMIT".padEnd(24) + "compare this build with that of another commit, too");
-  return [`Usage: npm run bench:${name} -- [options]`, "", question, "", ...rows].join("\n");
+  return [`Usage: npm run bench -- ${name} [options]`, "", question, "", ...rows].join("\n");
 }
 
 /** Returns null for --help, and a string for an invalid argument. */
