@@ -17,6 +17,7 @@ const PROGRAMS = {
   "lab kernels": { main: "dist/test/lab/kernels/main.js", cwd: root },
   diagnosis: { main: "dist/test/lab/diagnosis/main.js", usage: "test/lab/diagnosis", cwd: root },
   "upgrade-test": { main: "dist/test/upgrade/main.js", usage: "test/upgrade" },
+  interface: { main: "dist/test/released/main.js", usage: "test/released" },
   mutants: { main: "test/mutants/main.ts" },
 };
 

@@ -28,7 +28,7 @@ const nodeModules = join(root, "node_modules");
 const lockDir = join(root, ".ananta", "setup.lock");
 const sourceFolders = [
   ..."agent cli lib manager mux proto".split(" "),
-  ..."bench chaos lab linearizability upgrade".split(" ").map((name) => join("test", name)),
+  ..."bench chaos lab linearizability released upgrade".split(" ").map((name) => join("test", name)),
 ];
 const startedAt = performance.now();
 
@@ -277,6 +277,25 @@ function commit() {
   return status === 0 ? stdout.trim() : "";
 }
 
+/**
+ * Makes the former folders of dist/, which `exports` maps for imports by name, work as file paths too. `npm pack` leaves
+ * the links out.
+ */
+function linkFormerFolders() {
+  if (process.platform === "win32") return; // links need a privilege there
+  const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  for (const [pattern, target] of Object.entries(exports)) {
+    if (!/^\.\/dist\/[^/]+\/\*$/.test(pattern)) continue;
+    const [former, current] = [pattern, target].map((path) => join(root, dirname(path)));
+    mkdirSync(former, { recursive: true });
+    for (const name of readdirSync(current)) {
+      if (Object.hasOwn(exports, pattern.replace("*", name))) continue; // it has a place of its own
+      rmSync(join(former, name), { recursive: true, force: true });
+      symlinkSync(relative(former, join(current, name)), join(former, name));
+    }
+  }
+}
+
 async function build({ force, types }) {
   const stampFile = join(dist, ".build-stamp");
   const { stamp, statics, sources } = sourceState();
@@ -302,6 +321,7 @@ async function build({ force, types }) {
   const bundler = join(root, "scripts", "bundle.mjs");
   if ((await run(process.execPath, [bundler], { waiting: "still joining modules" })) !== 0)
     throw new SetupError("the modules of the programs were not joined; the error is above.");
+  linkFormerFolders();
   writeFileSync(join(dist, "build.json"), JSON.stringify({ commit: commit() }));
   writeFileSync(stampFile, stamp);
   say("built");

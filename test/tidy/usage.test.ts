@@ -17,6 +17,7 @@ describe("--help", () => {
     ["chaos", "test/chaos"],
     ["lab", "test/lab"],
     ["diagnosis", "test/lab/diagnosis"],
+    ["interface", "test/released"],
     ["upgrade-test", "test/upgrade"],
   ])("npm run %s shows %s/usage.txt", (script, folder) => {
     expect(help(script, "--help")).toBe(text(`${folder}/usage.txt`));

@@ -1,0 +1,26 @@
+/** `npm run interface`: prints the stable interface of this build, or records that of a release. */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { buildOf } from "../bench/measure/build-of.js";
+import { interfaceOf } from "./interface.js";
+import { addToList } from "./lists.js";
+
+const ROOT = join(import.meta.dirname, "../../.."); // this file runs in dist/
+/** Folders of dist/ without modules for other programs: tests, tools, and the joined programs. */
+const NOT_MODULES = /^(bench|bundle|lab|test)\//;
+
+function modulesOf(folder: string): readonly string[] {
+  const files = readdirSync(join(folder, "dist"), { recursive: true, encoding: "utf8" });
+  return files.filter((file) => file.endsWith(".js") && !NOT_MODULES.test(file)).map((file) => `dist/${file}`);
+}
+
+const [option, commit, ...rest] = process.argv.slice(2);
+if (option === undefined) process.stdout.write(`${[...new Set(await interfaceOf(ROOT))].sort().join("\n")}\n`);
+else if (option === "--record" && commit !== undefined && rest.length === 0) {
+  const folder = buildOf(commit);
+  addToList(ROOT, "interface", await interfaceOf(folder));
+  addToList(ROOT, "modules", modulesOf(folder));
+} else {
+  process.stderr.write("ananta: the only option is --record COMMIT\n");
+  process.exitCode = 2;
+}
