@@ -1,4 +1,6 @@
-import { defineConfig } from "vitest/config";
+import { readdirSync } from "node:fs";
+import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
+import { SLOW } from "./test/slow.js";
 
 // Tests that use chance take their seed from here, so that a failing run can be repeated.
 const seed = process.env["ANANTA_TEST_SEED"] ?? String(Math.floor(Math.random() * 2 ** 31));
@@ -9,10 +11,11 @@ if (process.env["ANANTA_TEST_SEED_SHOWN"] !== seed) {
 }
 
 /**
- * Folders with tests that replace no modules and start no processes. They run in two processes that load the sources
- * once, instead of one process per file.
+ * Folders with tests that replace no modules and leave no processes running. They run in two processes that load the
+ * sources once, instead of one process per file.
  */
-const SHARED = "agent|cli|client|core|dataplane|fabric|linearizability|manager|mux|packet|raft|site";
+const SHARED =
+  /^test\/(agent|cli|client|core|dataplane|fabric|linearizability|manager|mutants|mux|packet|raft|released|site|tidy)\//;
 /** Tests in those folders that do so nevertheless. */
 const ALONE = [
   "test/manager/state/pool-work.test.ts",
@@ -20,10 +23,49 @@ const ALONE = [
     (name) => `test/cli/${name}.test.ts`,
   ),
 ];
-const unit = {
-  testTimeout: 120_000, // a guard against loops only: virtual time must not depend on how busy the machine is
-  hookTimeout: 120_000,
-};
+
+const PRODUCT = ["agent", "cli", "lib", "manager", "mux"];
+/**
+ * Lets Node load the product itself. Vite turns each use of an import into the call of a getter, which is slow in the
+ * packet path. Replacing modules and measuring coverage need Vite.
+ */
+const loadedByNode = process.argv.includes("--coverage")
+  ? {}
+  : {
+      execArgv: ["--enable-source-maps", "--import", `${import.meta.dirname}/scripts/run-ts.mjs`],
+      server: {
+        deps: { external: PRODUCT.map((folder) => new RegExp(`^${escaped(import.meta.dirname)}/${folder}/`)) },
+      },
+    };
+
+function escaped(text: string): string {
+  return text.replace(/\W/g, "\\$&");
+}
+
+const FILES = readdirSync(`${import.meta.dirname}/test`, { recursive: true, encoding: "utf8" })
+  .filter((file) => file.endsWith(".test.ts"))
+  .map((file) => `test/${file.replaceAll("\\", "/")}`);
+const isSlow = (file: string): boolean => SLOW.some((name) => file === `test/${name}.test.ts`);
+
+function groupOf(file: string): string {
+  if (file.startsWith("test/e2e/")) return "e2e";
+  return SHARED.test(file) && !ALONE.includes(file) ? "unit-shared" : "unit";
+}
+
+/** Two projects for the files of a group: GROUP, and GROUP-slow with those that test/slow.ts lists. */
+function projects(group: string, limitMs: number, options: object = {}): readonly TestProjectInlineConfiguration[] {
+  const files = FILES.filter((file) => groupOf(file) === group);
+  const test = { ...options, testTimeout: limitMs, hookTimeout: limitMs };
+  return [
+    { extends: true, test: { ...test, name: group, include: files.filter((file) => !isSlow(file)) } },
+    { extends: true, test: { ...test, name: `${group}-slow`, include: files.filter(isSlow) } },
+  ];
+}
+
+/** A guard against loops only: virtual time must not depend on how busy the machine is. */
+const UNIT_MS = 120_000;
+/** Real processes on loopback, on a machine that may have two slow and busy cores. */
+const E2E_MS = 600_000;
 
 export default defineConfig({
   test: {
@@ -33,38 +75,11 @@ export default defineConfig({
     env: { ANANTA_TEST_SEED: seed },
     restoreMocks: true,
     server: { deps: { external: [/\/proto\/gen\//] } }, // transforming megabytes of generated code takes seconds
-    coverage: {
-      provider: "v8",
-      include: ["agent", "cli", "lib", "manager", "mux"].map((f) => `${f}/**/*.ts`),
-    },
+    coverage: { provider: "v8", include: PRODUCT.map((folder) => `${folder}/**/*.ts`) },
     projects: [
-      {
-        extends: true,
-        test: {
-          ...unit,
-          name: "unit",
-          include: [`test/!(${SHARED}|e2e)/**/*.test.ts`, ...ALONE],
-        },
-      },
-      {
-        extends: true,
-        test: {
-          ...unit,
-          name: "unit-shared",
-          isolate: false,
-          include: [`test/@(${SHARED})/**/*.test.ts`],
-          exclude: ALONE,
-        },
-      },
-      {
-        extends: true,
-        test: {
-          name: "e2e",
-          include: ["test/e2e/**/*.test.ts"],
-          testTimeout: 600_000, // real processes on loopback, on a machine that may have two slow and busy cores
-          hookTimeout: 600_000,
-        },
-      },
+      ...projects("unit", UNIT_MS),
+      ...projects("unit-shared", UNIT_MS, { isolate: false, ...loadedByNode }),
+      ...projects("e2e", E2E_MS),
     ],
   },
 });

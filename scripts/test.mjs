@@ -1,4 +1,7 @@
-// `npm test [-- vitest arguments]`: setup, unit tests, then the end-to-end tests one file at a time.
+// `npm test [-- vitest arguments]`: setup, unit tests, then the end-to-end tests one file at a time. It leaves out the
+// files in test/slow.ts, unless the arguments name files or tests.
+//   --slow    only those files: `npm run test:slow`
+//   --all     both
 // Each failure is named again at the end, as `FAIL  file > test: message`. The last line printed is `N passed, N failed`;
 // a test file that does not load counts as one failure.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -13,21 +16,26 @@ const total = { passed: 0, failed: 0, skipped: 0 };
 const failures = [];
 let exitCode = 0;
 
-async function runProject(project, extra, env) {
+const given = process.argv.slice(2);
+const passed = given.filter((argument) => argument !== "--slow" && argument !== "--all");
+const wantsAll = given.includes("--all") || passed.some((argument) => !argument.startsWith("-"));
+/** Ends of the names of the projects in vitest.config.ts. */
+const suffixes = given.includes("--slow") ? ["-slow"] : wantsAll ? ["", "-slow"] : [""];
+
+async function runProjects(title, groups, extra, env) {
   const folder = mkdtempSync(join(tmpdir(), "ananta-test-"));
   const summary = join(folder, "summary.json");
-  process.stderr.write(`[test] ${project.replace("*", "")} tests\n`);
+  process.stderr.write(`[test] ${title} tests\n`);
   try {
     const args = [
       "run",
-      "--project",
-      project,
+      ...groups.flatMap((group) => suffixes.map((suffix) => `--project=${group}${suffix}`)),
       "--reporter=default",
       `--reporter=${reporter}`,
       "--passWithNoTests",
       ...extra,
     ];
-    const result = await runNode(vitest, [...args, ...process.argv.slice(2)], {
+    const result = await runNode(vitest, [...args, ...passed], {
       cwd: root,
       env: { ...env, ANANTA_TEST_SUMMARY: summary },
     });
@@ -36,7 +44,7 @@ async function runProject(project, extra, env) {
       : { passed: 0, failed: 0, skipped: 0, failures: [] };
     if (result.code !== 0 && counts.failed === 0) {
       counts.failed = 1;
-      counts.failures = [`${project} tests: vitest ended with code ${String(result.code)}, and no test failed`];
+      counts.failures = [`${title} tests: vitest ended with code ${String(result.code)}, and no test failed`];
     }
     failures.push(...counts.failures);
     for (const key of Object.keys(total)) total[key] += counts[key];
@@ -50,7 +58,8 @@ async function runProject(project, extra, env) {
 if (await setupOrReport()) {
   const seed = process.env.ANANTA_TEST_SEED ?? String(Math.floor(Math.random() * 2 ** 31));
   const env = { ANANTA_TEST_SEED: seed };
-  if (await runProject("unit*", [], env)) await runProject("e2e", ["--no-file-parallelism"], env);
+  if (await runProjects("unit", ["unit", "unit-shared"], [], env))
+    await runProjects("e2e", ["e2e"], ["--no-file-parallelism"], env);
 } else {
   exitCode = Number(process.exitCode ?? 1);
   total.failed += 1;
