@@ -49,7 +49,7 @@ export const FAULT_KINDS = [
   "overload",
 ] as const;
 
-/** Further kinds of `--mix slow` (slow-faults.ts). They take many seconds to matter. */
+/** Further kinds of slow worlds (slow-faults.ts). They take many seconds to matter. */
 export const SLOW_KINDS = [
   "2 % of a core",
   "300 ms per fsync",
@@ -112,12 +112,15 @@ export function drawScript(
   return faults;
 }
 
-/** Slow faults, one about every three seconds, each for up to ten. */
+const SLOW_MIN_MS = 1_000;
+
+/** Slow faults, one about every three seconds, each for up to ten. All are over within `faultMs`. */
 export function drawSlowScript(random: Random, faultMs: number): readonly Fault[] {
   const faults: Fault[] = [];
-  for (let atMs = random.below(1_000); atMs < faultMs; atMs += 500 + random.below(5_000)) {
+  for (let atMs = random.below(1_000); atMs < faultMs - SLOW_MIN_MS; atMs += 500 + random.below(5_000)) {
     const kind = SLOW_KINDS[random.below(SLOW_KINDS.length)]!; // below its length
-    faults.push({ atMs, kind, seed: random.nextUint32(), forMs: 1_000 + random.below(9_000), strength: 1 });
+    const forMs = Math.min(SLOW_MIN_MS + random.below(9_000), faultMs - atMs - 1);
+    faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: 1 });
   }
   return faults;
 }

@@ -52,7 +52,7 @@ export class Injector {
   stop(): void {
     this.stopped = true;
     const { world } = this.site;
-    world.links.setDefault({ ...NO_FAULT, ...this.site.plan.link });
+    world.links.setDefault({ ...NO_FAULT, ...this.site.plan.link, lookUpMs: 0 });
     world.links.clearSpecial();
     world.heal();
     this.site.endClone();
@@ -209,12 +209,14 @@ export class Injector {
     } else {
       const [a, b] = sides([...managers, ...others]);
       const grey = { streamLoss: 0.05 + 0.35 * fault.strength, loss: 0.05 + 0.35 * fault.strength, retransmitMs: 200 };
-      for (const from of a) for (const to of b) world.links.setOneWay(from, to, grey);
+      const set = (link: typeof grey | null): void => {
+        for (const from of a) for (const to of b) world.links.setOneWay(from, to, link);
+      };
+      set(grey);
+      this.later(fault.forMs, () => set(null));
+      return true;
     }
-    this.later(fault.forMs, () => {
-      world.links.clearSpecial();
-      world.heal();
-    });
+    this.later(fault.forMs, () => world.heal());
     return true;
   }
 
@@ -394,5 +396,4 @@ const NO_FAULT: Partial<LinkOptions> = {
   detourMs: 2,
   streamLoss: 0,
   retransmitMs: 60,
-  lookUpMs: 0,
 };

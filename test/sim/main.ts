@@ -8,7 +8,7 @@ import { addReport, emptyTotals, printTotals, resultLine, type Totals } from "./
 import { runWorld, type WorldReport } from "./run-world.js";
 import { shrink } from "./shrink.js";
 import { hashText } from "./trace-hash.js";
-import { drawPlan, drawSlowPlan, type WorldPlan } from "./world-plan.js";
+import { MIXES, type WorldPlan } from "./world-plan.js";
 
 const SEEDS_DEFAULT = 200;
 /** Number of worlds queued per worker, so that it never waits for the next one. */
@@ -25,18 +25,19 @@ const values = commandLine(USAGE, {
   seed: { type: "string" },
   keep: { type: "string" },
   commit: { type: "string" },
-  mix: { type: "string", default: "short" },
+  mix: { type: "string", default: "both" },
   trace: { type: "boolean", default: false },
   shrink: { type: "boolean", default: false },
   "stop-at-first": { type: "boolean", default: false },
   worker: { type: "boolean", default: false },
 });
 
-if (values.mix !== "short" && values.mix !== "slow") {
-  process.stderr.write(`sim: --mix is short or slow, not "${values.mix}"\n`);
+if (!Object.hasOwn(MIXES, values.mix)) {
+  process.stderr.write(`sim: --mix is short, slow or both, not "${values.mix}"\n`);
   process.exit(2);
 }
-const [planOf, mixFlag] = values.mix === "slow" ? [drawSlowPlan, " --mix slow"] : [drawPlan, ""];
+const planOf = MIXES[values.mix]!; // checked above
+const mixFlag = values.mix === "both" ? "" : ` --mix ${values.mix}`;
 
 if (values.worker) serve();
 else if (values.seed !== undefined) process.exitCode = await one(count("seed", values.seed, 0, 2 ** 32 - 1));
@@ -161,13 +162,13 @@ function keepOf(seed: number, shortest: WorldPlan): string {
   return shortest.faults.map((fault) => all.indexOf(JSON.stringify(fault))).join(",");
 }
 
-function describePlan({ seed, budget, managers, muxes, hosts, raft, clients, faults }: WorldPlan): string {
+function describePlan({ seed, budget, featureLevel, managers, muxes, hosts, raft, clients, faults }: WorldPlan): string {
   const script = faults.map(
     ({ atMs, kind, forMs, strength }) =>
       `  ${String(atMs).padStart(6)} ms  ${kind} (up to ${forMs} ms, strength ${strength.toFixed(2)})`,
   );
   return [
-    `world ${seed}: ${managers} Managers, ${muxes} MUXes, ${hosts} hosts, ${budget} the fault budget`,
+    `world ${seed}: ${managers} Managers, ${muxes} MUXes, ${hosts} hosts, level ${featureLevel}, ${budget} the fault budget`,
     `  raft ${JSON.stringify(raft)}`,
     `  clients ${JSON.stringify(clients)}`,
     ...script,

@@ -21,17 +21,26 @@ export interface Ownership {
   readonly index: number;
 }
 
+/** A range that a new process of a host has not declared. */
+export interface Orphan {
+  readonly host: string;
+  readonly key: string;
+}
+
 export const rangeKey = (vip: string, protocol: number, range: number): string => `${vip}/${protocol}/${range}`;
 
 export class OwnershipLedger {
   readonly ranges = new Map<string, Ownership>();
   /** Origins of executed requests, with the entry that executed them. */
   readonly #executed = new Map<string, number>();
+  /** DIPs of each host at its latest registration. */
+  readonly #dipsOf = new Map<string, readonly DipId[]>();
   grants = 0;
   releases = 0;
 
-  /** Records the newest entry, which `state` has just applied. */
-  entry(batch: CommandBatch, applied: AppliedBatch, state: StateMachine): void {
+  /** Records the newest entry, which `state` has just applied. Returns the ranges that it has orphaned. */
+  entry(batch: CommandBatch, applied: AppliedBatch, state: StateMachine): readonly Orphan[] {
+    const orphans: Orphan[] = [];
     const firsts = new Map<string, number>();
     batch.commands.forEach(({ command, origin }, at) => {
       const result = applied.results[at];
@@ -62,8 +71,9 @@ export class OwnershipLedger {
       if (command.kind === "allocate-snat" && result.value.kind === "snat-allocated")
         this.#granted(command.dipId, result.value.blocks, applied.index, state);
       else if (command.kind === "release-snat") this.#released(command.dipId, command.blocks, applied.index, state);
-      else if (command.kind === "register-host") this.#registered(command.name, applied.index, state);
+      else if (command.kind === "register-host") orphans.push(...this.#registered(command.name, applied.index, state));
     });
+    return orphans;
   }
 
   owner(key: string): DipId | null {
@@ -135,18 +145,23 @@ export class OwnershipLedger {
     }
   }
 
-  /** A new start of a host releases the ranges that it does not declare. The state says which they were. */
-  #registered(name: string, index: number, state: StateMachine): void {
-    const host = state.hostByName(name);
-    if (host === null) return;
-    for (const dip of host.dips) {
-      const still = new Set<string>();
-      for (const block of state.snatBlocks({ dip }))
-        if (block.state === "owned") for (const key of keysOf([block])) still.add(key);
-      for (const [key, known] of this.ranges)
-        if (known.state === "owned" && known.dip === dip && !still.has(key))
-          this.ranges.set(key, { dip, state: "resting", sinceMs: state.clusterTimeMs, index });
+  /**
+   * A new start of a host releases the ranges that it does not declare, also those of DIPs that it no longer has. The
+   * state says which they were.
+   */
+  #registered(host: string, index: number, state: StateMachine): readonly Orphan[] {
+    const dips = state.hostByName(host)?.dips ?? [];
+    const orphans: Orphan[] = [];
+    for (const dip of new Set([...(this.#dipsOf.get(host) ?? []), ...dips])) {
+      const still = new Set(keysOf([...state.snatBlocks({ dip })].filter((block) => block.state === "owned")));
+      for (const [key, known] of this.ranges) {
+        if (known.state !== "owned" || known.dip !== dip || still.has(key)) continue;
+        this.ranges.set(key, { dip, state: "resting", sinceMs: state.clusterTimeMs, index });
+        orphans.push({ host, key });
+      }
     }
+    this.#dipsOf.set(host, dips);
+    return orphans;
   }
 }
 

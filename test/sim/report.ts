@@ -1,5 +1,5 @@
 /** Summary of many worlds. */
-import { FAULT_KINDS, type FaultKind } from "./fault-script.js";
+import { FAULT_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
 import type { WorldReport } from "./run-world.js";
 
 export interface Totals {
@@ -24,7 +24,7 @@ export function emptyTotals(): Totals {
     seeds: 0,
     virtualMs: 0,
     events: 0,
-    faults: new Map(FAULT_KINDS.map((kind) => [kind, 0])),
+    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS].map((kind) => [kind, 0])),
     checks: 0,
     fullChecks: 0,
     grants: 0,

@@ -2,6 +2,8 @@
  * Runs one world from one seed: builds the site, injects the script of faults under a workload, ends all faults, and
  * checks that everything recovers. All log lines are included in the trace hash.
  */
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { formatLine } from "../kit/capture-log.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
 import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../cli/start/site.js";
@@ -10,7 +12,7 @@ import { ManagerApi } from "../../cli/start/control/manager-api.js";
 import { Operators, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
 import type { FaultKind } from "./fault-script.js";
 import { Injector } from "./inject.js";
-import { SimSite } from "./site.js";
+import { SET_BACK, SimSite } from "./site.js";
 import { hashText } from "./trace-hash.js";
 import { Violation, mustHold } from "./violation.js";
 import { Watch } from "./watch.js";
@@ -119,9 +121,10 @@ async function build(site: SimSite): Promise<void> {
     backendPool: { members: requesterDips(site.plan.clients.requesters).map((dip) => ({ dip })) },
   };
   const vip = { metadata: { name: "grants" }, vip: { address: "203.0.113.11", outbound: { pools: [POOL] } } };
-  await world.run(
-    api.apply(api.newSession(), [...exampleObjects(site.layout), pool, vip], { deadlineMs: 20_000, hedgeMs: 3_000 }),
-  );
+  const limits = { deadlineMs: 20_000, hedgeMs: 3_000 };
+  for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= (site.plan.featureLevel ?? 0); featureLevel++)
+    await world.run(api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
+  await world.run(api.apply(api.newSession(), [...exampleObjects(site.layout), pool, vip], limits));
   api.close();
 }
 
@@ -211,7 +214,7 @@ function replicasAgree(site: SimSite): boolean {
   if (leader === null || leader === undefined) return false;
   const { members } = leader.raftStatus();
   const running = site.runningManagers.filter(
-    ({ id, damaged }) => damaged === null && members.some((member) => Number(member.id) === id),
+    ({ id, damaged }) => (damaged === null || damaged === SET_BACK) && members.some((member) => Number(member.id) === id),
   );
   const { appliedIndex } = leader.state;
   if (!running.every(({ unit }) => unit.state.appliedIndex === appliedIndex)) return false;

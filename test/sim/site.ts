@@ -22,6 +22,8 @@ import type { WorldPlan } from "./world-plan.js";
 export const CLUSTER_ID = "c1".padEnd(32, "0");
 /** Reason of damage for a replica whose disk was erased. */
 export const WIPED = "wiped";
+/** Reason of damage for a replica whose folder was replaced by an older copy. It recovers by itself. */
+export const SET_BACK = "set back";
 export const CLONE_DIP = "10.7.0.1" as IpAddress;
 const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
@@ -80,6 +82,8 @@ export interface SiteObserver {
   touched(name: string): void;
   /** Called when a host sends this datagram to the router. */
   hostSends(host: string, bytes: Uint8Array): void;
+  /** True if a clone has the name of this host in the log. */
+  hasLostItsName(host: string): boolean;
 }
 
 export class SimSite {
@@ -96,8 +100,8 @@ export class SimSite {
   violation: Violation | null = null;
   /** While false, supervisors do not restart processes, because the world is being built or shut down. */
   supervised = true;
-  /** Hosts whose name a clone has taken while they were paused or cut off. They may use ranges in quarantine. */
-  readonly displaced = new Set<string>();
+  /** Time in ms before which no Manager starts again. */
+  managersAwayUntilMs = 0;
   private clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
   private readonly observer: SiteObserver;
   private nextNode: number;
@@ -184,6 +188,7 @@ export class SimSite {
         name: one.name,
         clusterId: CLUSTER_ID,
         managers: this.apiAddresses,
+        dataFolder: `/data/${one.name}`,
         address: planned.address,
         io: { kind: "fabric", listen: planned.wire, router: this.layout.router },
         capacity: { rules: 1_000, snatRanges: 20_000 },
@@ -225,7 +230,7 @@ export class SimSite {
       dips: [{ address: CLONE_DIP, nic: "clone:8002" }],
       io: { kind: "fabric", listen: "clone:8000", router: this.layout.router, vmListen: "clone:8001" },
     });
-    this.world.env("clone");
+    if (!this.world.names.includes("clone")) this.world.env("clone");
     const agent = createAgent(this.world.restart("clone"), config, { failed: () => undefined, layout: SMALL_HOST });
     this.clone = { original, agent };
     void agent.start();
@@ -239,7 +244,7 @@ export class SimSite {
     const { original } = this.clone;
     this.clone = null;
     this.world.crash("clone");
-    if (this.displaced.has(original.name)) this.crash(original, { disk: "process" }, 0);
+    if (this.observer.hasLostItsName(original.name)) this.crash(original, { disk: "process" }, 0);
   }
 
   /** Adds a replica that was never part of the cluster. It starts as a learner that asks to join. */
@@ -266,7 +271,10 @@ export class SimSite {
     one.restartPending = true;
     this.world.clock.schedule(delayMs, () => {
       one.restartPending = false;
-      if (one.unit === null) this.restart(one);
+      if (one.unit !== null) return;
+      const awayMs = isManager(one) ? this.managersAwayUntilMs - this.world.nowMs : 0;
+      if (awayMs > 0) this.restartLater(one, Math.ceil(awayMs));
+      else this.restart(one);
     });
   }
 

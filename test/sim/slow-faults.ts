@@ -1,8 +1,8 @@
-/** Faults of `--mix slow`: a control plane that is slow, away or misused, for many seconds. */
+/** Faults of slow worlds: a control plane that is slow, away or misused, for many seconds. */
 import { assertNever } from "../../lib/core/assert.js";
 import type { Random } from "../../lib/core/random.js";
 import type { Fault, SlowKind } from "./fault-script.js";
-import type { ManagerProcess, Process, SimSite } from "./site.js";
+import { SET_BACK, type ManagerProcess, type Process, type SimSite } from "./site.js";
 
 const SYNC_MS = 300;
 const DISTANCE_MS = 150;
@@ -25,6 +25,7 @@ export function strikeSlowly(kind: SlowKind, { forMs }: Fault, strike: Strike): 
   const { site, random, later } = strike;
   const { world } = site;
   const managers = site.managers.filter(({ retired }) => !retired);
+  const everybody = [...managers, ...site.muxes, ...site.agents];
   const any = <One>(all: readonly One[]): One => all[random.below(all.length)]!; // a site has processes of each role
   /** Sets something now, and sets it back at the end of the fault. */
   const during = (set: (isOn: boolean) => void): true => {
@@ -34,19 +35,22 @@ export function strikeSlowly(kind: SlowKind, { forMs }: Fault, strike: Strike): 
   };
   switch (kind) {
     case "2 % of a core":
-      for (const one of any([managers, managers, [any(site.muxes)], [any(site.agents)]]))
+      for (const one of any([managers, managers, everybody, [any(managers)], [any(site.muxes)], [any(site.agents)]]))
         starve(one, world.nowMs + forMs, strike);
       return true;
     case "300 ms per fsync":
-      return during((isOn) => managers.forEach(({ name }) => world.disk(name).slowSync(isOn ? SYNC_MS : 0)));
+      return during((isOn) => everybody.forEach(({ name }) => world.disk(name).slowSync(isOn ? SYNC_MS : 0)));
     case "150 ms between replicas":
       return during((isOn) => {
         const link = isOn ? { delayMs: [DISTANCE_MS, DISTANCE_MS] as const } : null;
         for (const from of managers) for (const to of managers) world.links.setOneWay(from.name, to.name, link);
       });
     case "slow name look-ups":
+      // Only new connections look up a name.
+      for (const { name } of managers) for (const other of everybody) world.breakConnections(name, other.name);
       return during((isOn) => world.links.setDefault({ lookUpMs: isOn ? LOOK_UP_MS * random.nextFloat() : 0 }));
     case "all Managers away":
+      site.managersAwayUntilMs = Math.max(site.managersAwayUntilMs, world.nowMs + forMs);
       for (const one of managers.filter(({ unit }) => unit !== null)) site.crash(one, { disk: "power-loss" }, forMs);
       for (const one of [any(site.muxes), any(site.agents)])
         later(forMs * random.nextFloat(), () => site.crash(one, { sockets: "silent" }, forMs * random.nextFloat()));
@@ -77,7 +81,7 @@ function setBack(afterMs: number, { site, random, later, damageable }: Strike): 
   const one = damageable();
   if (one === null) return false;
   const restore = site.world.disk(one.name).save();
-  one.damaged = "set back";
+  one.damaged = SET_BACK;
   later(afterMs, () => {
     if (one.retired) return;
     site.crash(one, { disk: "power-loss" }, site.drawRestartMs(random.nextFloat()));

@@ -62,6 +62,8 @@ export class Watch implements SiteObserver, ClientJudge {
   >();
   private readonly touchedNames = new Set<string>();
   private readonly vipOf = new Map<string, string>();
+  /** Ranges that a host had when a clone took its name. The host cannot know, and may go on using them. */
+  private readonly takenRanges = new Map<string, Set<string>>();
   private readonly routes = new RouteWatch();
   private nextFullMs = FULL_CHECK_MS;
   private newestState: StateMachine | null = null;
@@ -123,12 +125,17 @@ export class Watch implements SiteObserver, ClientJudge {
       const owner = this.ledger.owner(key);
       const dips = this.newestState?.hostByName(host)?.dips ?? [];
       mustHold(
-        owner === null ? this.site?.displaced.has(host) === true : dips.includes(owner),
+        (owner !== null && dips.includes(owner)) || this.takenRanges.get(host)?.has(key) === true,
         "packets leave from owned ranges only",
         () =>
           `${host} sends from ${source}:${port} (${key}), which is ${owner === null ? "nobody's" : `DIP ${owner}'s`}`,
       );
     });
+  }
+
+  hasLostItsName(host: string): boolean {
+    const state = this.newestState;
+    return state?.hostByName(host)?.dips.some((dip) => state.dip(dip)?.address === CLONE_DIP) === true;
   }
 
   // ---- reports of clients ----
@@ -250,10 +257,8 @@ export class Watch implements SiteObserver, ClientJudge {
     for (const change of applied.muxChanges)
       if (change.op === "upsert" && change.item.kind === "vip")
         this.vipOf.set(change.item.address, String(change.item.vipId));
-    for (const { command } of batch.commands)
-      if (command.kind === "register-host" && command.dips[0]?.address === CLONE_DIP)
-        this.site?.displaced.add(command.name);
-    this.ledger.entry(batch, applied, state);
+    for (const { host, key } of this.ledger.entry(batch, applied, state))
+      if (this.hasLostItsName(host)) this.takenRanges.set(host, (this.takenRanges.get(host) ?? new Set()).add(key));
   }
 
   // ---- tables in force ----

@@ -3,6 +3,7 @@
  * the script of faults. A plan is plain data. The same plan gives the same world, event for event. The shrinker tries
  * the same plan with a shorter script.
  */
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
@@ -19,6 +20,8 @@ export interface WorldPlan {
   readonly managers: number;
   readonly muxes: number;
   readonly hosts: number;
+  /** Default: the level of a new site. */
+  readonly featureLevel?: number;
   readonly raft: Partial<RaftTimings>;
   readonly disk: Partial<DiskOptions>;
   readonly link: Partial<LinkOptions>;
@@ -87,6 +90,7 @@ export function drawPlan(seed: number): WorldPlan {
     },
     faultMs,
     faults: drawScript(random.fork(), { faultMs, budget }),
+    featureLevel: one(FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX),
   };
 }
 
@@ -99,6 +103,13 @@ export function drawSlowPlan(seed: number): WorldPlan {
   const faults = [...own, ...drawSlowScript(createRandom(seed).fork(), SLOW_FAULT_MS)].sort((a, b) => a.atMs - b.atMs);
   return { ...plan, faultMs: SLOW_FAULT_MS, faults, recoveryMs: SLOW_FAULT_MS };
 }
+
+/** Plans by the name of their mix. */
+export const MIXES: Readonly<Record<string, (seed: number) => WorldPlan>> = {
+  both: (seed) => (seed % 2 === 0 ? drawSlowPlan(seed) : drawPlan(seed)),
+  short: drawPlan,
+  slow: drawSlowPlan,
+};
 
 /**
  * In every other world the speed of clocks differs by up to one percent. Real crystals differ by a hundredth of that.
