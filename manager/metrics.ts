@@ -53,6 +53,12 @@ function raftMetrics(manager: Manager): readonly Metric[] {
       () => manager.raftStatus().restoreMs / 1_000,
     ),
     {
+      name: "ananta_raft_impossible_messages_total",
+      help: "Messages of replicas that were dropped because no correct replica sends them.",
+      type: "counter",
+      read: one(() => manager.raftStatus().droppedMessages),
+    },
+    {
       name: "ananta_raft_peer_lag_entries",
       help: "Log entries by which a peer is behind; on the leader.",
       type: "gauge",

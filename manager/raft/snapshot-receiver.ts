@@ -39,6 +39,12 @@ interface Receiving {
   verified: boolean;
 }
 
+interface LogState {
+  /** The log already includes the snapshot, so the sender is told that nothing is missing. */
+  readonly held: boolean;
+  readonly installing: boolean;
+}
+
 export interface SnapshotReceiverOptions {
   readonly id: NodeId;
   readonly storage: Storage;
@@ -61,9 +67,10 @@ export class SnapshotReceiver {
     this.#receiving = begun(snapshot, next);
   }
 
-  /** Handles an offer. `held`: the log already includes the snapshot, so the sender is told that nothing is missing. */
-  offered(offer: SnapshotOffer, state: { readonly held: boolean; readonly installing: boolean }): void {
+  /** Handles an offer. It is judged again after each wait, because other messages arrive meanwhile. */
+  offered(offer: SnapshotOffer, stateNow: () => LogState, free: number | null = null): void {
     const { storage, log, failed } = this.#options;
+    const state = stateNow();
     const { snapshot } = offer;
     if (state.held) {
       this.#acknowledge(offer.from, offer, snapshot.digest, snapshot.chunkCount, true);
@@ -73,7 +80,7 @@ export class SnapshotReceiver {
     const known = this.#receiving;
     if (known?.working === true) {
       known.waiting = [];
-      known.afterwards = () => this.offered(offer, state); // the current write finishes first
+      known.afterwards = () => this.offered(offer, stateNow); // the current write finishes first
       return;
     }
     if (known !== null && isSame(known.snapshot, snapshot)) {
@@ -84,20 +91,17 @@ export class SnapshotReceiver {
       else this.#acknowledge(offer.from, offer, snapshot.digest, known.next, true);
       return;
     }
-    storage.freeBytes().then((free) => {
-      if (this.#receiving !== known) return;
-      if (free < snapshot.byteCount + SPACE_KEPT_BYTES) {
-        if (this.#refusedFor !== snapshot.digest)
-          log.warn("no room for a snapshot", { index: snapshot.meta.index, bytes: snapshot.byteCount, free });
-        this.#refusedFor = snapshot.digest;
-        return;
-      }
+    if (free === null) storage.freeBytes().then((bytes) => this.offered(offer, stateNow, bytes), failed);
+    else if (free >= snapshot.byteCount + SPACE_KEPT_BYTES) {
       this.#receiving = begun(snapshot, 0);
       this.#acknowledge(offer.from, offer, snapshot.digest, 0, true);
-    }, failed);
+    } else if (this.#refusedFor !== snapshot.digest) {
+      this.#refusedFor = snapshot.digest;
+      log.warn("no room for a snapshot", { index: snapshot.meta.index, bytes: snapshot.byteCount, free });
+    }
   }
 
-  received(chunk: SnapshotChunk, state: { readonly held: boolean; readonly installing: boolean }): void {
+  received(chunk: SnapshotChunk, state: LogState): void {
     const receiving = this.#receiving;
     if (receiving === null || receiving.snapshot.digest !== chunk.digest || state.installing) return; // (Y1)
     if (state.held) {

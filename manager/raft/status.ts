@@ -10,7 +10,7 @@ import type { RaftMember, RaftNodeConfig, RaftStatus } from "./raft-node.js";
 export function statusOf(
   s: Readonly<State>,
   tickMs: number,
-  own: Pick<RaftStatus, "snapshotMs" | "restoreMs"> & { readonly removalReportedBy: NodeId | null },
+  own: Pick<RaftStatus, "snapshotMs" | "restoreMs" | "droppedMessages"> & { readonly removalReportedBy: NodeId | null },
   directory: Pick<MemberDirectory, "located">,
 ): RaftStatus {
   const peers = s.role.kind === "leader" ? [...s.role.peers.values()] : [];
@@ -36,6 +36,7 @@ export function statusOf(
     })),
     snapshotMs: own.snapshotMs,
     restoreMs: own.restoreMs,
+    droppedMessages: own.droppedMessages,
     notVoting: reasonNotToVote(s, own.removalReportedBy),
   };
 }
@@ -81,6 +82,7 @@ export function notStarted(config: RaftNodeConfig): RaftStatus {
     peers: [],
     snapshotMs: 0,
     restoreMs: 0,
+    droppedMessages: 0,
     notVoting: "not started",
   };
 }

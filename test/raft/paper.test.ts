@@ -294,7 +294,8 @@ describe("replication", () => {
   test("a leader never overwrites its own log (§5.3)", () => {
     const one = new One({ terms: [1, 1] });
     one.lead();
-    expect(() => one.step(append(2, [0, 0], [entry(1, 2)]))).toThrow("one leader per term");
+    expect(one.core.step(append(2, [0, 0], [entry(1, 2)]))).toBe("its term has another leader");
+    expect([one.core.state.role.kind, one.core.state.log.termAt(1)]).toEqual(["leader", 1]);
   });
 
   test("proposals above the limit of uncommitted bytes are refused, and accepted again once some are committed (back-pressure)", () => {

@@ -90,7 +90,7 @@ class Wire {
       this.toReceiver.filter(({ kind }) => kind === "snapshot-chunk").length,
     );
     const message = this.toReceiver.shift();
-    if (message?.kind === "snapshot-offer") this.receiver.offered(message, this.state);
+    if (message?.kind === "snapshot-offer") this.receiver.offered(message, () => this.state);
     else if (message?.kind === "snapshot-chunk") this.receiver.received(message, this.state);
     await quiet();
     const ack = this.toSender.shift();
@@ -127,6 +127,17 @@ describe("from sender to receiver", () => {
     await arrived(wire);
     expect(wire.sent).toBe(TEXTS.length);
     expect(wire.underWayMax).toBe(CHUNKS_UNDER_WAY_MAX);
+  });
+
+  test("a second offer leaves a snapshot alone whose installation begins while the disk is asked for room", async () => {
+    const wire = new Wire(new MemoryStorage());
+    await wire.start(SNAPSHOT, TEXTS);
+    await wire.run();
+    const snapshot = { ...SNAPSHOT, digest: "0".repeat(64) };
+    wire.receiver.offered({ kind: "snapshot-offer", from: nodeId(3), term: TERM, snapshot }, () => wire.state);
+    wire.state.installing = true;
+    await quiet();
+    await arrived(wire);
   });
 
   test("a lost chunk is requested again, and only later chunks are sent twice", async () => {

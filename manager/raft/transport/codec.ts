@@ -7,7 +7,7 @@
  */
 import { crc32 } from "node:zlib";
 import { assertNever } from "../../../lib/core/assert.js";
-import { logIndex, term, type NodeId } from "../../../lib/core/brands.js";
+import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { given } from "../../../lib/core/present.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -157,6 +157,15 @@ const readId = (m: { nonce?: number | null; sequence?: number | null }): ReadId 
 
 const unreadable = (why: string): AnantaError =>
   new AnantaError("INVALID_ARGUMENT", `A frame of a replica cannot be read: ${why}.`);
+
+/** (C3) */
+function safeInteger(value: number): number {
+  if (!Number.isSafeInteger(value) || value < 0) throw unreadable("a number is out of range");
+  return value;
+}
+
+const term = (value: number): Term => safeInteger(value) as Term;
+const logIndex = (value: number): LogIndex => safeInteger(value) as LogIndex;
 
 /** Throws INVALID_ARGUMENT for a frame that is not a valid message. */
 export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {

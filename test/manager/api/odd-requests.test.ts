@@ -2,8 +2,9 @@
  * Every method of a Manager, Raft's among them, gets messages that are made from its definition with odd values, and
  * the same with damaged bytes. No replica may end or log a defect.
  *
- * Raft trusts its peers: a replica stops on purpose when a message contradicts what it knows, as a second leader of its
- * term does. Raft messages after the hello therefore have an outdated term here, and are cut off but not altered.
+ * Raft believes a peer that claims a new term, and a replica stops on purpose if that leader's log contradicts its own.
+ * Raft messages after the hello therefore have no term that could be the next here, and are cut off but not altered.
+ * `test/raft/impossible.test.ts` has new terms, too.
  */
 import protobuf from "protobufjs";
 import { expect, test } from "vitest";
@@ -73,7 +74,7 @@ const FITTING: Readonly<Record<string, () => unknown>> = {
 };
 
 function valueOf({ name, fullName, type, resolvedType }: protobuf.Field, depth: number): unknown {
-  if (name === "term" && fullName.startsWith(".ananta.raft.")) return 0;
+  if (name === "term" && fullName.startsWith(".ananta.raft.")) return oneOf([0, 1, 1, 1, 2 ** 52, 2 ** 63]);
   const fitting = random.below(8) > 0 ? FITTING[name]?.() : undefined;
   if (resolvedType instanceof protobuf.Type)
     return typeof fitting === "object" ? fitting : messageOf(resolvedType, depth + 1);
@@ -156,6 +157,7 @@ test.each(served.map((method) => [method.path, method] as const))("%s", async (p
   await world.advance(1_500);
   channel.close();
   expect(method.kind !== "bidi" || welcomed.size > 0, "some streams pass the hello").toBe(true);
+  expect(managers.manager(1).raftStatus().droppedMessages > 0, "impossible messages are counted").toBe(isRaft);
   expect([...managers.failures, ...defects]).toEqual([]);
   expect(world.log.lines.filter(({ level }) => level === "error")).toEqual([]);
   expect((await managers.call(1, methods.OPERATOR_LIST, { kind: "Vip" })).index).toBeGreaterThan(0);
