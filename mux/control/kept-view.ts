@@ -87,6 +87,12 @@ export class KeptView {
     }
   }
 
+  /** Returns the position of the copy without reading its items, or null. Never rejects. */
+  async position(): Promise<Position | null> {
+    const head = await this.#head().catch(() => null);
+    return typeof head === "string" ? null : (head?.position ?? null);
+  }
+
   /** Returns null if there is no copy that can be used. Never rejects. */
   async read(): Promise<StoredView | null> {
     const found = await this.#read().catch((caught: unknown) => AnantaError.from(caught).message);
@@ -122,14 +128,20 @@ export class KeptView {
     await this.#store.close();
   }
 
-  /** Returns the view, the reason why it is not used, or null for an empty folder. */
-  async #read(): Promise<StoredView | string | null> {
+  /** Returns the head, the reason why the copy is not used, or null for an empty folder. */
+  async #head(): Promise<Head | string | null> {
     const bytes = await this.#store.get(HEAD_KEY);
     if (bytes === undefined) return null;
     const head = decodeChecked(bytes) as Head | null;
     if (head?.format !== FORMAT_VERSION) return "it is damaged, or of an unknown format";
     if (head.clusterId !== this.#clusterId) return "it is of another cluster";
-    if (this.#env.clock.wallMs() - head.wallMs > AGE_MAX_MS) return "it is older than a day";
+    return this.#env.clock.wallMs() - head.wallMs > AGE_MAX_MS ? "it is older than a day" : head;
+  }
+
+  /** Like `#head`, for the whole view. */
+  async #read(): Promise<StoredView | string | null> {
+    const head = await this.#head();
+    if (head === null || typeof head === "string") return head;
     const items: MuxItem[] = [];
     for await (const value of this.#store.values(ITEMS)) {
       const item = decodeChecked(value) as MuxItem | null;

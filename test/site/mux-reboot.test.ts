@@ -56,6 +56,42 @@ describe("a MUX that cannot join after a reboot", () => {
     site.remove(flows);
   });
 
+  it.each([
+    ["before", 0],
+    ["after", 5_000],
+  ])("keeps its copy against a replica that is behind, and starts %s the MUX", async (name, laterMs) => {
+    await start(`replica behind, ${name}`, 1);
+    killManagers(3);
+    await site.advance(2_000);
+    await site.apply(pool("10.0.1.2"));
+    await site.advance(1_500);
+    const digest = site.muxes[0]!.dataplane.tables.digest();
+    killManagers(1, 2);
+    site.killMux(1);
+    if (laterMs === 0) await site.managers.restart(3);
+    await site.restartMux(1);
+    await site.advance(laterMs);
+    if (laterMs > 0) await site.managers.restart(3);
+    await site.advance(10_000);
+    expect(site.muxes[0]!.status().activeReplica).not.toBeNull();
+    expect([announced(), site.muxes[0]!.dataplane.tables.digest()]).toEqual([[VIP], digest]);
+    await site.managers.restart(1);
+    await site.world.runUntil(() => site.muxes[0]!.status().incarnation === 2, 10_000, "the join");
+  });
+
+  it("gives up its copy for the older view of a majority that works", async () => {
+    await start("all set back", 1);
+    const restores = [1, 2, 3].map((id) => site.world.disk(`manager-${id}`).save());
+    for (let n = 0; n < 20; n++) await site.apply(pool(`10.0.1.${1 + (n % 2)}`));
+    await site.advance(1_500);
+    killManagers(1, 2, 3);
+    site.killMux(1);
+    for (const restore of restores) restore("image");
+    for (const id of [1, 2, 3]) await site.managers.restart(id);
+    await site.restartMux(1);
+    await site.world.runUntil(() => site.muxes[0]!.status().incarnation === 2, 8_000, "the join");
+  });
+
   it("keeps its copy when it is stopped before it has used it", async () => {
     await start("stopped early", 1);
     killManagers(1, 2, 3);
