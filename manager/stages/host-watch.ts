@@ -169,6 +169,13 @@ export class HostWatch {
     return this.#unreached.textOf(hostId, this.silentSinceMs(hostId) !== null, this.#options.clock.nowMs());
   }
 
+  /** True if a MUX reports that the process of the host that registered last answers its probes. */
+  isReached(host: Host): boolean {
+    const mark = host.bootId.slice(0, 2 * PROCESS_MARK_BYTES);
+    const reports = this.#reportsOn(host, this.#options.clock.nowMs());
+    return reports.some(({ report }) => report.verdict !== "silent" && report.marks[0] === mark);
+  }
+
   /** Processes the probe results of a MUX, from its stream here or from a follower. */
   report(report: HostsReport): void {
     if (!this.#isLeading) return;

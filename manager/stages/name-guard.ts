@@ -1,14 +1,17 @@
 /**
  * Keeps a clone from taking the name of a host or MUX that runs. In the log a new process always replaces the one
  * before, so the leader checks before it proposes: a process at other addresses must wait until the present one is
- * silent. A restart at the same addresses waits for nothing.
+ * silent. A host is silent when neither the Managers nor the MUXes hear it. A restart at the same addresses waits for
+ * nothing.
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { JoinMuxCommand, RegisterHostCommand } from "../state/commands/commands.js";
-import type { Mux } from "../state/hosts-and-muxes.js";
+import type { Host, Mux } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
+import type { HostWatch } from "./host-watch.js";
 import type { MuxPoolManagement } from "./mux-pool-management.js";
 import { refusal, type Submission } from "./submission.js";
 
@@ -16,6 +19,8 @@ import { refusal, type Submission } from "./submission.js";
 const ANSWER_MS = 500;
 /** Time in ms without a renewal after which a MUX may be replaced. It renews every 200 ms. */
 const RENEWAL_MS = 1_500;
+/** Time in ms in which MUXes report that an agent has ended, or report to a new leader. They report every second. */
+const REPORT_MS = 2_000;
 /** Time in ms for which a conflict is reported. Refused processes try again at least every 3 s. */
 const CONFLICT_MS = 10_000;
 /** Maximum number of conflicts that are reported. */
@@ -26,6 +31,7 @@ export interface NameGuardOptions {
   readonly log: Log;
   readonly state: Pick<StateMachine, "hostByName" | "dipAtLocator" | "muxes">;
   readonly muxPool: Pick<MuxPoolManagement, "renewedMsAgo" | "leadingMs">;
+  readonly hostWatch: Pick<HostWatch, "isReached">;
   /** True if the host has had a stream to a replica under this leader. Clients of the SNAT API have none. */
   readonly isKnown: (host: HostId) => boolean;
   /** True if the host has a stream to this replica. Agents keep one to the leader. */
@@ -33,18 +39,20 @@ export interface NameGuardOptions {
   readonly ask: (hosts: readonly HostId[], reportHealth: boolean) => void;
 }
 
+type Presence = "runs" | "gone" | "unknown";
+
 interface Waiting {
   readonly hostId: HostId;
   readonly submission: Submission;
   readonly timer: Timer;
-  readonly decide: (isAlive: boolean) => void;
+  readonly decide: (presence: Presence) => void;
 }
 
 export class NameGuard {
   readonly #options: NameGuardOptions;
   readonly #waiting = new Set<Waiting>();
-  /** Latest process that has claimed the name of a MUX, and since when. */
-  readonly #claims = new WeakMap<Mux, { readonly bootId: string; readonly sinceMs: number }>();
+  /** Latest process that has claimed a name, and since when. */
+  readonly #claims = new WeakMap<Host | Mux, { readonly bootId: string; readonly sinceMs: number }>();
   /** Latest refusals by "host NAME" or "MUX NAME", the oldest first. */
   readonly #conflicts = new Map<string, { readonly text: string; readonly atMs: number }>();
 
@@ -54,25 +62,25 @@ export class NameGuard {
 
   /** Calls `pass`, at once or after `ANSWER_MS`, or refuses the submission. */
   admitHost(submission: Submission, command: RegisterHostCommand, pass: () => void): void {
-    const { clock, state, isKnown, isConnected, ask } = this.#options;
+    const { clock, state, isKnown, ask } = this.#options;
     const host = state.hostByName(command.name);
-    const who = `host ${command.name}`;
     const locators = command.dips.map(({ locator }) => locator);
     const hasLocator = locators.some((one) => host?.dips.some((id) => id === state.dipAtLocator(one)?.dipId) === true);
-    if (host === null || host.bootId === command.bootId || hasLocator || !isKnown(host.hostId)) {
+    const isAgent = host !== null && (isKnown(host.hostId) || answersProbes(host.bootId));
+    if (!isAgent || host.bootId === command.bootId || hasLocator) {
       pass();
       return;
     }
-    // An agent that is busy keeps its streams. Those of one that has ended close at once.
-    const isBusy = (): boolean => isConnected(host.hostId) && state.hostByName(host.name)?.isExpired === false;
+    const who = `host ${command.name}`;
     const waiting: Waiting = {
       hostId: host.hostId,
       submission,
-      timer: clock.setTimer(ANSWER_MS, () => waiting.decide(isBusy())),
-      decide: (isAlive) => {
+      timer: clock.setTimer(ANSWER_MS, () => waiting.decide(this.#presenceOf(command))),
+      decide: (presence) => {
         waiting.timer.cancel();
         this.#waiting.delete(waiting);
-        if (isAlive) this.#refuse(submission, who, locators[0] ?? "no address");
+        if (presence === "runs") this.#refuse(submission, who, locators[0] ?? "no address");
+        else if (presence === "unknown") postpone(submission, who);
         else pass();
       },
     };
@@ -80,26 +88,42 @@ export class NameGuard {
     ask([host.hostId], false);
   }
 
+  /** Judges the present agent of a host, which has not answered in time. */
+  #presenceOf({ name, bootId }: RegisterHostCommand): Presence {
+    const { state, muxPool, hostWatch, isConnected } = this.#options;
+    const host = state.hostByName(name);
+    if (host === null || host.isExpired || host.bootId === bootId) return "gone";
+    // An agent that is busy keeps its streams. Those of one that has ended close at once.
+    if (isConnected(host.hostId)) return "runs";
+    if (hostWatch.isReached(host)) return this.#claimedMs(host, bootId) > REPORT_MS ? "runs" : "unknown";
+    return host.dips.length > 0 && muxPool.leadingMs() < REPORT_MS ? "unknown" : "gone";
+  }
+
+  /** Returns the time in ms since this process first claimed the name. */
+  #claimedMs(holder: Host | Mux, bootId: string): number {
+    const nowMs = this.#options.clock.nowMs();
+    const claim = this.#claims.get(holder);
+    const sinceMs = claim?.bootId === bootId ? claim.sinceMs : nowMs;
+    this.#claims.set(holder, { bootId, sinceMs });
+    return nowMs - sinceMs;
+  }
+
   /** Called when the present process of the host has answered a question. */
   hostAnswered(hostId: HostId): void {
-    for (const waiting of this.#waiting) if (waiting.hostId === hostId) waiting.decide(true);
+    for (const waiting of this.#waiting) if (waiting.hostId === hostId) waiting.decide("runs");
   }
 
   /** Returns false after a refusal. */
   admitMux(submission: Submission, command: JoinMuxCommand): boolean {
-    const { clock, state, muxPool } = this.#options;
+    const { state, muxPool } = this.#options;
     const mux = state.muxes().find(({ name }) => name === command.name);
     if (mux?.state !== "live" || mux.bootId === command.bootId || mux.address === command.address) return true;
     const renewedMsAgo = muxPool.renewedMsAgo(mux);
     if ((renewedMsAgo ?? muxPool.leadingMs()) >= RENEWAL_MS) return true;
     // A MUX that has moved claims its name a moment after its last renewal, and repeats the request.
-    const nowMs = clock.nowMs();
-    const claim = this.#claims.get(mux);
-    const sinceMs = claim?.bootId === command.bootId ? claim.sinceMs : nowMs;
-    this.#claims.set(mux, { bootId: command.bootId, sinceMs });
-    if ((renewedMsAgo ?? Infinity) < nowMs - sinceMs - RENEWAL_MS)
+    if ((renewedMsAgo ?? Infinity) < this.#claimedMs(mux, command.bootId) - RENEWAL_MS)
       this.#refuse(submission, `MUX ${command.name}`, command.address);
-    else submission.reply(refusal(new AnantaError("UNAVAILABLE", `MUX ${command.name} may still run`)));
+    else postpone(submission, `MUX ${command.name}`);
     return false;
   }
 
@@ -127,4 +151,8 @@ export class NameGuard {
     for (const key of this.#conflicts.keys()) if (this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(key);
     submission.reply(refusal(new AnantaError("FAILED_PRECONDITION", text)));
   }
+}
+
+function postpone(submission: Submission, who: string): void {
+  submission.reply(refusal(new AnantaError("UNAVAILABLE", `${who} may still run`)));
 }

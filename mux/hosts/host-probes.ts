@@ -94,7 +94,7 @@ export interface HostReport {
 export interface HostsReport {
   /** True if a good host has answered within the last 500 ms. If not, the fault may be this MUX's or the network's. */
   readonly hearsOthers: boolean;
-  /** Hosts that this MUX judges, except those whose first probes are on their way. */
+  /** Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. */
   readonly hosts: readonly HostReport[];
 }
 
@@ -191,9 +191,10 @@ export class HostProbes {
   report(nowMs: number): HostsReport {
     const hosts: HostReport[] = [];
     const formats = this.#setting === "auto" ? BOTH_FORMATS : this.#plan.ofOthers;
-    for (const { isOurs, isKnown, hostId, verdict, marks } of this.#hosts.values()) {
+    for (const host of this.#hosts.values()) {
+      const { isOurs, isKnown, hostId, verdict, marks } = host;
       if (isOurs && verdict !== "good") hosts.push({ hostId, verdict, marks, formats });
-      else if (isOurs && isKnown) hosts.push({ hostId, verdict, marks });
+      else if (isOurs && isKnown && !host.awaitsSuccessor(nowMs)) hosts.push({ hostId, verdict, marks });
     }
     return { hearsOthers: this.#hearsGoodHost(nowMs), hosts };
   }

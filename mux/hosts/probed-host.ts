@@ -136,6 +136,11 @@ export class ProbedHost {
     else if (age < 64) this.#older = (this.#older | (1 << (age - 32))) >>> 0;
   }
 
+  /** True while the successor of an agent that has ended in order may still come. */
+  awaitsSuccessor(nowMs: number): boolean {
+    return nowMs < this.#farewellUntilMs;
+  }
+
   farewell(mark: string, nowMs: number): void {
     if (this.marks[0] === mark) this.#farewellUntilMs = nowMs + FAREWELL_MS;
   }

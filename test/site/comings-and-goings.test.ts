@@ -1,6 +1,6 @@
 /** Machines that leave a site, and clones that enter it, at the feature level of a new site. */
 import { afterEach, describe, expect, it } from "vitest";
-import { createAgent } from "../../agent/agent.js";
+import { type Agent, createAgent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux } from "../../mux/mux.js";
@@ -56,18 +56,17 @@ describe("a clone gets the name only when the original is gone", () => {
   const common = () => ({ clusterId: CLUSTER_ID, managers: site.managers.apiAddresses });
 
   /** The original keeps its name, also under another leader, and the leader names the conflict. */
-  async function expectRefused(isOriginal: () => boolean, conflict: RegExp): Promise<void> {
+  async function expectRefused(keepsName: () => boolean, conflict: RegExp): Promise<void> {
     await site.advance(5_000);
     const first = site.managers.leader()!;
     site.managers.kill(first);
     await site.advance(8_000);
-    expect(isOriginal()).toBe(true);
+    expect(keepsName()).toBe(true);
     expect(leader().pipeline.names.conflicts()).toEqual([expect.stringMatching(conflict)]);
     await site.managers.restart(first);
   }
 
-  it("of a host", async () => {
-    await start("cloned host");
+  async function cloneHost(): Promise<Agent> {
     const config = agentConfig({
       ...common(),
       name: "host-1",
@@ -77,7 +76,25 @@ describe("a clone gets the name only when the original is gone", () => {
     });
     const clone = createAgent(site.world.env("clone"), config, { failed: () => undefined, layout: AGENT_LAYOUT });
     await site.world.run(clone.start());
-    const isOriginal = (): boolean => leader().state.hostByName("host-1")?.incarnation === 1;
+    return clone;
+  }
+
+  const isOriginal = (): boolean => leader().state.hostByName("host-1")?.incarnation === 1;
+
+  it("of a host that only the MUXes reach, and that then ends in order", async () => {
+    await start("cloned host, cut off");
+    for (const { nodeId } of site.managers.replicas) site.world.cut("host-1", `manager-${nodeId}`);
+    await site.advance(12_000); // its connections break
+    const clone = await cloneHost();
+    await expectRefused(isOriginal, /^host host-1 runs, and a second process at 10.0.9.1 claims/);
+    await site.stopHost(1);
+    await site.world.runUntil(() => !isOriginal(), 6_000, "the clone's turn");
+    await site.world.run(clone.stop());
+  });
+
+  it("of a host", async () => {
+    await start("cloned host");
+    const clone = await cloneHost();
     await expectRefused(isOriginal, /^host host-1 runs, and a second process at 10.0.9.1 claims/);
     await site.advance(6_000); // the original connects to the new leader
     for (const { nodeId } of site.managers.replicas)
@@ -98,8 +115,8 @@ describe("a clone gets the name only when the original is gone", () => {
     const config = muxConfig({ ...common(), name: "mux-1", address: address("10.255.0.9"), io });
     const clone = createMux(site.world.env("clone"), config, { layout: MUX_LAYOUT });
     await site.world.run(clone.start());
-    const isOriginal = (): boolean => site.muxes[0]!.status().membership === "announcing";
-    await expectRefused(isOriginal, /^MUX mux-1 runs, and a second process at 10.255.0.9 claims/);
+    const announces = (): boolean => site.muxes[0]!.status().membership === "announcing";
+    await expectRefused(announces, /^MUX mux-1 runs, and a second process at 10.255.0.9 claims/);
     expect(clone.status().announced).toEqual([]);
     site.killMux(1);
     await site.world.runUntil(() => clone.status().membership === "announcing", 5_000, "the clone's turn");
