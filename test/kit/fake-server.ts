@@ -25,6 +25,9 @@ import {
 import type { ScheduledEvent } from "./virtual-clock.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 
+/** Reason of every aborted call. A new one for each would record a stack. */
+const ABORTED = AbortSignal.abort().reason as unknown;
+
 export class FakeServer implements Server {
   readonly address: string;
   readonly process: VirtualProcess;
@@ -306,6 +309,6 @@ class ServerStream extends StreamEnd<unknown, unknown> {
     this.#timer?.cancel();
     this.#released();
     this.#connection.forget(this.streamId);
-    this.#abort.abort();
+    this.#abort.abort(ABORTED);
   }
 }
