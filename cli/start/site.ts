@@ -194,6 +194,7 @@ export function childPlans(plan: SitePlan, site: SiteSettings): readonly ChildPl
         name: mux.name,
         clusterId,
         managers,
+        dataFolder: folder(mux.name),
         address: mux.address,
         addressIpv6: mux.addressIpv6,
         io: { kind: "fabric", listen: mux.wire, router: plan.router },

@@ -162,7 +162,17 @@ function keepOf(seed: number, shortest: WorldPlan): string {
   return shortest.faults.map((fault) => all.indexOf(JSON.stringify(fault))).join(",");
 }
 
-function describePlan({ seed, budget, featureLevel, managers, muxes, hosts, raft, clients, faults }: WorldPlan): string {
+function describePlan({
+  seed,
+  budget,
+  featureLevel,
+  managers,
+  muxes,
+  hosts,
+  raft,
+  clients,
+  faults,
+}: WorldPlan): string {
   const script = faults.map(
     ({ atMs, kind, forMs, strength }) =>
       `  ${String(atMs).padStart(6)} ms  ${kind} (up to ${forMs} ms, strength ${strength.toFixed(2)})`,

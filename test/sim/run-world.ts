@@ -214,7 +214,8 @@ function replicasAgree(site: SimSite): boolean {
   if (leader === null || leader === undefined) return false;
   const { members } = leader.raftStatus();
   const running = site.runningManagers.filter(
-    ({ id, damaged }) => (damaged === null || damaged === SET_BACK) && members.some((member) => Number(member.id) === id),
+    ({ id, damaged }) =>
+      (damaged === null || damaged === SET_BACK) && members.some((member) => Number(member.id) === id),
   );
   const { appliedIndex } = leader.state;
   if (!running.every(({ unit }) => unit.state.appliedIndex === appliedIndex)) return false;
