@@ -1,5 +1,5 @@
 /** Warnings about certificates of Managers, MUXes and hosts that expire soon. */
-import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
+import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
 
 const DAY_MS = 86_400_000;
 /** Time in days before the end of a certificate from which on `ananta status` warns. */
@@ -13,8 +13,8 @@ export const WARNING_PART = 1 / 4;
 const NAMED_MAX = 10;
 
 interface CertificateTimes {
-  readonly certificateExpiresAtMs?: number | null;
-  readonly certificateLifetimeMs?: number | null;
+  readonly certificateExpiresAtMs: number;
+  readonly certificateLifetimeMs: number;
 }
 
 /** `nowMs` is the wall-clock time in ms since 1970. */
@@ -32,16 +32,14 @@ export function expiringCertificates(
 ): readonly string[] {
   // Only replicas with a stream of a host know its certificate.
   const reported = new Map(
-    replicas
-      .flatMap(({ answer }) => answer?.hosts ?? [])
-      .map((host) => [`${host.name ?? ""} ${host.certificateExpiresAtMs ?? 0}`, host]),
+    reportedHosts(replicas).map((host) => [`${host.name} ${host.certificateExpiresAtMs}`, host]),
   );
   const all: readonly (readonly [who: string, certificate: CertificateTimes | null | undefined])[] = [
     ...replicas.map(({ nodeId, answer }) => [`replica ${nodeId ?? "?"}`, answer] as const),
-    ...muxes.map(({ mux }) => [`MUX ${mux.name ?? ""}`, mux.counters] as const),
+    ...muxes.map(({ mux }) => [`MUX ${mux.name}`, mux.counters] as const),
     ...hosts.map(({ host }) => {
-      const name = host.name ?? "";
-      return [`host ${name}`, reported.get(`${name} ${host.certificateExpiresAtMs ?? 0}`)] as const;
+      const name = host.name;
+      return [`host ${name}`, reported.get(`${name} ${host.certificateExpiresAtMs}`)] as const;
     }),
   ];
   const soon = all.flatMap(([who, certificate]) => {

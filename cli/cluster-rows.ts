@@ -17,13 +17,17 @@ export interface ReplicaRow {
 
 export interface MuxRow {
   /** Index and counters from the replica with the newest data. */
-  readonly mux: ananta.v1.MuxStatus.$Properties;
+  readonly mux: ananta.v1.MuxStatus;
   /** Node ids of the replicas that hold a stream of it. */
   readonly connectedTo: readonly number[];
 }
 
 export interface HostRow {
-  readonly host: ananta.v1.HostStatus.$Properties;
+  readonly host: ananta.v1.HostStatus;
   /** Node ids of the replicas that hold a stream of it. */
   readonly connectedTo: readonly number[];
 }
+
+/** All reports about hosts. Every replica that answers reports each host. */
+export const reportedHosts = (replicas: readonly ReplicaRow[]): readonly ananta.v1.HostStatus[] =>
+  replicas.flatMap(({ answer }) => answer?.hosts ?? []);

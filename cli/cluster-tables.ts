@@ -8,6 +8,7 @@ import { formatDuration } from "./terminal/durations.js";
 import type { Document } from "./terminal/output.js";
 import { stateCell } from "./terminal/style.js";
 import type { Cell } from "./terminal/table.js";
+import { ananta } from "../proto/gen/wire.js";
 
 /** Kind of row: its name, columns and document. */
 export interface Listing {
@@ -106,58 +107,58 @@ function replicaListing({ nodeId, address, state, answer, note }: ReplicaRow): L
 const formatAge = (ageMs: number): string => (ageMs >= 2 ** 31 - 1 ? "never" : `${formatDuration(ageMs)} ago`);
 
 /** State of a MUX. ",drained" is appended as kubectl does in "Ready,SchedulingDisabled". */
-const muxState = ({ state, drain }: MuxRow["mux"]): Cell => (drain ? `${state ?? ""},drained` : stateCell(state ?? ""));
+const muxState = ({ state, drain }: MuxRow["mux"]): Cell => (drain ? `${state},drained` : stateCell(state));
 
 function muxListing({ mux, connectedTo }: MuxRow): Listing {
-  const counters = mux.counters ?? {};
+  const counters = mux.counters ?? new ananta.v1.MuxCounters();
   // Without a stream to a replica that answered, the counters of a MUX are unknown, not zero.
   const known = (count: number): Cell => (mux.counters ? count : "-");
-  const drops = Object.values(counters.drops ?? {}).reduce((sum, count) => sum + count, 0);
+  const drops = Object.values(counters.drops).reduce((sum, count) => sum + count, 0);
   const renewed = mux.renewedMsAgo ?? null;
-  const notReady = counters.notReady ?? [];
+  const notReady = counters.notReady;
   return {
-    name: mux.name ?? "",
+    name: mux.name,
     cells: [
-      mux.name ?? "",
+      mux.name,
       muxState(mux),
-      mux.address ?? "",
+      mux.address,
       mux.index ? mux.index : "-",
       renewed === null ? "-" : formatAge(renewed),
-      known(counters.flows ?? 0),
-      known(counters.packets ?? 0),
+      known(counters.flows),
+      known(counters.packets),
       known(drops),
       notReady.length === 0 ? "" : `not ready: ${notReady.join("; ")}`,
     ],
     wideCells: [
-      mux.muxId ?? 0,
-      mux.incarnation ?? 0,
+      mux.muxId,
+      mux.incarnation,
       mux.addressIpv6 ? mux.addressIpv6 : "-",
-      known(counters.bytes ?? 0),
-      known(counters.vipsAnnounced ?? 0),
+      known(counters.bytes),
+      known(counters.vipsAnnounced),
       replicasText(connectedTo),
     ],
     document: {
       apiVersion: API_VERSION,
       kind: "Mux",
-      metadata: { name: mux.name ?? "" },
+      metadata: { name: mux.name },
       status: {
-        muxId: mux.muxId ?? 0,
-        incarnation: mux.incarnation ?? 0,
-        state: mux.state ?? "",
-        address: mux.address ?? "",
-        ...(mux.drain ? { drain: { reason: mux.drain.reason ?? "", ageMs: mux.drain.ageMs ?? 0 } } : {}),
+        muxId: mux.muxId,
+        incarnation: mux.incarnation,
+        state: mux.state,
+        address: mux.address,
+        ...(mux.drain ? { drain: { reason: mux.drain.reason, ageMs: mux.drain.ageMs } } : {}),
         ...(mux.addressIpv6 ? { addressIpv6: mux.addressIpv6 } : {}),
-        index: mux.index ?? 0,
+        index: mux.index,
         renewedMsAgo: renewed,
         connectedToReplicas: connectedTo,
         // Null: no replica that answered has a stream of this MUX.
         counters: mux.counters
           ? {
-              packets: counters.packets ?? 0,
-              bytes: counters.bytes ?? 0,
-              flows: counters.flows ?? 0,
-              vipsAnnounced: counters.vipsAnnounced ?? 0,
-              drops: counters.drops ?? {},
+              packets: counters.packets,
+              bytes: counters.bytes,
+              flows: counters.flows,
+              vipsAnnounced: counters.vipsAnnounced,
+              drops: counters.drops,
               notReady,
             }
           : null,
@@ -173,35 +174,35 @@ function hostNote(host: HostRow["host"], connectedTo: readonly number[]): Cell {
   const { drain } = host;
   const fault = hostFault(host);
   if (fault !== "") return { text: fault, style: "bad" };
-  if (drain) return `drained: ${drain.reason ?? ""}`;
+  if (drain) return `drained: ${drain.reason}`;
   return connectedTo.length === 0 ? "no agent is connected" : "";
 }
 
 function hostListing({ host, connectedTo }: HostRow, isShort: boolean): Listing {
-  const dips = host.dips ?? [];
+  const dips = host.dips;
   return {
-    name: host.name ?? "",
+    name: host.name,
     cells: [
-      host.name ?? "",
+      host.name,
       listText(dips, !isShort),
-      (host.fenced ?? "") !== "" ? stateCell("fenced") : replicasText(connectedTo),
+      host.fenced !== "" ? stateCell("fenced") : replicasText(connectedTo),
       hostNote(host, connectedTo),
     ],
-    wideCells: [host.hostId ?? 0, host.incarnation ?? 0],
+    wideCells: [host.hostId, host.incarnation],
     document: {
       apiVersion: API_VERSION,
       kind: "Host",
-      metadata: { name: host.name ?? "" },
+      metadata: { name: host.name },
       status: {
-        hostId: host.hostId ?? 0,
-        incarnation: host.incarnation ?? 0,
+        hostId: host.hostId,
+        incarnation: host.incarnation,
         dips,
         connectedToReplicas: connectedTo,
-        fenced: host.fenced ?? "",
+        fenced: host.fenced,
         ...(host.silent ? { silent: host.silent } : {}),
         ...(host.unreached ? { unreached: host.unreached } : {}),
         ...(host.problem ? { problem: host.problem } : {}),
-        ...(host.drain ? { drain: { reason: host.drain.reason ?? "", ageMs: host.drain.ageMs ?? 0 } } : {}),
+        ...(host.drain ? { drain: { reason: host.drain.reason, ageMs: host.drain.ageMs } } : {}),
       },
     },
   };

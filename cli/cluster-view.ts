@@ -8,8 +8,9 @@ import type { ananta } from "../proto/gen/wire.js";
 import type { ReplicaStatus, Survey } from "../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
 import { hostProblems } from "./host-problems.js";
-import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
+import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
 import { formatDuration } from "./terminal/durations.js";
+import { withFields } from "../lib/runtime/message.js";
 
 /** Age in ms at which a renewal counts as late. A MUX renews every 200 ms; this is half of the usual lease. */
 const RENEWAL_LATE_MS = 1_000;
@@ -112,33 +113,30 @@ function membershipRoles(surveys: readonly Survey[]): ReadonlyMap<number, string
     (best, one) => (best === null || one.appliedIndex > best.appliedIndex ? one : best),
     null,
   );
-  return new Map((freshest?.replicas ?? []).map(({ nodeId, membership }) => [nodeId ?? 0, membership ?? "voter"]));
+  return new Map((freshest?.replicas ?? []).map(({ nodeId, membership }) => [nodeId, membership]));
 }
 
 /**
  * Combines the replicas' reports about MUXes. A MUX sends its counters and index to the replica that it follows; the
  * others know less.
  */
-function muxRows(
-  muxes: readonly ananta.v1.MuxStatus.$Properties[],
-  replicas: readonly ReplicaRow[],
-): readonly MuxRow[] {
+function muxRows(muxes: readonly ananta.v1.MuxStatus[], replicas: readonly ReplicaRow[]): readonly MuxRow[] {
   return sortedByName(muxes).map((mux) => {
     const same = replicas
       .flatMap(({ answer }) => answer?.muxes ?? [])
       .filter((seen) => seen.name === mux.name && seen.incarnation === mux.incarnation);
-    const index = Math.max(mux.index ?? 0, ...same.map((seen) => seen.index ?? 0));
+    const index = Math.max(mux.index, ...same.map((seen) => seen.index));
     const counters = [mux, ...same]
       .map((seen) => seen.counters)
       .reduce((best, one) => (isNewer(one, best) ? one : best), null);
     const connectedTo = nodesThat(replicas, ({ muxes: seen }) =>
-      seen.some((one) => one.name === mux.name && one.connectedHere === true),
+      seen.some((one) => one.name === mux.name && one.connectedHere),
     );
-    return { mux: { ...mux, index, ...(counters ? { counters } : {}) }, connectedTo };
+    return { mux: withFields(mux, { index, ...(counters ? { counters } : {}) }), connectedTo };
   });
 }
 
-type Counters = ananta.v1.MuxCounters.$Properties | null | undefined;
+type Counters = ananta.v1.MuxCounters | null | undefined;
 
 /** A replica that a MUX has left keeps its last counters. Builds without `readAtMs` are compared by their packets. */
 const isNewer = (one: Counters, other: Counters): boolean =>
@@ -148,54 +146,44 @@ const nodesThat = (replicas: readonly ReplicaRow[], holds: (answer: ReplicaStatu
   replicas.flatMap(({ nodeId, answer }) => (answer !== null && nodeId !== null && holds(answer) ? [nodeId] : []));
 
 /** Sorts numbers by value: "host-2" before "host-10". */
-const sortedByName = <One extends { readonly name?: string | null }>(all: readonly One[]): readonly One[] =>
-  [...all].sort((a, b) => (a.name ?? "").localeCompare(b.name ?? "", "en", { numeric: true }));
+const sortedByName = <One extends { readonly name: string }>(all: readonly One[]): readonly One[] =>
+  [...all].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 
 /** Only replicas with a stream of the host know it. */
-function withoutPortsOf({ name }: ananta.v1.HostStatus.$Properties, replicas: readonly ReplicaRow[]): string[] {
-  const known = replicas.flatMap(({ answer }) => answer?.hosts ?? []).filter((seen) => seen.name === name);
-  return [...(known.find(({ withoutPorts }) => (withoutPorts?.length ?? 0) > 0)?.withoutPorts ?? [])];
+function withoutPortsOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): string[] {
+  const known = reportedHosts(replicas).filter((seen) => seen.name === name);
+  return [...(known.find(({ withoutPorts }) => withoutPorts.length > 0)?.withoutPorts ?? [])];
 }
 
 /** Expiry of the certificate by host, of those that a replica knows. Only replicas with a stream of the host do. */
 function certificateExpiries(replicas: readonly ReplicaRow[]): ReadonlyMap<string, number> {
   const known = new Map<string, number>();
-  for (const { answer } of replicas)
-    for (const { name, certificateExpiresAtMs } of answer?.hosts ?? [])
-      if (name && certificateExpiresAtMs) known.set(name, Math.max(known.get(name) ?? 0, certificateExpiresAtMs));
+  for (const { name, certificateExpiresAtMs } of reportedHosts(replicas))
+    if (name && certificateExpiresAtMs) known.set(name, Math.max(known.get(name) ?? 0, certificateExpiresAtMs));
   return known;
 }
 
 /** Newest counters by host. Only replicas with a stream of the host have them, and only if they were requested. */
-function hostCounters(replicas: readonly ReplicaRow[]): ReadonlyMap<string, ananta.v1.HostCounters.$Properties> {
-  const newest = new Map<string, ananta.v1.HostCounters.$Properties>();
-  for (const { answer } of replicas)
-    for (const { name, counters } of answer?.hosts ?? [])
-      if (name && counters && (counters.readAtMs ?? 0) > (newest.get(name)?.readAtMs ?? 0)) newest.set(name, counters);
+function hostCounters(replicas: readonly ReplicaRow[]): ReadonlyMap<string, ananta.v1.HostCounters> {
+  const newest = new Map<string, ananta.v1.HostCounters>();
+  for (const { name, counters } of reportedHosts(replicas))
+    if (name && counters && counters.readAtMs > (newest.get(name)?.readAtMs ?? 0)) newest.set(name, counters);
   return newest;
 }
 
-function hostRows(
-  hosts: readonly ananta.v1.HostStatus.$Properties[],
-  replicas: readonly ReplicaRow[],
-): readonly HostRow[] {
+function hostRows(hosts: readonly ananta.v1.HostStatus[], replicas: readonly ReplicaRow[]): readonly HostRow[] {
   const expiries = certificateExpiries(replicas);
   const counters = hostCounters(replicas);
-  const problems = new Map(
-    replicas
-      .flatMap(({ answer }) => answer?.hosts ?? [])
-      .flatMap(({ name, problem }) => (problem ? [[name, problem]] : [])),
-  );
+  const problems = new Map(reportedHosts(replicas).flatMap(({ name, problem }) => (problem ? [[name, problem]] : [])));
   return sortedByName(hosts).map((host) => ({
-    host: {
-      ...host,
-      problem: problems.get(host.name ?? "") ?? "",
+    host: withFields(host, {
+      problem: problems.get(host.name) ?? "",
       withoutPorts: withoutPortsOf(host, replicas),
-      certificateExpiresAtMs: expiries.get(host.name ?? "") ?? 0,
-      counters: counters.get(host.name ?? "") ?? null,
-    },
+      certificateExpiresAtMs: expiries.get(host.name) ?? 0,
+      counters: counters.get(host.name) ?? null,
+    }),
     connectedTo: nodesThat(replicas, ({ hosts: seen }) =>
-      seen.some((one) => one.name === host.name && one.connectedHere === true),
+      seen.some((one) => one.name === host.name && one.connectedHere),
     ),
   }));
 }
@@ -226,8 +214,7 @@ function judge(
   severe.push(...hostProblems(hosts));
   mild.push(...(leader?.answer?.idleVips ?? []));
   for (const { mux } of muxes)
-    if (mux.state === "live")
-      mild.push(...(mux.counters?.warnings ?? []).map((text) => `MUX ${mux.name ?? ""}: ${text}`));
+    if (mux.state === "live") mild.push(...(mux.counters?.warnings ?? []).map((text) => `MUX ${mux.name}: ${text}`));
   const allAnswer = replicas.every(({ answer }) => answer !== null);
   mild.push(...muxes.flatMap((row) => muxProblem(row, allAnswer)));
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";
@@ -243,7 +230,7 @@ function judge(
 
 /** Machines that cannot open connections to the outside, at most `DIPS_NAMED_MAX`. */
 function dipsWithoutPorts(hosts: readonly HostRow[]): readonly string[] {
-  const all = hosts.flatMap(({ host }) => (host.withoutPorts ?? []).map((text) => `host ${host.name ?? ""}: ${text}`));
+  const all = hosts.flatMap(({ host }) => host.withoutPorts.map((text) => `host ${host.name}: ${text}`));
   const more = all.length - DIPS_NAMED_MAX;
   return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more machines get no SNAT port`] : all;
 }
@@ -252,7 +239,7 @@ function dipsWithoutPorts(hosts: readonly HostRow[]): readonly string[] {
  * Problems of a MUX. A dead MUX stays live in the log until its lease has expired, so earlier signs are reported too.
  */
 export function muxProblem({ mux, connectedTo }: MuxRow, allAnswer: boolean): readonly string[] {
-  const name = mux.name ?? "";
+  const name = mux.name;
   // Draining tells that a MUX may be off, for maintenance or for good.
   if (mux.state === "lost") return mux.drain ? [] : [`MUX ${name} is lost; if it will not come back, drain it`];
   if (mux.state !== "live") return [];

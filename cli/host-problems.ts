@@ -5,7 +5,7 @@ const HOSTS_NAMED_MAX = 5;
 
 /** Returns the most exact of the host's faults, without its name; "": it has none. */
 export const hostFault = ({ problem, unreached, silent }: HostRow["host"]): string =>
-  (problem ? `host cannot forward: ${problem}` : "") || (unreached ?? "") || (silent ?? "");
+  (problem ? `host cannot forward: ${problem}` : "") || unreached || silent;
 
 /** One sentence for each fault. Hosts with the same fault share it. */
 export function hostProblems(hosts: readonly HostRow[]): readonly string[] {
@@ -15,7 +15,7 @@ export function hostProblems(hosts: readonly HostRow[]): readonly string[] {
     if (fault === "") continue;
     const text = host.silent ? `${fault}; its DIPs get no new connections` : fault;
     if (!names.has(text)) names.set(text, []);
-    names.get(text)?.push(host.name ?? "");
+    names.get(text)?.push(host.name);
   }
   return [...names].map(([text, all]) => {
     const more = all.length > HOSTS_NAMED_MAX ? ` and ${all.length - HOSTS_NAMED_MAX} more hosts` : "";

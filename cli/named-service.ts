@@ -1,26 +1,26 @@
 /** Finds the service that a user names: a VIP by name or address, or a GlobalEndpoint by name or DNS name. */
 import { operator } from "../lib/client/methods.js";
 import type { Client } from "../lib/client/client.js";
-import type { ApiObject } from "../lib/client/object-client.js";
+import type { DecodedObject } from "../lib/client/object-client.js";
 import { parseIpAddress } from "../lib/core/address.js";
 import { AnantaError } from "../lib/core/errors.js";
 
-export async function listObjects(client: Client, kind: "Vip" | "GlobalEndpoint"): Promise<readonly ApiObject[]> {
+export async function listObjects(client: Client, kind: "Vip" | "GlobalEndpoint"): Promise<readonly DecodedObject[]> {
   const { pages } = await client.readPages(operator.list, { kind, tenant: "", stale: false });
   return pages.flatMap(({ objects }) => objects);
 }
 
 export interface NamedService {
   /** The GlobalEndpoint; null: the user has named a VIP. */
-  readonly global: ApiObject | null;
+  readonly global: DecodedObject | null;
   /** VIPs of the site that belong to the service. */
-  readonly vips: readonly ApiObject[];
+  readonly vips: readonly DecodedObject[];
 }
 
 /** Throws NOT_FOUND if the site has neither. A VIP comes before a GlobalEndpoint with the same name. */
 export async function namedService(client: Client, name: string, tenant: string): Promise<NamedService> {
   const [vips, globals] = await Promise.all([listObjects(client, "Vip"), listObjects(client, "GlobalEndpoint")]);
-  const isNamed = ({ metadata }: ApiObject): boolean => metadata?.name === name && metadata.tenant === tenant;
+  const isNamed = ({ metadata }: DecodedObject): boolean => metadata?.name === name && metadata.tenant === tenant;
   const address = parseIpAddress(name);
   const vip = vips.find((one) => (address === null ? isNamed(one) : one.vip?.address === address));
   if (vip !== undefined) return { global: null, vips: [vip] };
@@ -29,5 +29,5 @@ export async function namedService(client: Client, name: string, tenant: string)
   if (global === undefined)
     throw new AnantaError("NOT_FOUND", `no Vip or GlobalEndpoint of tenant "${tenant}" is named "${name}"`);
   const addresses = new Set((global.globalEndpoint?.endpoints ?? []).map((endpoint) => endpoint.address));
-  return { global, vips: vips.filter((one) => addresses.has(one.vip?.address)) };
+  return { global, vips: vips.filter((one) => one.vip && addresses.has(one.vip.address)) };
 }

@@ -4,6 +4,7 @@ import { AnantaError } from "../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../lib/objects/kinds.js";
 import type { Client } from "../lib/client/client.js";
 import { operator } from "../lib/client/methods.js";
+import { metadataOf } from "./message-parts.js";
 
 interface NamedVip {
   /** Address or name. */
@@ -40,5 +41,5 @@ export async function vipRefOf(
   const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: "", stale });
   const found = pages.flatMap(({ objects }) => objects).find((object) => object.vip?.address === address);
   if (found === undefined) throw new AnantaError("NOT_FOUND", `no Vip has the address ${address}`);
-  return { tenant: found.metadata?.tenant ?? "", name: found.metadata?.name ?? "" };
+  return { tenant: metadataOf(found).tenant, name: metadataOf(found).name };
 }

@@ -10,6 +10,8 @@ import { objectHeader, objectRow } from "./objects/object-columns.js";
 import { isStructured, serialize } from "./terminal/output.js";
 import type { ObjectType } from "./objects/resource-types.js";
 import { createTable, type Cell } from "./terminal/table.js";
+import { withFields } from "../lib/runtime/message.js";
+import { metadataOf, statusOf } from "./message-parts.js";
 
 export interface WatchRequest {
   readonly type: ObjectType;
@@ -18,7 +20,7 @@ export interface WatchRequest {
   readonly options: GetOptions;
 }
 
-type Event = ananta.v1.WatchEvent.$Properties;
+type Event = ananta.v1.WatchEvent;
 
 export async function watch(context: Context, command: Command, request: WatchRequest): Promise<ExitCode> {
   const client = context.client(command);
@@ -80,9 +82,9 @@ function createPresenter(context: Context, { type, names, options }: WatchReques
         showFirst();
         return;
       }
-      const name = object.metadata?.name ?? "";
+      const name = metadataOf(object).name;
       if (names.length > 0 && !names.includes(name)) return;
-      const shown = change === "deleted" ? { ...object, status: { ...object.status, phase: "Deleted" } } : object;
+      const shown = change === "deleted" ? asDeleted(object) : object;
       if (isStructured(output)) {
         const text = serialize(documentFromWire(shown), output);
         context.print(output === "yaml" ? `---\n${text}` : text);
@@ -92,3 +94,6 @@ function createPresenter(context: Context, { type, names, options }: WatchReques
     },
   };
 }
+
+const asDeleted = (object: ananta.v1.Object): ananta.v1.Object =>
+  withFields(object, { status: withFields(statusOf(object), { phase: "Deleted" }) });

@@ -4,8 +4,8 @@ import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
 
-type Query = ananta.v1.FlowQuery.$Properties;
-type WireTuple = ananta.v1.FiveTuple.$Properties;
+type Query = ananta.v1.FlowQuery;
+type WireTuple = ananta.v1.FiveTuple;
 
 const LIMIT_MAX = 1_000;
 

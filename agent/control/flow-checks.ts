@@ -7,7 +7,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { InboundAdmission } from "../dataplane/inbound-admission.js";
 import type { PortAnswer, ProbeChange } from "../health/health.js";
 
-type Check = ananta.v1.FlowCheck.$Properties;
+type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;
 
 /** Maximum numbers of one question. Every port costs a connection to a machine. */
@@ -36,7 +36,7 @@ export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promi
   return Promise.all(
     checks.slice(0, CHECKS_MAX).map(async (check): Promise<Answer> => {
       const dipId = (check.dipId ?? 0) as DipId;
-      const tuple = tupleOf(check.flow ?? {});
+      const tuple = check.flow ? tupleOf(check.flow) : null;
       if (tuple === null) return { port: 0, drop: "bad_ip_address" };
       const { port, drop } = host.admissionOf(dipId, tuple);
       const ports = (check.connectPorts ?? []).slice(0, PORTS_MAX);
@@ -87,7 +87,7 @@ async function ipv6OnlyPorts(
   return new Set(answers.filter(({ answer }) => answer === "refused").map(({ port }) => port));
 }
 
-function tupleOf(flow: ananta.v1.FiveTuple.$Properties): FiveTuple | null {
+function tupleOf(flow: ananta.v1.FiveTuple): FiveTuple | null {
   const source = parseIpAddress(flow.source ?? "");
   const destination = parseIpAddress(flow.destination ?? "");
   if (source === null || destination === null) return null;

@@ -38,7 +38,7 @@ import { PortRequests } from "./port-requests.js";
 import { TrafficReports } from "./traffic-reports.js";
 
 type ToManager = ananta.v1.AgentToManager.$Properties;
-type FromManager = ananta.v1.ManagerToAgent.$Properties;
+type FromManager = ananta.v1.ManagerToAgent;
 type Stream = ReplicaStream<ToManager>;
 
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.AgentService, "follow", ananta.v1);
@@ -78,7 +78,7 @@ export interface ManagerClientOptions {
   /** Returns the traffic of each machine since the start. */
   readonly traffic: () => ReadonlyMap<DipId, TrafficCounter>;
   /** Answers a question about captures. */
-  readonly capture: (question: ananta.v1.CaptureQuestion.$Properties) => ananta.v1.CaptureAnswer.$Properties;
+  readonly capture: (question: ananta.v1.CaptureQuestion) => ananta.v1.CaptureAnswer.$Properties;
   /** Returns the number of open TCP connections. */
   readonly openConnections: () => number;
   readonly checkedHost: CheckedHost;
@@ -245,7 +245,7 @@ export class ManagerClient {
     this.#requests.heard(stream);
   }
 
-  #welcome(welcome: ananta.v1.AgentWelcome.$Properties): void {
+  #welcome(welcome: ananta.v1.AgentWelcome): void {
     this.#hostId = welcome.hostId ?? 0;
     this.#incarnation = welcome.incarnation ?? 0;
     this.#options.dipsKnown(

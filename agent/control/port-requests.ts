@@ -31,7 +31,7 @@ import { OpenRequests, type OpenRequest } from "./open-requests.js";
 import { PortReserve, RESERVE_POLICY, type ReserveAction } from "./port-reserve.js";
 
 type ToManager = ananta.v1.AgentToManager.$Properties;
-type FromManager = ananta.v1.ManagerToAgent.$Properties;
+type FromManager = ananta.v1.ManagerToAgent;
 type Stream = ReplicaStream<ToManager>;
 
 /** Interval in ms of the check for unanswered requests. A copy on the second stream is at most this late. */
@@ -154,7 +154,7 @@ export class PortRequests {
     }
   }
 
-  answered(answer: ananta.v1.SnatAnswer.$Properties, stream: Stream): void {
+  answered(answer: ananta.v1.SnatAnswer, stream: Stream): void {
     const request = this.#requests.find(answer.sequence ?? 0);
     if (request === null) return; // (A2): the same answer has arrived on the other stream
     if (stream !== this.#first) this.#preferAnsweringReplica(request);
@@ -198,7 +198,7 @@ export class PortRequests {
     }
   }
 
-  #succeeded({ dipId, protocol, body }: OpenRequest, answer: ananta.v1.SnatAnswer.$Properties): void {
+  #succeeded({ dipId, protocol, body }: OpenRequest, answer: ananta.v1.SnatAnswer): void {
     if (body.kind === "release") {
       this.#reserve.granted(dipId, protocol, "release");
       return;

@@ -12,14 +12,14 @@ export interface CapturingPlace {
 
 export interface CapturedPacket {
   readonly place: CapturingPlace;
-  readonly packet: ananta.v1.CapturedPacket.$Properties;
+  readonly packet: ananta.v1.CapturedPacket;
 }
 
 class PlaceReader {
   readonly place: CapturingPlace;
   readonly #client: Client;
   readonly #capture: string;
-  #packets: readonly ananta.v1.CapturedPacket.$Properties[] = [];
+  #packets: readonly ananta.v1.CapturedPacket[] = [];
   #at = 0;
   #next = 0;
   /** Number of packets when reading began. Those of a running capture become more meanwhile. */
@@ -31,7 +31,7 @@ class PlaceReader {
     this.place = place;
   }
 
-  get head(): ananta.v1.CapturedPacket.$Properties | null {
+  get head(): ananta.v1.CapturedPacket | null {
     return this.#packets[this.#at] ?? null;
   }
 
@@ -67,7 +67,7 @@ export async function* capturedPackets(
   for (;;) {
     let first: PlaceReader | null = null;
     for (const reader of readers)
-      if (reader.head !== null && (reader.head.timeUs ?? 0) < (first?.head?.timeUs ?? Infinity)) first = reader;
+      if (reader.head !== null && reader.head.timeUs < (first?.head?.timeUs ?? Infinity)) first = reader;
     const packet = first?.head ?? null;
     if (first === null || packet === null) return;
     yield { place: first.place, packet };

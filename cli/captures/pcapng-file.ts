@@ -26,7 +26,7 @@ export async function* pcapngFile(packets: AsyncIterable<CapturedPacket>): Async
   let blocks: Uint8Array[] = [pcapngSection()];
   let bytes = 0;
   for await (const { place, packet } of packets) {
-    const [point, words] = POINTS[packet.point ?? 0] ?? ["unknown", "at an unknown place"];
+    const [point, words] = POINTS[packet.point] ?? ["unknown", "at an unknown place"];
     const name = `${place.name} ${point}`;
     let interfaceIndex = interfaces.get(name);
     if (interfaceIndex === undefined) {
@@ -36,9 +36,9 @@ export async function* pcapngFile(packets: AsyncIterable<CapturedPacket>): Async
     }
     const dropped = packet.dropped ? `; dropped here: ${packet.dropped}` : "";
     const comment = `${place.kind === "mux" ? "MUX" : "host"} ${place.name}: ${words}${dropped}`;
-    const data = packet.data ?? new Uint8Array();
-    const originalBytes = packet.originalBytes ?? data.length;
-    blocks.push(pcapngPacket(data, (packet.timeUs ?? 0) / 1_000, comment, { interfaceIndex, originalBytes }));
+    const data = packet.data;
+    const originalBytes = packet.originalBytes;
+    blocks.push(pcapngPacket(data, packet.timeUs / 1_000, comment, { interfaceIndex, originalBytes }));
     bytes += data.length;
     if (bytes < PART_BYTES) continue;
     yield joined(blocks);

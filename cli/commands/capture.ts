@@ -20,7 +20,7 @@ import { createTable, type Cell } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 import { vipAddressOf } from "../vip-address.js";
 
-type Place = ananta.v1.CapturePlace.$Properties;
+type Place = ananta.v1.CapturePlace;
 
 /** Default length of a capture, and of one that waits for an event. */
 const FOR = "5m";
@@ -120,7 +120,7 @@ async function start(context: Context, command: Command) {
   const taking = places.filter(isTaking);
   const refusal = places[0];
   if (refusal?.code && places.every(({ code, reason }) => code === refusal.code && reason === refusal.reason))
-    throw new AnantaError(refusal.code as ErrorCode, refusal.reason ?? "");
+    throw new AnantaError(refusal.code as ErrorCode, refusal.reason);
   for (const place of places)
     if (!isTaking(place)) context.notify(`${nameOf(place)} does not take part: ${whyNot(place)}`);
   if (taking.length === 0) throw new AnantaError("UNAVAILABLE", "nothing is captured: no MUX or host takes part");
@@ -128,15 +128,15 @@ async function start(context: Context, command: Command) {
   return taking.length === places.length ? EXIT.ok : EXIT.unhealthy;
 }
 
-const isTaking = ({ answered, code }: Place): boolean => answered === true && !code;
-const nameOf = ({ kind, name }: Place): string => `${kind ?? ""}/${name ?? ""}`;
-const whyNot = ({ answered, reason }: Place): string => (answered === true ? (reason ?? "") : "no answer in time");
+const isTaking = ({ answered, code }: Place): boolean => answered && !code;
+const nameOf = ({ kind, name }: CapturingPlace): string => `${kind}/${name}`;
+const whyNot = ({ answered, reason }: Place): string => (answered ? reason : "no answer in time");
 
 async function stop(context: Context, given: string | undefined, command: Command) {
   const client = context.client(command);
   const name = given ?? onlyRunning(capturesAt(await readPlaces(client)));
   const { response } = await client.changeAgain(operator.stopCapture, { name });
-  const packets = response.places.reduce((sum, { captures }) => sum + (captures?.[0]?.packets ?? 0), 0);
+  const packets = response.places.reduce((sum, { captures }) => sum + (captures[0]?.packets ?? 0), 0);
   context.print(`${name} stopped with ${packets} packets; save them with: ananta capture get FILE ${name}\n`);
   return noteSilent(context, response.places, "they capture until the time is over");
 }
@@ -171,7 +171,7 @@ async function readPlaces(client: Client): Promise<readonly Place[]> {
 
 /** Names MUXes and hosts that did not answer, and says what follows from that. Returns the exit code. */
 function noteSilent(context: Context, places: readonly Place[], result = "their packets are missing"): ExitCode {
-  const silent = places.filter(({ answered }) => answered !== true).map(nameOf);
+  const silent = places.filter(({ answered }) => !answered).map(nameOf);
   if (silent.length === 0) return EXIT.ok;
   const some = silent.slice(0, SILENT_NAMED).join(", ");
   const more = silent.length > SILENT_NAMED ? ` and ${silent.length - SILENT_NAMED} more` : "";
@@ -180,19 +180,19 @@ function noteSilent(context: Context, places: readonly Place[], result = "their 
 }
 
 function capturesAt(places: readonly Place[]): readonly Listed[] {
-  const states = places.flatMap((place) => (place.captures ?? []).map((state) => ({ place, state })));
-  const names = [...new Set(states.map(({ state }) => state.name ?? ""))];
+  const states = places.flatMap((place) => place.captures.map((state) => ({ place, state })));
+  const names = [...new Set(states.map(({ state }) => state.name))];
   const captures = names.map((name): Listed => {
     const own = states.filter(({ state }) => state.name === name);
-    const sum = (pick: (state: ananta.v1.CaptureState.$Properties) => number | null | undefined): number =>
-      own.reduce((total, { state }) => total + (pick(state) ?? 0), 0);
+    const sum = (pick: (state: ananta.v1.CaptureState) => number): number =>
+      own.reduce((total, { state }) => total + pick(state), 0);
     const { about, filter } = own[0]!.state; // a name comes from a state
     return {
       name,
-      about: about ?? "",
-      filter: filter ?? "",
-      startedAtMs: Math.min(...own.map(({ state }) => state.startedAtMs ?? 0)),
-      endsAtMs: Math.max(...own.map(({ state }) => state.endsAtMs ?? 0)),
+      about,
+      filter,
+      startedAtMs: Math.min(...own.map(({ state }) => state.startedAtMs)),
+      endsAtMs: Math.max(...own.map(({ state }) => state.endsAtMs)),
       isRunning: own.some(({ state }) => !state.ended),
       ended: [...new Set(own.flatMap(({ state }) => (state.ended ? [state.ended] : [])))],
       packets: sum(({ packets }) => packets),
@@ -255,7 +255,7 @@ async function get(
   let packets = 0;
   const failures: { readonly place: string; readonly error: AnantaError }[] = [];
   async function* counted() {
-    const capturing = capture!.places.map(({ kind, name: place }) => ({ kind: kind ?? "", name: place ?? "" }));
+    const capturing = capture!.places.map(({ kind, name: place }) => ({ kind, name: place }));
     const failed = (place: CapturingPlace, error: AnantaError): void =>
       void failures.push({ place: nameOf(place), error });
     for await (const packet of capturedPackets(client, capture!.name, capturing, failed)) {

@@ -16,7 +16,7 @@ import { stateCell } from "../terminal/style.js";
 import { snapshotCommand } from "./snapshot.js";
 import { createTable, type Cell } from "../terminal/table.js";
 
-type Members = ananta.v1.MembersResponse.$Properties;
+type Members = ananta.v1.MembersResponse;
 
 export function clusterCommand(context: Context): Command {
   const cluster = new Command("cluster").description("the Manager's replicas: membership, leadership, snapshots");
@@ -88,20 +88,18 @@ async function status(context: Context, command: Command) {
   return view.health === "healthy" ? EXIT.ok : EXIT.unhealthy;
 }
 
-const reportedByLeader = (view: ClusterView): ReadonlyMap<number, ananta.v1.ReplicaStatus.$Properties> =>
-  new Map(((view.leader ?? view.best)?.answer?.replicas ?? []).map((replica) => [replica.nodeId ?? 0, replica]));
+const reportedByLeader = (view: ClusterView): ReadonlyMap<number, ananta.v1.ReplicaStatus> =>
+  new Map(((view.leader ?? view.best)?.answer?.replicas ?? []).map((replica) => [replica.nodeId, replica]));
 
 function statusRow(
   view: ClusterView,
   { nodeId, membership, state, answer, address, note }: ReplicaRow,
-  reported: ananta.v1.ReplicaStatus.$Properties | undefined,
+  reported: ananta.v1.ReplicaStatus | undefined,
 ): readonly Cell[] {
   const leads = nodeId !== null && nodeId === view.leader?.nodeId;
   const lastIndex = view.leader?.answer?.commitIndex ?? null;
   const behind =
-    lastIndex === null || reported?.matchIndex === undefined
-      ? "-"
-      : Math.max(0, lastIndex - (reported.matchIndex ?? 0));
+    lastIndex === null || reported?.matchIndex === undefined ? "-" : Math.max(0, lastIndex - reported.matchIndex);
   const heardMs = reported?.heardMsAgo ?? null;
   return [
     nodeId ?? "?",
@@ -186,11 +184,11 @@ async function upgrade(context: Context, command: Command) {
 }
 
 function printMembers(context: Context, { members, leader }: Members): void {
-  const rows = (members ?? []).map(({ nodeId, role, raftAddress, apiAddress }) => [
-    nodeId ?? 0,
-    role ?? "",
-    raftAddress ?? "",
-    apiAddress ?? "",
+  const rows = members.map(({ nodeId, role, raftAddress, apiAddress }) => [
+    nodeId,
+    role,
+    raftAddress,
+    apiAddress,
     nodeId === leader ? "leads" : "-",
   ]);
   context.print(createTable(["NODE", "MEMBERSHIP", "RAFT", "API", "NOTE"], context.paint).render(rows));

@@ -10,12 +10,14 @@ import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { operator, snat } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { labelText, ownCells, protocolText, statusCell } from "../objects/object-columns.js";
 import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/resource-types.js";
 import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";
 import { STALE, reportAge, surveyedView, warnIfNoObjects } from "../reading.js";
 import { refOf } from "../vip-address.js";
+import { ananta } from "../../proto/gen/wire.js";
+import { blockOf, metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../message-parts.js";
 
 interface DescribeOptions {
   readonly tenant: string;
@@ -58,16 +60,16 @@ async function describeObject(context: Context, { type }: Target, name: string, 
   const ref = await refOf(client, kind, { name, tenant, stale });
   const { response, endpoint } = await client.read(operator.get, { ref, stale });
   if (stale) reportAge(context, endpoint, { index: response.index, ageMs: response.ageMs });
-  const object = response.object ?? {};
-  const { metadata, status } = object;
+  const object = response.object ?? new ananta.v1.Object();
+  const metadata = metadataOf(object);
   const head: (readonly [string, Cell])[] = [
-    ["Name", metadata?.name ?? ""],
+    ["Name", metadata.name],
     ["Kind", kind],
-    ["Tenant", metadata?.tenant ?? ""],
-    ["Labels", labelText(metadata?.labels)],
-    ["Generation", metadata?.generation ?? 0],
+    ["Tenant", metadata.tenant],
+    ["Labels", labelText(metadata.labels)],
+    ["Generation", metadata.generation],
     ["Status", statusCell(object)],
-    ["Changed at", `index ${status?.updatedIndex ?? 0}`],
+    ["Changed at", `index ${statusOf(object).updatedIndex}`],
   ];
   const scene = { context, client, tenant: ref.tenant, stale, object };
   return (await (DESCRIBERS[kind] ?? describeColumns)(scene, head)) + conditions(context, object);
@@ -95,56 +97,57 @@ interface Scene {
   readonly client: Client;
   readonly tenant: string;
   readonly stale: boolean;
-  readonly object: ApiObject;
+  readonly object: DecodedObject;
 }
 
 async function describeVip(
   { context, client, tenant, stale, object }: Scene,
   head: readonly (readonly [string, Cell])[],
 ): Promise<string> {
-  const { vip, status } = object;
-  const { outbound } = vip ?? {};
-  const rules = vip?.rules ?? [];
-  const forwarded = vip?.inboundNat ?? [];
+  const vip = vipSpecOf(object);
+  const status = statusOf(object);
+  const { outbound, rules, inboundNat: forwarded } = vip;
   const [blocks, pools] = await Promise.all([
     outbound
       ? client
-          .readPages(snat.list, { vip: vip?.address ?? "", stale })
+          .readPages(snat.list, { vip: vip.address, stale })
           .then(({ pages }) => pages.flatMap((page) => page.blocks))
       : [],
     client
       .readPages(operator.list, { kind: "BackendPool", tenant, stale })
       .then((listed) => listed.pages.flatMap(({ objects }) => objects)),
   ]);
-  const used = new Set([...[...rules, ...forwarded].map(({ pool }) => pool ?? ""), ...(outbound?.pools ?? [])]);
+  const used = new Set([...[...rules, ...forwarded].map(({ pool }) => pool), ...(outbound?.pools ?? [])]);
   const members = pools
     .filter(({ metadata }) => used.has(metadata?.name ?? ""))
     .flatMap(({ metadata, backendPool, status: poolStatus }) =>
       (poolStatus?.members ?? []).map(({ dip, host, health, reason }, at) => [
         metadata?.name ?? "",
-        dip ?? "",
+        dip,
         backendPool?.members?.[at] === undefined ? "left" : (backendPool.members[at].weight ?? 100),
-        host ?? "",
+        host,
         healthText(health, reason),
       ]),
     );
   const owners = new Map<string, { readonly cells: readonly string[]; ranges: number }>();
-  for (const { block, dip, host, state } of blocks) {
-    const cells = [dip ?? "", host ?? "", protocolText(block?.protocol), state ?? ""];
+  for (const ownership of blocks) {
+    const { dip, host, state } = ownership;
+    const block = blockOf(ownership);
+    const cells = [dip, host, protocolText(block.protocol), state];
     const known = owners.get(cells.join(" "));
-    if (known === undefined) owners.set(cells.join(" "), { cells, ranges: block?.count ?? 0 });
-    else known.ranges += block?.count ?? 0;
+    if (known === undefined) owners.set(cells.join(" "), { cells, ranges: block.count });
+    else known.ranges += block.count;
   }
   return [
     renderFields(
       [
         ...head,
-        ["Address", vip?.address ?? ""],
-        ...writtenFields(VIP_FIELDS, vip ?? {}),
+        ["Address", vip.address],
+        ...writtenFields(VIP_FIELDS, vip),
         [
           "Outbound",
           outbound
-            ? `members of ${(outbound.pools ?? []).join(", ")}; at most ${outbound.maxPorts ?? 0} ports per DIP and protocol`
+            ? `members of ${outbound.pools.join(", ")}; at most ${outbound.maxPorts} ports per DIP and protocol`
             : "none",
         ],
       ],
@@ -154,13 +157,7 @@ async function describeVip(
       context,
       "Rules",
       ["NAME", "PROTOCOL", "PORT", "POOL", "BACKEND-PORT"],
-      rules.map((rule) => [
-        rule.name ?? "",
-        protocolText(rule.protocol),
-        rule.port ?? 0,
-        rule.pool ?? "",
-        rule.backendPort ?? 0,
-      ]),
+      rules.map((rule) => [rule.name, protocolText(rule.protocol), rule.port, rule.pool, rule.backendPort]),
     ),
     ...(forwarded.length === 0
       ? []
@@ -169,9 +166,9 @@ async function describeVip(
             context,
             "Inbound NAT",
             ["NAME", "PROTOCOL", "PORT", "DIP", "BACKEND-PORT"],
-            (status?.natPorts ?? []).map(({ rule, port, dip }) => {
+            status.natPorts.map(({ rule, port, dip }) => {
               const { protocol, backendPort } = forwarded.find(({ name }) => name === rule) ?? {};
-              return [rule ?? "", protocol ?? "", port ?? 0, dip ?? "", backendPort ?? 0];
+              return [rule, protocol ?? "", port, dip, backendPort ?? 0];
             }),
           ),
         ]),
@@ -182,12 +179,12 @@ async function describeVip(
             context,
             "SNAT ranges of 8 ports",
             ["PROTOCOL", "OWNED", "RESTING", "HELD-BY-RULES", "FREE"],
-            (status?.snat ?? []).map((usage) => [
+            status.snat.map((usage) => [
               protocolText(usage.protocol),
-              usage.ownedRanges ?? 0,
-              usage.quarantinedRanges ?? 0,
-              usage.excludedRanges ?? 0,
-              usage.freeRanges ?? 0,
+              usage.ownedRanges,
+              usage.quarantinedRanges,
+              usage.excludedRanges,
+              usage.freeRanges,
             ]),
           ),
           section(
@@ -219,39 +216,41 @@ async function describePool(
   { context, client, tenant, stale, object }: Scene,
   head: readonly (readonly [string, Cell])[],
 ): Promise<string> {
-  const { backendPool, status } = object;
-  const name = object.metadata?.name ?? "";
+  const backendPool = poolSpecOf(object);
+  const status = statusOf(object);
+  const name = metadataOf(object).name;
   const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant, stale });
   const users = pages
     .flatMap((page) => page.objects)
-    .flatMap(({ metadata, vip }) => {
-      const rules = (vip?.rules ?? []).filter(({ pool }) => pool === name).map((rule) => `rule ${rule.name ?? ""}`);
-      const forwarded = (vip?.inboundNat ?? []).filter(({ pool }) => pool === name);
+    .flatMap((user) => {
+      const vip = vipSpecOf(user);
+      const rules = vip.rules.filter(({ pool }) => pool === name).map((rule) => `rule ${rule.name}`);
+      const forwarded = vip.inboundNat.filter(({ pool }) => pool === name);
       const uses = [
         ...rules,
-        ...forwarded.map((nat) => `inbound NAT ${nat.name ?? ""}`),
-        ...((vip?.outbound?.pools ?? []).includes(name) ? ["outbound"] : []),
+        ...forwarded.map((nat) => `inbound NAT ${nat.name}`),
+        ...((vip.outbound?.pools ?? []).includes(name) ? ["outbound"] : []),
       ];
-      return uses.length === 0 ? [] : [[metadata?.name ?? "", vip?.address ?? "", uses.join(", ")]];
+      return uses.length === 0 ? [] : [[metadataOf(user).name, vip.address, uses.join(", ")]];
     });
-  const known = new Map((status?.members ?? []).map((member) => [member.dip ?? "", member]));
-  const members = (backendPool?.members ?? []).map(({ dip, port, weight }) => [
-    dip ?? "",
+  const known = new Map(status.members.map((member) => [member.dip, member]));
+  const members = backendPool.members.map(({ dip, port, weight }) => [
+    dip,
     port ? port : "the rule's",
     weight ?? 100,
-    known.get(dip ?? "")?.host ?? "",
-    healthText(known.get(dip ?? "")?.health, known.get(dip ?? "")?.reason),
+    known.get(dip)?.host ?? "",
+    healthText(known.get(dip)?.health, known.get(dip)?.reason),
   ]);
-  const listed = new Set((backendPool?.members ?? []).map(({ dip }) => dip ?? ""));
-  const left = (status?.members ?? [])
-    .filter(({ dip }) => !listed.has(dip ?? ""))
-    .map(({ dip, host, health, reason }) => [dip ?? "", host ?? "", healthText(health, reason)]);
-  const timeout = backendPool?.drainTimeoutSeconds ?? 0;
+  const listed = new Set(backendPool.members.map(({ dip }) => dip));
+  const left = status.members
+    .filter(({ dip }) => !listed.has(dip))
+    .map(({ dip, host, health, reason }) => [dip, host, healthText(health, reason)]);
+  const timeout = backendPool.drainTimeoutSeconds;
   return [
     renderFields(
       [
         ...head,
-        ["Max members", backendPool?.maxMembers ?? 0],
+        ["Max members", backendPool.maxMembers],
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
       ],
       context.paint,
@@ -263,21 +262,21 @@ async function describePool(
 }
 
 function describeGlobal({ context, object }: Scene, head: readonly (readonly [string, Cell])[]): string {
-  const { globalEndpoint: spec, status } = object;
-  const known = new Map((status?.endpoints ?? []).map((endpoint) => [endpoint.name ?? "", endpoint]));
-  const rows = (spec?.endpoints ?? []).map(({ name, address, priority, weight }) => {
-    const { health, reason, answered, roundTripMs } = known.get(name ?? "") ?? {};
+  const spec = object.globalEndpoint ?? new ananta.v1.GlobalEndpointSpec();
+  const known = new Map(statusOf(object).endpoints.map((endpoint) => [endpoint.name, endpoint]));
+  const rows = spec.endpoints.map(({ name, address, priority, weight }) => {
+    const { health, reason, answered, roundTripMs } = known.get(name) ?? {};
     const roundTrip = roundTripMs ? `${roundTripMs} ms` : "";
-    const share = spec?.routing === "weight" ? weight : priority;
-    return [name ?? "", address ?? "", share ?? 0, answered ? "yes" : "no", roundTrip, healthText(health, reason)];
+    const share = spec.routing === "weight" ? weight : priority;
+    return [name, address, share ?? 0, answered ? "yes" : "no", roundTrip, healthText(health, reason)];
   });
-  const checked = `every ${spec?.intervalSeconds ?? 0} s; ${spec?.toleratedFailures ?? 0} failures in a row are tolerated`;
+  const checked = `every ${spec.intervalSeconds} s; ${spec.toleratedFailures ?? 0} failures in a row are tolerated`;
   return (
     renderFields(
       [
         ...head,
-        ["DNS name", spec?.dnsName ?? ""],
-        ["Answers", `by ${spec?.routing ?? ""}, kept for ${spec?.ttlSeconds ?? 0} s`],
+        ["DNS name", spec.dnsName],
+        ["Answers", `by ${spec.routing}, kept for ${spec.ttlSeconds} s`],
         ["Checks", checked],
       ],
       context.paint,
@@ -285,7 +284,7 @@ function describeGlobal({ context, object }: Scene, head: readonly (readonly [st
     section(
       context,
       "Endpoints",
-      ["NAME", "ADDRESS", spec?.routing === "weight" ? "WEIGHT" : "PRIORITY", "ANSWERED", "ROUND-TRIP", "HEALTH"],
+      ["NAME", "ADDRESS", spec.routing === "weight" ? "WEIGHT" : "PRIORITY", "ANSWERED", "ROUND-TRIP", "HEALTH"],
       rows,
     )
   );
@@ -309,24 +308,25 @@ async function describeMirror(
   { context, client, tenant, object }: Scene,
   head: readonly (readonly [string, Cell])[],
 ): Promise<string> {
-  const { dip, target, until, vni, packetBytes, packetsPerSecond } = object.mirrorSession ?? {};
+  const { dip, target, until, vni, packetBytes, packetsPerSecond } =
+    object.mirrorSession ?? new ananta.v1.MirrorSessionSpec();
   const places = await readPlaces(client);
   const found = places
-    ?.flatMap(({ name, mirrors }) => (mirrors ?? []).map((mirror) => ({ host: name ?? "", ...mirror })))
-    .find((mirror) => mirror.tenant === tenant && mirror.dip === dip);
+    ?.flatMap(({ name, mirrors }) => mirrors.map((mirror) => ({ host: name, mirror })))
+    .find(({ mirror }) => mirror.tenant === tenant && mirror.dip === dip);
   const copied =
     found === undefined
       ? places === null
         ? "shown only to operators of the site"
         : "unknown: no host answers for it"
-      : `${found.packets ?? 0} packets, ${found.bytes ?? 0} bytes; ${found.missed ?? 0} packets left out`;
+      : `${found.mirror.packets} packets, ${found.mirror.bytes} bytes; ${found.mirror.missed} packets left out`;
   return renderFields(
     [
       ...head,
-      ["Machine", dip ?? ""],
-      ["Target", `${target ?? ""}, VXLAN ${vni ?? 0} at UDP port 4789`],
-      ["Until", `${until ?? ""}${found !== undefined && found.isRunning !== true ? " (it has ended)" : ""}`],
-      ["Limits", `${packetsPerSecond ?? 0} packets/s, ${packetBytes ?? 0} bytes of each`],
+      ["Machine", dip],
+      ["Target", `${target}, VXLAN ${vni} at UDP port 4789`],
+      ["Until", `${until}${found !== undefined && !found.mirror.isRunning ? " (it has ended)" : ""}`],
+      ["Limits", `${packetsPerSecond} packets/s, ${packetBytes} bytes of each`],
       ["Host", found?.host ?? ""],
       ["Copied", copied],
     ],
@@ -338,19 +338,19 @@ async function describeMirror(
 function describeRules({ context, object }: Scene, head: readonly (readonly [string, Cell])[]): string {
   const { tenant, securityGroup } = object;
   if (tenant) {
-    const spaces = tenant.addressSpaces ?? [];
+    const spaces = tenant.addressSpaces;
     return renderFields(
       [
         ...head,
-        ["Weight", tenant.weight ?? 1],
+        ["Weight", tenant.weight],
         ["Address spaces", spaces.length === 0 ? "any" : spaces.join(", ")],
         ["Most VIPs", tenant.maxVips ? tenant.maxVips : "no limit"],
-        ["Most rules per VIP", tenant.maxRulesPerVip ?? 0],
+        ["Most rules per VIP", tenant.maxRulesPerVip],
       ],
       context.paint,
     );
   }
-  const rules = [...(securityGroup?.rules ?? [])].sort((a, b) => (a.priority ?? 0) - (b.priority ?? 0));
+  const rules = [...(securityGroup?.rules ?? [])].sort((a, b) => a.priority - b.priority);
   return (
     renderFields(head, context.paint) +
     section(
@@ -358,30 +358,29 @@ function describeRules({ context, object }: Scene, head: readonly (readonly [str
       "Rules",
       ["DIRECTION", "PRIORITY", "ACTION", "PROTOCOL", "PORTS", "PEER"],
       rules.map((rule) => [
-        rule.direction ?? "",
-        rule.priority ?? 0,
-        rule.action ?? "",
-        rule.protocol ?? "",
-        (rule.ports ?? []).join(",") || "all",
-        rule.peer ?? "",
+        rule.direction,
+        rule.priority,
+        rule.action,
+        rule.protocol,
+        rule.ports.join(",") || "all",
+        rule.peer,
       ]),
     )
   );
 }
 
 /** Conditions that do not hold, with their reasons. */
-function conditions(context: Context, { status }: ApiObject): string {
-  const rows = (status?.conditions ?? []).map(({ type, status: isMet, reason, message }) => [
-    type ?? "",
-    isMet === true ? "yes" : "no",
-    reason ?? "",
-    message ?? "",
+function conditions(context: Context, object: DecodedObject): string {
+  const rows = statusOf(object).conditions.map(({ type, status: isMet, reason, message }) => [
+    type,
+    isMet ? "yes" : "no",
+    reason,
+    message,
   ]);
   return rows.length === 0 ? "" : section(context, "Conditions", ["CONDITION", "HOLDS", "REASON", "MESSAGE"], rows);
 }
 
-const healthText = (health: string | null | undefined, reason: string | null | undefined): string =>
-  reason ? `${health ?? ""}: ${reason}` : (health ?? "");
+const healthText = (health = "", reason = ""): string => (reason === "" ? health : `${health}: ${reason}`);
 
 function section(
   context: Context,
@@ -408,13 +407,13 @@ async function describeProcess(context: Context, { type }: Target, name: string,
   const mux = type.kind === "Mux" ? view.muxes.find((candidate) => candidate.mux.name === name)?.mux : undefined;
   if (mux?.drain) {
     const { reason, ageMs } = mux.drain;
-    fields.push(["Drained", `${reason ?? ""}, for ${formatDuration(ageMs ?? 0)}`]);
+    fields.push(["Drained", `${reason}, for ${formatDuration(ageMs)}`]);
   }
   const drops = Object.entries(mux?.counters?.drops ?? {}).map(([reason, count]) => [reason, count]);
   if (mux === undefined) return renderFields(fields, context.paint);
   const clients = (mux.counters?.busiestClients ?? []).map(({ client, vip, percent }) => [
-    ...[client ?? "", vip ?? ""],
-    `${percent ?? 0} %`,
+    ...[client, vip],
+    `${percent} %`,
   ]);
   return (
     renderFields(fields, context.paint) +

@@ -52,7 +52,7 @@ async function sockets(
   const dip = parseIpAddress(written) ?? written; // sockets have their addresses in this form
   const { response } = await context.client(command).read(operator.dipSockets, { tenant, dip });
   const { host, sockets: seen, served } = response;
-  const hiddenBecause = host === "" ? "no host runs it" : seen ? (seen.hiddenBecause ?? "") : "the host did not answer";
+  const hiddenBecause = host === "" ? "no host runs it" : seen ? seen.hiddenBecause : "the host did not answer";
   const rows = hiddenBecause === "" ? rowsOf(seen?.sockets ?? [], served, dip) : [];
   if (isStructured(output)) {
     const document = { apiVersion: API_VERSION, kind: "DipSockets", tenant, dip, host, hiddenBecause, ports: rows };
@@ -68,28 +68,28 @@ async function sockets(
 }
 
 function rowsOf(
-  found: readonly ananta.v1.ListeningSocket.$Properties[],
-  served: readonly ananta.v1.ServedPort.$Properties[],
+  found: readonly ananta.v1.ListeningSocket[],
+  served: readonly ananta.v1.ServedPort[],
   dip: string,
 ): readonly Row[] {
   const rows = new Map<string, Row>();
   for (const { protocol, port, address, waiting } of found) {
     // A socket at another address, such as loopback, takes no packets of clients.
     if (address !== "*" && address !== dip) continue;
-    const key = `${protocolText(protocol)}/${port ?? 0}`;
+    const key = `${protocolText(protocol)}/${port}`;
     // A port has several sockets if the service has one for IPv4 and one for IPv6, or one for each of its processes.
     const other = rows.get(key);
     rows.set(key, {
-      ...{ protocol: protocolText(protocol), port: port ?? 0, rules: [] },
+      ...{ protocol: protocolText(protocol), port, rules: [] },
       address: other?.address === "*" ? "*" : address,
-      waiting: (other?.waiting ?? 0) + (waiting ?? 0),
+      waiting: (other?.waiting ?? 0) + waiting,
     });
   }
   for (const { protocol, port, vip, rule } of served) {
-    const key = `${protocolText(protocol)}/${port ?? 0}`;
-    const missing = { protocol: protocolText(protocol), port: port ?? 0, address: null, waiting: 0, rules: [] };
+    const key = `${protocolText(protocol)}/${port}`;
+    const missing = { protocol: protocolText(protocol), port, address: null, waiting: 0, rules: [] };
     const row = rows.get(key) ?? missing;
-    rows.set(key, { ...row, rules: [...row.rules, `${vip ?? ""}/${rule ?? ""}`] });
+    rows.set(key, { ...row, rules: [...row.rules, `${vip}/${rule}`] });
   }
   return [...rows.values()].sort((a, b) => a.port - b.port || a.protocol.localeCompare(b.protocol));
 }

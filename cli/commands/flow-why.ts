@@ -105,11 +105,11 @@ function placeOfNewest(records: readonly FlowRecord[]): number {
 
 function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, nowMs: number): readonly MuxRecord[] {
   return muxes.flatMap(({ mux, packets, countsAll, hasReset, resetMsAgo }) => {
-    const atMs = nowMs - (resetMsAgo ?? 0);
-    const isOfThis = hasReset === true && atMs >= record.firstPacketAtMs - AROUND_MS; // else of an older connection
-    if (!isOfThis && (packets ?? 0) === 0) return [];
+    const atMs = nowMs - resetMsAgo;
+    const isOfThis = hasReset && atMs >= record.firstPacketAtMs - AROUND_MS; // else of an older connection
+    if (!isOfThis && packets === 0) return [];
     const resetAtMs = isOfThis ? atMs : null;
-    return [{ name: mux ?? "", packets: packets ?? 0, countsAll: countsAll ?? false, resetAtMs }];
+    return [{ name: mux, packets, countsAll, resetAtMs }];
   });
 }
 
@@ -122,7 +122,7 @@ function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
 }
 
 export const silentHosts = ({ hosts }: ananta.v1.FindFlowsResponse): readonly string[] =>
-  hosts.filter(({ answered }) => answered !== true).map(({ host, reason }) => `${host ?? ""}: ${reason ?? ""}`);
+  hosts.filter(({ answered }) => !answered).map(({ host, reason }) => `${host}: ${reason}`);
 
 /** Flows that failed at the same VIP, or at the same machine if the VIP is gone. */
 async function failedLike(client: Client, { flow, isOutbound, vip, tenant, dip }: FlowRecord): Promise<FlowRecord[]> {
@@ -145,7 +145,7 @@ function documentOf({
 }: Answer): Readonly<Record<string, unknown>> {
   const document = { apiVersion: API_VERSION, kind: "FlowReport", flow: formatFlow(flow), found: record !== null };
   if (record === null || verdict === null) {
-    const steps = (path?.steps ?? []).map(({ what, found }) => ({ what: what ?? "", found: found ?? "" }));
+    const steps = (path?.steps ?? []).map(({ what, found }) => ({ what, found }));
     return { ...document, dip: path?.dip ?? "", host: path?.host ?? "", steps, silentHosts: silent };
   }
   return {
@@ -179,7 +179,7 @@ function textOf({ paint }: Context, answer: Answer): string {
       ],
       paint,
     );
-    const steps = (path?.steps ?? []).map(({ what, found }) => [what ?? "", found ?? ""]);
+    const steps = (path?.steps ?? []).map(({ what, found }) => [what, found]);
     return `${fields}\n${createTable(["STEP", "FOUND"], paint).render(steps)}${missing}`;
   }
   const { firstPacketAtMs } = record;

@@ -66,12 +66,12 @@ async function reset(context: Context, command: Command) {
     table.render(
       rows.map(([on, { name, flows, answered }]): readonly Cell[] => [
         on,
-        name ?? "",
-        answered === true ? (flows ?? 0) : { text: "unknown: no answer", style: "bad" },
+        name,
+        answered ? flows : { text: "unknown: no answer", style: "bad" },
       ]),
     ),
   );
-  return rows.every(([, { answered }]) => answered === true) ? EXIT.ok : EXIT.unhealthy;
+  return rows.every(([, { answered }]) => answered) ? EXIT.ok : EXIT.unhealthy;
 }
 
 async function explain(context: Context, words: readonly string[], command: Command) {
@@ -88,13 +88,13 @@ async function explain(context: Context, words: readonly string[], command: Comm
       flow: formatFlow(flow),
       dip,
       host,
-      steps: steps.map(({ what, found }) => ({ what: what ?? "", found: found ?? "" })),
+      steps: steps.map(({ what, found }) => ({ what, found })),
       muxes: muxes.map((mux) => ({
-        mux: mux.mux ?? "",
-        answered: mux.answered ?? false,
-        inFlowTable: mux.inFlowTable ?? false,
-        dip: mux.dip ?? "",
-        reason: mux.reason ?? "",
+        mux: mux.mux,
+        answered: mux.answered,
+        inFlowTable: mux.inFlowTable,
+        dip: mux.dip,
+        reason: mux.reason,
       })),
     };
     context.print(serialize(document, output));
@@ -116,15 +116,13 @@ async function explain(context: Context, words: readonly string[], command: Comm
     ),
     "\n",
   ];
-  lines.push(
-    createTable(["STEP", "FOUND"], context.paint).render(steps.map(({ what, found }) => [what ?? "", found ?? ""])),
-  );
+  lines.push(createTable(["STEP", "FOUND"], context.paint).render(steps.map(({ what, found }) => [what, found])));
   if (muxes.length > 0) {
     const rows = muxes.map((mux): readonly Cell[] => [
-      mux.mux ?? "",
-      mux.answered === true ? (mux.inFlowTable === true ? "yes" : "no") : "?",
-      mux.answered === true ? (mux.dip ?? "") : "?",
-      mux.reason ?? "",
+      mux.mux,
+      mux.answered ? (mux.inFlowTable ? "yes" : "no") : "?",
+      mux.answered ? mux.dip : "?",
+      mux.reason,
     ]);
     lines.push("\n", createTable(["MUX", "IN-FLOW-TABLE", "DIP", "WHY"], context.paint).render(rows));
   }

@@ -7,7 +7,7 @@ import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "../objects/label-selector.js";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { objectHeader, objectRow } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type ReadAt } from "../terminal/output.js";
 import {
@@ -127,7 +127,7 @@ async function getObjects(
   const ofAll = listsAllTenants(command, type.kind);
   const tenant = ofAll && names.length === 0 ? "" : tenantAsked(options, names);
   const selects = options.selector === undefined ? (): boolean => true : parseLabelSelector(options.selector);
-  const objects: ApiObject[] = [];
+  const objects: DecodedObject[] = [];
   let read: ReadAt | null = null;
   if (names.length === 0) {
     const listed = await client.readPages(operator.list, { kind: type.kind, tenant, stale });

@@ -30,8 +30,8 @@ interface HistoryOptions {
   readonly stale?: boolean;
 }
 
-type Change = ananta.v1.Change.$Properties;
-type Gap = ananta.v1.HistoryGap.$Properties;
+type Change = ananta.v1.Change;
+type Gap = ananta.v1.HistoryGap;
 
 const LIMIT_MAX = 100_000;
 /** Largest page that a Manager returns. */
@@ -77,7 +77,7 @@ async function history(context: Context, words: readonly string[], options: Hist
     answers.push(await newest(client, request, limit));
   }
   const found = answers.flatMap(({ changes }) => changes);
-  found.sort((a, b) => (b.index ?? 0) - (a.index ?? 0) || (b.position ?? 0) - (a.position ?? 0));
+  found.sort((a, b) => b.index - a.index || b.position - a.position);
   const shown = found.slice(0, limit);
   const { read, endpoint, gaps } = answers[0]!; // there is at least one target
   if (stale) reportAge(context, endpoint, read);
@@ -86,7 +86,7 @@ async function history(context: Context, words: readonly string[], options: Hist
   else context.notify("no change is recorded");
   const isCut = found.length > limit || answers.some(({ hasMore }) => hasMore);
   if (isCut) context.notify(`these are the newest ${limit}; --limit shows more`);
-  else for (const gap of gaps) if ((gap.untilMs ?? 0) >= filter.fromMs) context.notify(gapText(gap));
+  else for (const gap of gaps) if (gap.untilMs >= filter.fromMs) context.notify(gapText(gap));
   return EXIT.ok;
 }
 
@@ -121,19 +121,19 @@ function parseLimit(text: string): number {
 
 const gapText = ({ fromMs, untilMs }: Gap): string =>
   fromMs
-    ? `changes from ${timeText(fromMs)} to ${timeText(untilMs ?? 0)} are not recorded`
-    : `changes before ${timeText(untilMs ?? 0)} are not recorded`;
+    ? `changes from ${timeText(fromMs)} to ${timeText(untilMs)} are not recorded`
+    : `changes before ${timeText(untilMs)} are not recorded`;
 
 /** Text such as "vip/web". */
 function objectText({ kind, name }: Change): string {
-  const type = RESOURCE_TYPES.find((one) => one.kind === kind)?.name ?? (kind ?? "").toLowerCase();
-  return `${type}/${name ?? ""}`;
+  const type = RESOURCE_TYPES.find((one) => one.kind === kind)?.name ?? kind.toLowerCase();
+  return `${type}/${name}`;
 }
 
 const rowOf = (change: Change): readonly (string | number)[] => [
-  timeText(change.atMs ?? 0).replace(/\.\d+/, ""),
+  timeText(change.atMs).replace(/\.\d+/, ""),
   change.actor ? change.actor : "not recorded",
-  change.action ?? "",
+  change.action,
   change.tenant ? change.tenant : "-",
   objectText(change),
   change.generation ? change.generation : "-",
@@ -143,11 +143,11 @@ const rowOf = (change: Change): readonly (string | number)[] => [
 const documentOf = (change: Change): Document => ({
   apiVersion: API_VERSION,
   kind: "Change",
-  time: timeText(change.atMs ?? 0),
+  time: timeText(change.atMs),
   by: change.actor ? change.actor : null,
-  action: change.action ?? "",
-  object: { kind: change.kind ?? "", tenant: change.tenant ? change.tenant : null, name: change.name ?? "" },
+  action: change.action,
+  object: { kind: change.kind, tenant: change.tenant ? change.tenant : null, name: change.name },
   generation: change.generation ? change.generation : null,
-  reason: change.reason ?? "",
-  index: change.index ?? 0,
+  reason: change.reason,
+  index: change.index,
 });

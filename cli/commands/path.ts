@@ -1,6 +1,6 @@
 /** `ananta path show`: how clients get to a service, how far it is, and what crosses regions. */
 import { Command } from "commander";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ClusterView } from "../cluster-view.js";
 import type { Context } from "../context.js";
@@ -9,6 +9,8 @@ import { surveyedView } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
+import { reportedHosts } from "../cluster-rows.js";
+import { metadataOf, vipSpecOf } from "../message-parts.js";
 
 interface ShowOptions {
   readonly tenant: string;
@@ -65,7 +67,7 @@ async function show(
   return EXIT.ok;
 }
 
-function rowsOf(global: ApiObject, vips: readonly ApiObject[], view: ClusterView): readonly PathRow[] {
+function rowsOf(global: DecodedObject, vips: readonly DecodedObject[], view: ClusterView): readonly PathRow[] {
   const known = new Map((global.status?.endpoints ?? []).map((endpoint) => [endpoint.name, endpoint]));
   return (global.globalEndpoint?.endpoints ?? []).map(({ name, address }) => {
     const roundTripMs = known.get(name)?.roundTripMs || null;
@@ -75,30 +77,31 @@ function rowsOf(global: ApiObject, vips: readonly ApiObject[], view: ClusterView
       mode: "proxy",
       otherRegionBytes: null,
       ...own,
-      name: name ?? "",
-      address: address ?? "",
+      name,
+      address,
       roundTripMs,
     };
   });
 }
 
-function rowOf({ metadata, vip }: ApiObject, view: ClusterView): PathRow {
-  const { tenant = "", name = "" } = metadata ?? {};
+function rowOf(object: DecodedObject, view: ClusterView): PathRow {
+  const { tenant, name } = metadataOf(object);
+  const vip = vipSpecOf(object);
   return {
-    name: name ?? "",
-    address: vip?.address ?? "",
-    mode: (vip?.rules ?? []).every(({ fastpath }) => fastpath !== false) ? "direct" : "proxy",
+    name,
+    address: vip.address,
+    mode: vip.rules.every(({ fastpath }) => fastpath !== false) ? "direct" : "proxy",
     roundTripMs: null,
-    otherRegionBytes: bytesOf(tenant ?? "", name ?? "", view),
+    otherRegionBytes: bytesOf(tenant, name, view),
   };
 }
 
 /** Each host reports to one or two replicas. The largest report is the newest. */
 function bytesOf(tenant: string, vip: string, { replicas }: ClusterView): number {
   const byHost = new Map<string, number>();
-  for (const host of replicas.flatMap(({ answer }) => answer?.hosts ?? [])) {
-    const bytes = (host.otherRegion ?? []).find((one) => one.tenant === tenant && one.vip === vip)?.bytes ?? 0;
-    byHost.set(host.name ?? "", Math.max(byHost.get(host.name ?? "") ?? 0, bytes));
+  for (const host of reportedHosts(replicas)) {
+    const bytes = host.otherRegion.find((one) => one.tenant === tenant && one.vip === vip)?.bytes ?? 0;
+    byHost.set(host.name, Math.max(byHost.get(host.name) ?? 0, bytes));
   }
   return [...byHost.values()].reduce((sum, bytes) => sum + bytes, 0);
 }

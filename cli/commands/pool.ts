@@ -3,7 +3,7 @@ import { Command } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { STALE, reportAge, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
@@ -39,7 +39,7 @@ async function health(context: Context, names: readonly string[], options: Healt
   const client = context.client(command);
   const { output, stale = false } = options;
   const tenant = tenantAsked(options, names);
-  const pools: ApiObject[] = [];
+  const pools: DecodedObject[] = [];
   let read: ReadAt & { endpoint: string } = { index: 0, ageMs: 0, endpoint: "" };
   for (const name of names) {
     const { response, endpoint } = await client.read(operator.get, {
@@ -86,14 +86,14 @@ interface MemberHealth {
   readonly reason: string;
 }
 
-const membersOf = ({ metadata, status }: ApiObject): readonly MemberHealth[] =>
+const membersOf = ({ metadata, status }: DecodedObject): readonly MemberHealth[] =>
   (status?.members ?? []).map(({ dip, host, health: is, reason }) => ({
     tenant: metadata?.tenant ?? "",
     pool: metadata?.name ?? "",
-    dip: dip ?? "",
-    host: host ?? "",
-    health: is ?? "",
-    reason: reason ?? "",
+    dip,
+    host,
+    health: is,
+    reason,
   }));
 
 const documentOf = (member: MemberHealth): Readonly<Record<string, unknown>> => ({

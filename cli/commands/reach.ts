@@ -1,7 +1,7 @@
 /** `ananta reach`: can clients of a network use a service, and if not, why? */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -11,6 +11,7 @@ import { namedService } from "../named-service.js";
 import { serviceProblem } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { metadataOf, vipSpecOf } from "../message-parts.js";
 
 interface ReachOptions {
   readonly from: string;
@@ -46,12 +47,12 @@ async function reach(context: Context, options: ReachOptions, command: Command):
   const { global, vips } = await namedService(client, to, tenant);
   const answers: Answer[] = [];
   for (const vip of vips) {
-    const owner = vip.metadata?.tenant ?? "";
+    const owner = metadataOf(vip).tenant;
     const { pages } = await client.readPages(operator.list, { kind: "Tenant", tenant: owner, stale: false });
     const own = pages.flatMap(({ objects }) => objects)[0];
     answers.push({
-      vip: `${owner}/${vip.metadata?.name ?? ""}`,
-      address: vip.vip?.address ?? "",
+      vip: `${owner}/${metadataOf(vip).name}`,
+      address: vipSpecOf(vip).address,
       reason: refusal(vip, own, network, from),
     });
   }
@@ -67,12 +68,17 @@ async function reach(context: Context, options: ReachOptions, command: Command):
         reason === null ? `${from} can use vip ${vip} (${at})\n` : `${from} cannot use vip ${vip} (${at}): ${reason}\n`,
       );
     for (const { name, address: at } of others)
-      context.print(`${name ?? ""} (${at ?? ""}) is no VIP of this site: ask the Managers of its region\n`);
+      context.print(`${name} (${at}) is no VIP of this site: ask the Managers of its region\n`);
   }
   return answers.some(({ reason }) => reason !== null) ? EXIT.unhealthy : EXIT.ok;
 }
 
-function refusal(object: ApiObject, tenant: ApiObject | undefined, network: Prefix, from: string): string | null {
+function refusal(
+  object: DecodedObject,
+  tenant: DecodedObject | undefined,
+  network: Prefix,
+  from: string,
+): string | null {
   const { vip } = object;
   const networks = tenant?.tenant?.regionNetworks ?? [];
   if (vip?.reach === "region" && !networks.some((text) => containsAll(text, network))) {

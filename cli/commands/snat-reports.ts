@@ -14,6 +14,7 @@ import { STALE, TABLE_FORMAT, reportAge, warnIfOnlyTable } from "../reading.js";
 import { reportUsage } from "./snat-usage.js";
 import { createTable } from "../terminal/table.js";
 import { vipAddressOf } from "../vip-address.js";
+import { blockOf } from "../message-parts.js";
 
 interface ReportOptions {
   readonly output: Format;
@@ -80,9 +81,9 @@ async function reportOwner(context: Context, command: Command, portText: string)
     context.print(createTable(header, context.paint).render(intervals.map(intervalRow)));
   } else context.notify(atMs === 0 ? "no DIP owns it" : `no owner is known at ${timeText(atMs)}`);
   for (const gap of gaps) {
-    const from = gap.fromMs === 0 ? "its beginning" : timeText(gap.fromMs ?? 0);
+    const from = gap.fromMs === 0 ? "its beginning" : timeText(gap.fromMs);
     context.notify(
-      `gap: ${endpoint} did not see entries ${gap.fromIndex ?? 0} to ${gap.untilIndex ?? 0} (${from} to ${timeText(gap.untilMs ?? 0)}); ask another Manager with --endpoints`,
+      `gap: ${endpoint} did not see entries ${gap.fromIndex} to ${gap.untilIndex} (${from} to ${timeText(gap.untilMs)}); ask another Manager with --endpoints`,
     );
   }
   if (atMs > 0 && sinceMs > atMs)
@@ -92,44 +93,38 @@ async function reportOwner(context: Context, command: Command, portText: string)
   return EXIT.ok;
 }
 
-type Interval = ananta.v1.SnatInterval.$Properties;
+type Interval = ananta.v1.SnatInterval;
 
-function portsOf({ block }: Interval): string {
-  const first = (block?.range ?? 0) * 8;
-  return `${first}-${first + (block?.count ?? 0) * 8 - 1}`;
+function portsOf(interval: Interval): string {
+  const block = blockOf(interval);
+  const first = block.range * 8;
+  return `${first}-${first + block.count * 8 - 1}`;
 }
 
 function intervalRow(interval: Interval): readonly string[] {
-  const { block, tenant, dip, fromMs, untilMs, state } = interval;
-  const from = (fromMs ?? 0) === 0 ? "unknown" : timeText(fromMs ?? 0);
-  const until = (untilMs ?? 0) === 0 ? "now" : timeText(untilMs ?? 0);
-  return [
-    block?.vip ?? "",
-    protocolText(block?.protocol),
-    portsOf(interval),
-    tenant ?? "",
-    dip ?? "",
-    from,
-    until,
-    state ?? "",
-  ];
+  const { tenant, dip, fromMs, untilMs, state } = interval;
+  const block = blockOf(interval);
+  const from = fromMs === 0 ? "unknown" : timeText(fromMs);
+  const until = untilMs === 0 ? "now" : timeText(untilMs);
+  return [block.vip, protocolText(block.protocol), portsOf(interval), tenant, dip, from, until, state];
 }
 
 function intervalDocument(interval: Interval): Document {
-  const { block, tenant, dip, fromMs, untilMs, fromIndex, untilIndex, state } = interval;
+  const { tenant, dip, fromMs, untilMs, fromIndex, untilIndex, state } = interval;
+  const block = blockOf(interval);
   return {
     apiVersion: API_VERSION,
     kind: "SnatInterval",
-    vip: block?.vip ?? "",
-    protocol: protocolText(block?.protocol),
+    vip: block.vip,
+    protocol: protocolText(block.protocol),
     ports: portsOf(interval),
-    tenant: tenant ?? "",
-    dip: dip ?? "",
-    from: (fromMs ?? 0) === 0 ? null : timeText(fromMs ?? 0),
-    until: (untilMs ?? 0) === 0 ? null : timeText(untilMs ?? 0),
-    fromIndex: fromIndex ?? 0,
-    untilIndex: untilIndex ?? 0,
-    state: state ?? "",
+    tenant,
+    dip,
+    from: fromMs === 0 ? null : timeText(fromMs),
+    until: untilMs === 0 ? null : timeText(untilMs),
+    fromIndex,
+    untilIndex,
+    state,
   };
 }
 
@@ -169,14 +164,14 @@ async function reportForecast(context: Context, command: Command): Promise<ExitC
       "FROM",
     ];
     const cells = forecasts.map((row) => {
-      const spanSeconds = row.windowSeconds ?? 0;
+      const spanSeconds = row.windowSeconds;
       return [
-        row.vip ?? "",
+        row.vip,
         protocolText(row.protocol),
         ...[row.stock, row.owned, row.quarantined, row.free].map((ports) => ports ?? 0),
-        spanSeconds === 0 ? "unknown" : (row.perHour ?? 0).toFixed(1),
+        spanSeconds === 0 ? "unknown" : row.perHour.toFixed(1),
         exhaustionText(row.exhaustedInSeconds ?? null),
-        row.vipsNeeded ?? 0,
+        row.vipsNeeded,
         spanSeconds === 0 ? "no history yet" : `the last ${spanText(spanSeconds)}`,
       ];
     });

@@ -69,28 +69,28 @@ export async function reportUsage(context: Context, command: Command): Promise<E
   return EXIT.ok;
 }
 
-function usageRows(shares: readonly ananta.v1.SnatShare.$Properties[], by: By): readonly UsageRow[] {
+function usageRows(shares: readonly ananta.v1.SnatShare[], by: By): readonly UsageRow[] {
   const rows = new Map<string, UsageRow>();
   for (const share of shares) {
     const protocol = protocolText(share.protocol);
     const names: Readonly<Record<By, readonly string[]>> = {
-      vip: [share.vip ?? "", protocol],
-      tenant: [share.tenant ?? "", protocol],
-      dip: [share.vip ?? "", protocol, share.tenant ?? "", share.dip ?? "", share.host ?? ""],
+      vip: [share.vip, protocol],
+      tenant: [share.tenant, protocol],
+      dip: [share.vip, protocol, share.tenant, share.dip, share.host],
     };
     const row = rows.get(names[by].join(" ")) ?? emptyRow(names[by]);
     rows.set(names[by].join(" "), row);
     row.dips += 1;
-    row.owned += share.owned ?? 0;
-    row.guaranteed += share.guaranteed ?? 0;
-    row.limit += share.limit ?? 0;
-    row.recalled += share.recalled ?? 0;
-    row.waiting += share.waiting ?? 0;
+    row.owned += share.owned;
+    row.guaranteed += share.guaranteed;
+    row.limit += share.limit;
+    row.recalled += share.recalled;
+    row.waiting += share.waiting;
     if (typeof share.inUse !== "number") continue;
-    row.reported += share.owned ?? 0;
+    row.reported += share.owned;
     row.inUse += share.inUse;
     row.onHold += share.onHold ?? 0;
-    row.ageMs = Math.max(row.ageMs, share.useAgeMs ?? 0);
+    row.ageMs = Math.max(row.ageMs, share.useAgeMs);
   }
   return [...rows.values()];
 }

@@ -12,6 +12,7 @@ import { snatReportCommands } from "./snat-reports.js";
 import { createTable, type Cell } from "../terminal/table.js";
 import { STALE, reportAge } from "../reading.js";
 import { vipAddressOf } from "../vip-address.js";
+import { blockOf } from "../message-parts.js";
 
 const PORTS_PER_RANGE = 8;
 
@@ -59,53 +60,49 @@ async function list(context: Context, command: Command) {
   return EXIT.ok;
 }
 
-type Ownership = ananta.v1.SnatOwnership.$Properties;
+type Ownership = ananta.v1.SnatOwnership;
 
 /** First and last port of the block, both included. */
-function portsOf({ block }: Ownership): { readonly first: number; readonly last: number; readonly count: number } {
-  const first = (block?.range ?? 0) * PORTS_PER_RANGE;
-  const count = (block?.count ?? 0) * PORTS_PER_RANGE;
+function portsOf(ownership: Ownership): { readonly first: number; readonly last: number; readonly count: number } {
+  const block = blockOf(ownership);
+  const first = block.range * PORTS_PER_RANGE;
+  const count = block.count * PORTS_PER_RANGE;
   return { first, last: first + count - 1, count };
 }
 
 function nameOf(ownership: Ownership): string {
   const { first, last } = portsOf(ownership);
-  return `${ownership.block?.vip ?? ""}:${first}-${last}/${protocolText(ownership.block?.protocol)}`;
+  const { vip, protocol } = blockOf(ownership);
+  return `${vip}:${first}-${last}/${protocolText(protocol)}`;
 }
 
 function row(ownership: Ownership, wide: boolean): readonly Cell[] {
-  const { block, dip, host, state, tenant, freeInSeconds } = ownership;
+  const { dip, host, state, tenant, freeInSeconds } = ownership;
+  const block = blockOf(ownership);
   const { first, last, count } = portsOf(ownership);
-  const stateText = state === "quarantined" ? `quarantined, ${freeInSeconds ?? 0} s left` : (state ?? "");
-  const narrow = [
-    block?.vip ?? "",
-    protocolText(block?.protocol),
-    `${first}-${last}`,
-    count,
-    dip ?? "",
-    host ?? "",
-    stateText,
-  ];
-  return wide ? [...narrow, tenant ?? "", `${block?.range ?? 0}+${block?.count ?? 0}`] : narrow;
+  const stateText = state === "quarantined" ? `quarantined, ${freeInSeconds} s left` : state;
+  const narrow = [block.vip, protocolText(block.protocol), `${first}-${last}`, count, dip, host, stateText];
+  return wide ? [...narrow, tenant, `${block.range}+${block.count}`] : narrow;
 }
 
 function blockDocument(ownership: Ownership): Document {
-  const { block, dip, host, state, tenant, freeInSeconds } = ownership;
+  const { dip, host, state, tenant, freeInSeconds } = ownership;
+  const block = blockOf(ownership);
   const { first, last, count } = portsOf(ownership);
   return {
     apiVersion: API_VERSION,
     kind: "SnatOwnership",
-    vip: block?.vip ?? "",
-    protocol: protocolText(block?.protocol),
+    vip: block.vip,
+    protocol: protocolText(block.protocol),
     firstPort: first,
     lastPort: last,
     portCount: count,
-    range: block?.range ?? 0,
-    rangeCount: block?.count ?? 0,
-    tenant: tenant ?? "",
-    dip: dip ?? "",
-    host: host ?? "",
-    state: state ?? "",
-    ...(state === "quarantined" ? { freeInSeconds: freeInSeconds ?? 0 } : {}),
+    range: block.range,
+    rangeCount: block.count,
+    tenant,
+    dip,
+    host,
+    state,
+    ...(state === "quarantined" ? { freeInSeconds } : {}),
   };
 }

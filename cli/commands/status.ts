@@ -14,6 +14,7 @@ import { formatOption, isStructured, serialize, type Document, type Format } fro
 import { stateCell } from "../terminal/style.js";
 import { createTable, renderFields, type Cell } from "../terminal/table.js";
 import { surveyedView } from "../reading.js";
+import { ananta } from "../../proto/gen/wire.js";
 
 export function statusCommand(context: Context): Command {
   return new Command("status")
@@ -43,12 +44,15 @@ async function status(context: Context, command: Command) {
   return view.health === "healthy" ? EXIT.ok : EXIT.unhealthy;
 }
 
+/** Stands for the answer while no replica gives one: all its numbers are 0. */
+const NO_ANSWER = new ananta.v1.ClusterStatusResponse();
+
 function statusText(context: Context, view: ClusterView, wide: boolean): string {
   const { best, leader, replicas, muxes } = view;
   const answering = replicas.filter(({ answer }) => answer !== null).length;
   const live = muxes.filter(({ mux }) => mux.state === "live").length;
   const drained = muxes.filter(({ mux }) => mux.drain).length;
-  const ageMs = best?.answer.ageMs ?? 0;
+  const { ageMs, vips, appliedIndex, muxSafeIndex } = best?.answer ?? NO_ANSWER;
   const fields: (readonly [string, Cell])[] = [
     ["Health", stateCell(view.health)],
     [
@@ -60,10 +64,10 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
     ["Replicas", `${answering} of ${replicas.length} answer`],
     ["MUXes", `${live} of ${muxes.length} live${drained === 0 ? "" : `, ${drained} drained`}`],
     ["Hosts", view.hosts.length],
-    ["VIPs", best?.answer.vips ?? 0],
+    ["VIPs", vips],
     ["Builds", buildsText(view)],
     ["Level", featureLevelText(view)],
-    ["State", `index ${best?.answer.appliedIndex ?? 0}, in force on all MUXes up to ${best?.answer.muxSafeIndex ?? 0}`],
+    ["State", `index ${appliedIndex}, in force on all MUXes up to ${muxSafeIndex}`],
     ...(leader === null
       ? [
           [
@@ -86,14 +90,14 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
     return `\n${columns.render(rows.map(({ cells }) => blankNone(cells.slice(0, shown))))}`;
   };
   const stages = (best?.answer.stages ?? []).flatMap(({ name, events }) =>
-    (events ?? []).map((event): readonly Cell[] => [
-      name ?? "",
-      event.kind ?? "",
-      event.queued ?? 0,
-      event.handled ?? 0,
-      (event.refusedFull ?? 0) + (event.refusedLate ?? 0),
+    events.map((event): readonly Cell[] => [
+      name,
+      event.kind,
+      event.queued,
+      event.handled,
+      event.refusedFull + event.refusedLate,
       meanMs(event.waitMs, event.handled),
-      (event.waitMaxMs ?? 0).toFixed(1),
+      event.waitMaxMs.toFixed(1),
       meanMs(event.serviceMs, event.handled),
     ]),
   );
@@ -138,22 +142,23 @@ function statusDocument(view: ClusterView): Document {
   const statuses = (kind: "Replica" | "Mux" | "Host"): readonly unknown[] =>
     clusterListings(view, kind).rows.map(({ name, document }) => ({ name, ...(document["status"] as Document) }));
   const { best, leader } = view;
+  const { identity, appliedIndex, muxSafeIndex, vips, stages } = best?.answer ?? NO_ANSWER;
   return {
     apiVersion: API_VERSION,
     kind: "ClusterStatus",
     health: view.health,
     problems: view.problems,
-    clusterId: best?.answer.identity?.clusterId ?? "",
-    clusterEpoch: best?.answer.identity?.clusterEpoch ?? 0,
+    clusterId: identity?.clusterId ?? "",
+    clusterEpoch: identity?.clusterEpoch ?? 0,
     featureLevel: view.featureLevel,
     leader: leader?.nodeId ?? null,
-    appliedIndex: best?.answer.appliedIndex ?? 0,
-    muxSafeIndex: best?.answer.muxSafeIndex ?? 0,
-    vips: best?.answer.vips ?? 0,
+    appliedIndex,
+    muxSafeIndex,
+    vips,
     replicas: statuses("Replica"),
     muxes: statuses("Mux"),
     hosts: statuses("Host"),
-    stages: (best?.answer.stages ?? []).map(({ name, priority, queued, handled, refused, events }) => ({
+    stages: stages.map(({ name, priority, queued, handled, refused, events }) => ({
       name,
       priority,
       queued,

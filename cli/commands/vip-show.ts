@@ -7,13 +7,14 @@ import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Client } from "../../lib/client/client.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { protocolText } from "../objects/object-columns.js";
 import { STALE, reportAge, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
 import { vipRefOf } from "../vip-address.js";
+import { metadataOf, vipSpecOf } from "../message-parts.js";
 
 interface ShowOptions {
   readonly output: Format;
@@ -42,14 +43,13 @@ async function show(context: Context, named: readonly string[], options: ShowOpt
   const { output, stale = false } = options;
   const { vips, read, endpoint } = await vipsOf(client, named, options);
   if (stale) reportAge(context, endpoint, read);
-  const tenants = [...new Set(vips.map(({ metadata }) => metadata?.tenant ?? ""))];
-  const pools = new Map<string, ApiObject>();
+  const tenants = [...new Set(vips.map((vip) => metadataOf(vip).tenant))];
+  const pools = new Map<string, DecodedObject>();
   for (const tenant of tenants) {
     const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant, stale });
-    for (const { objects } of pages)
-      for (const pool of objects) pools.set(`${tenant}/${pool.metadata?.name ?? ""}`, pool);
+    for (const { objects } of pages) for (const pool of objects) pools.set(`${tenant}/${metadataOf(pool).name}`, pool);
   }
-  const entries = vips.flatMap((vip) => entriesOf(vip, (name) => pools.get(`${vip.metadata?.tenant ?? ""}/${name}`)));
+  const entries = vips.flatMap((vip) => entriesOf(vip, (name) => pools.get(`${metadataOf(vip).tenant}/${name}`)));
   if (isStructured(output)) context.print(serialize(listDocument(entries.map(documentOf), read, stale), output));
   else if (entries.length === 0) context.notify(vips.length === 0 ? "no VIPs" : "no rules");
   else {
@@ -74,10 +74,10 @@ async function vipsOf(
   client: Client,
   named: readonly string[],
   options: ShowOptions,
-): Promise<{ readonly vips: readonly ApiObject[]; readonly read: ReadAt; readonly endpoint: string }> {
+): Promise<{ readonly vips: readonly DecodedObject[]; readonly read: ReadAt; readonly endpoint: string }> {
   const { stale = false } = options;
   const tenant = tenantAsked(options, named);
-  const vips: ApiObject[] = [];
+  const vips: DecodedObject[] = [];
   if (named.length === 0) {
     const listed = await client.readPages(operator.list, { kind: "Vip", tenant, stale });
     for (const { objects } of listed.pages) vips.push(...objects);
@@ -110,33 +110,35 @@ interface Entry {
   readonly ownPorts: readonly { readonly dip: string; readonly port: number }[];
 }
 
-function entriesOf({ metadata, vip }: ApiObject, poolOf: (name: string) => ApiObject | undefined): readonly Entry[] {
-  const common = { name: metadata?.name ?? "", tenant: metadata?.tenant ?? "", vip: vip?.address ?? "" };
-  const rules = (vip?.rules ?? []).map((rule): Entry => {
-    const [port, pool] = [rule.port ?? 0, rule.pool ?? ""];
+function entriesOf(object: DecodedObject, poolOf: (name: string) => DecodedObject | undefined): readonly Entry[] {
+  const { name, tenant } = metadataOf(object);
+  const vip = vipSpecOf(object);
+  const common = { name, tenant, vip: vip.address };
+  const rules = vip.rules.map((rule): Entry => {
+    const [port, pool] = [rule.port, rule.pool];
     const members = poolOf(pool)?.backendPool?.members ?? [];
     // Packets for a floating VIP or an all-port rule keep their port, even if a member has its own port.
-    const keepsPort = rule.floatingIp === true || port === 0;
+    const keepsPort = rule.floatingIp || port === 0;
     return {
       ...common,
-      rule: rule.name ?? "",
+      rule: rule.name,
       isNat: false,
       protocol: protocolText(rule.protocol),
       port: port === 0 ? "all" : String(port),
-      backendPort: rule.floatingIp === true ? port : (rule.backendPort ?? 0),
+      backendPort: rule.floatingIp ? port : rule.backendPort,
       pool,
-      ownPorts: keepsPort ? [] : members.flatMap(({ dip, port: own }) => (own ? [{ dip: dip ?? "", port: own }] : [])),
+      ownPorts: keepsPort ? [] : members.flatMap(({ dip, port: own }) => (own ? [{ dip, port: own }] : [])),
     };
   });
-  const forwarded = (vip?.inboundNat ?? []).map((nat): Entry => {
+  const forwarded = vip.inboundNat.map((nat): Entry => {
     return {
       ...common,
-      rule: nat.name ?? "",
+      rule: nat.name,
       isNat: true,
-      protocol: nat.protocol ?? "",
-      port: nat.ports ?? "",
-      backendPort: nat.backendPort ?? 0,
-      pool: nat.pool ?? "",
+      protocol: nat.protocol,
+      port: nat.ports,
+      backendPort: nat.backendPort,
+      pool: nat.pool,
       ownPorts: [],
     };
   });

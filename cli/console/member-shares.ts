@@ -14,17 +14,17 @@ export interface MemberFacts {
 }
 
 /** Returns the members in the order of the pool. */
-export function memberShares({ backendPool, status }: ananta.v1.Object.$Properties): readonly MemberFacts[] {
-  const statusOf = new Map((status?.members ?? []).map((member) => [member.dip ?? "", member]));
+export function memberShares({ backendPool, status }: ananta.v1.Object): readonly MemberFacts[] {
+  const statusOf = new Map((status?.members ?? []).map((member) => [member.dip, member]));
   const members = (backendPool?.members ?? []).map(({ dip, weight, role }, at) => {
-    const { health = "unknown", reason = "" } = statusOf.get(dip ?? "") ?? {};
+    const { health = "unknown", reason = "" } = statusOf.get(dip) ?? {};
     const item: MuxPoolMember = {
       dipId: at as DipId, // place in the pool
       weight: health === "no-host" ? 0 : (weight ?? 100),
       ...(health === "up" ? {} : { state: health === "down" ? MEMBER_DOWN : MEMBER_DRAINING }),
       ...(role === "backup" ? { backup: true } : {}),
     };
-    return { dip: dip ?? "", health: health ?? "", reason: reason ?? "", item };
+    return { dip, health, reason, item };
   });
   const serving = servingMembers({
     kind: "pool",

@@ -4,12 +4,13 @@
  */
 import { type Client, noAnswer } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
-import type { ananta } from "../../proto/gen/wire.js";
+import { ananta } from "../../proto/gen/wire.js";
 import type { HostRow, MuxRow } from "../cluster-rows.js";
 import { clusterView } from "../cluster-view.js";
 import { protocolText, serviceProblem } from "../objects/object-columns.js";
 import { type MemberFacts, memberShares } from "./member-shares.js";
 import { Rates } from "./rates.js";
+import { metadataOf, vipSpecOf } from "../message-parts.js";
 
 /** Maximum age in ms of the answers. */
 const AGE = { cluster: 400, vips: 3_000, snat: 15_000, events: 1_500 };
@@ -89,7 +90,7 @@ export class SiteFacts {
   readonly cluster: () => Promise<ClusterFacts>;
   readonly vips: () => Promise<readonly VipFacts[]>;
   readonly snat: () => Promise<readonly SnatFacts[]>;
-  readonly events: () => Promise<readonly ananta.v1.Change.$Properties[]>;
+  readonly events: () => Promise<readonly ananta.v1.Change[]>;
   readonly #client: Client;
   readonly #rates: Rates;
 
@@ -128,39 +129,40 @@ export class SiteFacts {
   }
 
   #muxFacts({ mux }: MuxRow): ClusterFacts["muxes"][number] {
-    const name = mux.name ?? "";
-    const { readAtMs, packets, cpuMs, flows, drops, routers, busiestClients } = mux.counters ?? {};
+    const name = mux.name;
+    const { readAtMs, packets, cpuMs, flows, drops, routers, busiestClients } =
+      mux.counters ?? new ananta.v1.MuxCounters();
     return {
       name,
-      state: mux.drain ? "drained" : (mux.state ?? ""),
-      packets: this.#rates.of(`mux ${name}`, readAtMs ?? 0, packets ?? 0),
+      state: mux.drain ? "drained" : mux.state,
+      packets: this.#rates.of(`mux ${name}`, readAtMs, packets),
       cpu: this.#cpu(`mux ${name}`, readAtMs, cpuMs),
-      flows: flows ?? 0,
-      drops: Object.values(drops ?? {}).reduce((sum, count) => sum + count, 0),
-      routers: (routers ?? []).map(({ address, isUp }) => ({ address: address ?? "", isUp: isUp === true })),
-      clients: (busiestClients ?? []).map(({ client, vip, percent }) => {
-        return { client: client ?? "", vip: vip ?? "", percent: percent ?? 0 };
+      flows,
+      drops: Object.values(drops).reduce((sum, count) => sum + count, 0),
+      routers: routers.map(({ address, isUp }) => ({ address, isUp })),
+      clients: busiestClients.map(({ client, vip, percent }) => {
+        return { client, vip, percent };
       }),
     };
   }
 
   #hostFacts(row: HostRow): ClusterFacts["hosts"][number] {
     const { name, dips, dipTenants, counters } = row.host;
-    const machines = (dips ?? []).map((address, at) => ({
-      tenant: dipTenants?.[at] ?? "",
+    const machines = dips.map((address, at) => ({
+      tenant: dipTenants[at] ?? "",
       address,
       packets: this.#rates.of(
-        `machine ${name ?? ""} ${dipTenants?.[at] ?? ""} ${address}`,
+        `machine ${name} ${dipTenants[at] ?? ""} ${address}`,
         counters?.readAtMs ?? 0,
         counters?.packets?.[at] ?? 0,
       ),
     }));
     const known = machines.flatMap(({ packets }) => packets ?? []);
     return {
-      name: name ?? "",
+      name,
       state: hostState(row),
       packets: known.length === 0 ? null : known.reduce((sum, rate) => sum + rate, 0),
-      cpu: this.#cpu(`host ${name ?? ""}`, counters?.readAtMs, counters?.cpuMs),
+      cpu: this.#cpu(`host ${name}`, counters?.readAtMs, counters?.cpuMs),
       machines,
     };
   }
@@ -176,7 +178,7 @@ export class SiteFacts {
         ({ objects }) => objects,
       );
     const [vips, pools] = await Promise.all([list("Vip"), list("BackendPool")]);
-    const poolAt = new Map(pools.map((pool) => [`${pool.metadata?.tenant ?? ""}/${pool.metadata?.name ?? ""}`, pool]));
+    const poolAt = new Map(pools.map((pool) => [`${metadataOf(pool).tenant}/${metadataOf(pool).name}`, pool]));
     return vips.map((vip) => vipFacts(vip, poolAt));
   }
 
@@ -187,17 +189,17 @@ export class SiteFacts {
     ]);
     const inUse = new Map<string, number>();
     for (const { vip, inUse: ports } of pages.flatMap(({ shares }) => shares))
-      if (typeof ports === "number") inUse.set(vip ?? "", (inUse.get(vip ?? "") ?? 0) + ports);
+      if (typeof ports === "number") inUse.set(vip, (inUse.get(vip) ?? 0) + ports);
     const found = new Map<string, SnatFacts>();
     for (const { vip, owned, stock, exhaustedInSeconds } of response.forecasts) {
-      const address = vip ?? "";
+      const address = vip;
       const other = found.get(address);
       const ends = [other?.exhaustedInSeconds, exhaustedInSeconds].filter((end) => typeof end === "number");
       found.set(address, {
         vip: address,
         inUse: inUse.get(address) ?? null,
-        owned: (other?.owned ?? 0) + (owned ?? 0),
-        stock: (other?.stock ?? 0) + (stock ?? 0),
+        owned: (other?.owned ?? 0) + owned,
+        stock: (other?.stock ?? 0) + stock,
         exhaustedInSeconds: ends.length === 0 ? null : Math.min(...ends),
       });
     }
@@ -212,22 +214,19 @@ function hostState({ host, connectedTo }: HostRow): string {
   return connectedTo.length > 0 ? "up" : "disconnected";
 }
 
-function vipFacts(
-  object: ananta.v1.Object.$Properties,
-  poolAt: ReadonlyMap<string, ananta.v1.Object.$Properties>,
-): VipFacts {
-  const { metadata, vip } = object;
-  const tenant = metadata?.tenant ?? "";
-  const rules = vip?.rules ?? [];
-  const names = [...new Set(rules.map(({ pool }) => pool ?? ""))];
+function vipFacts(object: ananta.v1.Object, poolAt: ReadonlyMap<string, ananta.v1.Object>): VipFacts {
+  const metadata = metadataOf(object);
+  const { tenant } = metadata;
+  const { address, rules } = vipSpecOf(object);
+  const names = [...new Set(rules.map(({ pool }) => pool))];
   return {
-    name: metadata?.name ?? "",
+    name: metadata.name,
     tenant,
-    address: vip?.address ?? "",
+    address,
     rules: rules.map(({ name, protocol, port }) => ({
-      name: name ?? "",
+      name,
       protocol: protocolText(protocol),
-      port: port ?? 0,
+      port,
     })),
     state: serviceProblem(object) ?? "serving",
     members: names.flatMap((name) => {

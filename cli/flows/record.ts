@@ -1,5 +1,5 @@
 /** Record of a flow as the commands use it: all fields present, times in ms since 1970. */
-import type { ananta } from "../../proto/gen/wire.js";
+import { ananta } from "../../proto/gen/wire.js";
 import { type Flow, formatFlow } from "../five-tuple.js";
 import { timeText } from "../terminal/times.js";
 
@@ -45,50 +45,47 @@ export interface FlowRecord {
   readonly captures: readonly string[];
 }
 
-const tupleOf = (tuple: ananta.v1.FiveTuple.$Properties | null | undefined): Flow => ({
-  protocol: tuple?.protocol ?? 0,
-  source: tuple?.source ?? "",
-  sourcePort: tuple?.sourcePort ?? 0,
-  destination: tuple?.destination ?? "",
-  destinationPort: tuple?.destinationPort ?? 0,
+function tupleOf(tuple: ananta.v1.FiveTuple | null | undefined): Flow {
+  const { protocol, source, sourcePort, destination, destinationPort } = tuple ?? new ananta.v1.FiveTuple();
+  return { protocol, source, sourcePort, destination, destinationPort };
+}
+
+const timeOf = (ms: number): number | null => (ms === 0 ? null : ms);
+
+const sideOf = (side: ananta.v1.FlowSide): SideRecord => ({
+  packets: side.packets,
+  bytes: side.bytes,
+  firstByteAtMs: timeOf(side.firstByteAtMs),
+  lastPacketAtMs: timeOf(side.lastPacketAtMs),
+  repeated: side.repeated,
+  repeatedBytes: side.repeatedBytes,
+  unanswered: side.unanswered,
+  hasClosed: side.closed,
 });
 
-const timeOf = (ms: number | null | undefined): number | null => (ms ? ms : null);
-
-const sideOf = (side: ananta.v1.FlowSide.$Properties | null | undefined): SideRecord => ({
-  packets: side?.packets ?? 0,
-  bytes: side?.bytes ?? 0,
-  firstByteAtMs: timeOf(side?.firstByteAtMs),
-  lastPacketAtMs: timeOf(side?.lastPacketAtMs),
-  repeated: side?.repeated ?? 0,
-  repeatedBytes: side?.repeatedBytes ?? 0,
-  unanswered: side?.unanswered ?? 0,
-  hasClosed: side?.closed ?? false,
-});
-
-export const recordOf = (wire: ananta.v1.FlowRecord.$Properties): FlowRecord => ({
+export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   flow: tupleOf(wire.flow),
   inside: tupleOf(wire.inside),
-  isOutbound: wire.outbound ?? false,
-  host: wire.host ?? "",
-  tenant: wire.tenant ?? "",
-  dip: wire.dip ?? "",
-  vip: wire.vip ?? "",
-  mux: wire.mux || (wire.muxAddress ?? ""),
-  state: wire.state ?? "",
-  lifetimeMs: wire.lifetimeMs ?? 0,
-  end: wire.end ?? "",
-  firstPacketAtMs: wire.firstPacketAtMs ?? 0,
+  isOutbound: wire.outbound,
+  host: wire.host,
+  tenant: wire.tenant,
+  dip: wire.dip,
+  vip: wire.vip,
+  mux: wire.mux || wire.muxAddress,
+  state: wire.state,
+  lifetimeMs: wire.lifetimeMs,
+  end: wire.end,
+  firstPacketAtMs: wire.firstPacketAtMs,
   openedAtMs: timeOf(wire.openedAtMs),
   closedAtMs: timeOf(wire.closedAtMs),
   endedAtMs: timeOf(wire.endedAtMs),
-  idleMs: wire.idleMs ?? 0,
-  longestPauseMs: wire.longestPauseMs ?? 0,
-  longestPauseEndAtMs: wire.longestPauseEndAtMs ?? 0,
-  client: sideOf(wire.client),
-  server: sideOf(wire.server),
-  dropped: wire.dropped ?? 0,
-  captures: wire.captures ?? [],
+  idleMs: wire.idleMs,
+  longestPauseMs: wire.longestPauseMs,
+  longestPauseEndAtMs: wire.longestPauseEndAtMs,
+  client: sideOf(wire.client ?? new ananta.v1.FlowSide()),
+  server: sideOf(wire.server ?? new ananta.v1.FlowSide()),
+  dropped: wire.dropped,
+  captures: wire.captures,
 });
 
 /** Time of the last event of the flow, in ms since 1970. */

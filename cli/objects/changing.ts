@@ -3,7 +3,7 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
-import { DEFAULT_TENANT, isKind, type ObjectRef } from "../../lib/objects/kinds.js";
+import { isKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { sleep } from "../../lib/client/watch.js";
@@ -48,14 +48,11 @@ async function isSettled(client: Client, ref: ObjectRef, timeoutMs: number): Pro
 }
 
 /** Prints "vip/web created" for each object. Returns those that really changed. */
-export function printOutcomes(
-  context: Context,
-  outcomes: readonly ananta.v1.Outcome.$Properties[],
-): readonly ObjectRef[] {
+export function printOutcomes(context: Context, outcomes: readonly ananta.v1.Outcome[]): readonly ObjectRef[] {
   return outcomes.flatMap(({ kind, tenant, name, change }) => {
-    context.print(`${(kind ?? "").toLowerCase()}/${name ?? ""} ${change ?? ""}\n`);
+    context.print(`${kind.toLowerCase()}/${name} ${change}\n`);
     if (!isKind(kind) || change === "unchanged") return [];
-    return [{ kind, tenant: tenant ?? DEFAULT_TENANT, name: name ?? "" }];
+    return [{ kind, tenant, name }];
   });
 }
 

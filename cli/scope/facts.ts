@@ -1,12 +1,13 @@
 /** Facts about one service that `ananta scope` reads from the Managers, in the types of this folder. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { clusterView, muxProblem } from "../cluster-view.js";
 import type { Flow } from "../five-tuple.js";
 import { hostFault } from "../host-problems.js";
 import { vipRefOf } from "../vip-address.js";
+import { metadataOf, poolSpecOf, vipSpecOf } from "../message-parts.js";
 
 /** A member of the pool, as the Managers and its host see it. */
 export interface MemberFacts {
@@ -76,13 +77,11 @@ export async function readSite(client: Client): Promise<SiteFacts> {
   const allAnswer = replicas.every(({ answer }) => answer !== null);
   return {
     muxes: muxes.flatMap((row) => muxProblem(row, allAnswer)),
-    withoutPorts: hosts.flatMap(({ host }) =>
-      (host.withoutPorts ?? []).map((text) => ({ host: host.name ?? "", text })),
-    ),
+    withoutPorts: hosts.flatMap(({ host }) => host.withoutPorts.map((text) => ({ host: host.name, text }))),
     hosts: hosts.map(({ host }) => ({
-      ...{ name: host.name ?? "", silent: host.silent ?? "" },
+      ...{ name: host.name, silent: host.silent },
       ...(host.problem || host.unreached ? { fault: { isOfTunnel: !host.problem, text: hostFault(host) } } : {}),
-      machines: (host.dips ?? []).map((dip, at) => ({ tenant: host.dipTenants?.[at] ?? null, dip })),
+      machines: host.dips.map((dip, at) => ({ tenant: host.dipTenants[at] ?? null, dip })),
     })),
   };
 }
@@ -107,13 +106,13 @@ const CHECK_TIMEOUT_MS = 14_000;
 export async function membersOfVip(client: Client, address: string): Promise<readonly string[]> {
   const vip = await vipAt(client, address);
   if (vip === null) return [];
-  const names = new Set((vip.vip?.rules ?? []).map(({ pool }) => pool ?? ""));
-  const tenant = vip.metadata?.tenant ?? "";
+  const names = new Set(vipSpecOf(vip).rules.map(({ pool }) => pool));
+  const tenant = metadataOf(vip).tenant;
   const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant });
   return pages
     .flatMap(({ objects }) => objects)
-    .filter(({ metadata }) => names.has(metadata?.name ?? ""))
-    .flatMap(({ backendPool }) => (backendPool?.members ?? []).map(({ dip }) => dip ?? ""));
+    .filter((pool) => names.has(metadataOf(pool).name))
+    .flatMap((pool) => poolSpecOf(pool).members.map(({ dip }) => dip));
 }
 
 export async function readService(client: Client, flow: Flow): Promise<ServiceFacts> {
@@ -128,10 +127,10 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   const { tenant, pool, rule } = response;
   const status = pool === "" ? [] : await poolStatus(client, { tenant, name: pool });
   const announced = vip.status?.conditions?.find(({ type }) => type === "Announced");
-  const isBalanced = (vip.vip?.rules ?? []).some(({ name }) => name === rule);
+  const isBalanced = vipSpecOf(vip).rules.some(({ name }) => name === rule);
   return {
-    vip: { tenant: vip.metadata?.tenant ?? "", name: vip.metadata?.name ?? "" },
-    notAnnounced: announced === undefined || announced.status === true ? "" : (announced.message ?? ""),
+    vip: { tenant: metadataOf(vip).tenant, name: metadataOf(vip).name },
+    notAnnounced: announced === undefined || announced.status ? "" : announced.message,
     ports: [...portsOf(vip, "tcp"), ...portsOf(vip, "udp")],
     ...{ rule, pool, leftOut: response.leftOut },
     isAllDown: isBalanced && status.length > 0 && status.every(({ health }) => health === "down"),
@@ -149,18 +148,18 @@ const withoutNeedlessPorts = (members: readonly MemberFacts[]): readonly MemberF
 export async function readFlow(client: Client, flow: Flow): Promise<FlowFacts> {
   const { response } = await client.read(operator.explainFlow, { flow });
   // The pool may have changed since the MUX chose the machine.
-  const chosen = response.muxes.find(({ inFlowTable, dip }) => inFlowTable === true && dip);
+  const chosen = response.muxes.find(({ inFlowTable, dip }) => inFlowTable && dip);
   return {
     dip: chosen?.dip ?? response.dip,
     muxes: response.muxes.map(({ mux, answered, inFlowTable, vipPackets }) => ({
-      ...{ mux: mux ?? "", answered: answered ?? false, inFlowTable: inFlowTable ?? false },
-      vipPackets: vipPackets ?? 0,
+      ...{ mux, answered, inFlowTable },
+      vipPackets,
     })),
   };
 }
 
 /** VIP with this address, or null. */
-async function vipAt(client: Client, address: string): Promise<ApiObject | null> {
+async function vipAt(client: Client, address: string): Promise<DecodedObject | null> {
   const ref = await vipRefOf(client, { vip: address }).catch((caught: unknown) => {
     if ((caught as { readonly code?: string }).code === "NOT_FOUND") return null;
     throw caught;
@@ -173,42 +172,40 @@ async function vipAt(client: Client, address: string): Promise<ApiObject | null>
 async function poolStatus(
   client: Client,
   ref: { readonly tenant: string; readonly name: string },
-): Promise<readonly ananta.v1.MemberStatus.$Properties[]> {
+): Promise<readonly ananta.v1.MemberStatus[]> {
   const { response } = await client.read(operator.get, { ref: { kind: "BackendPool", ...ref } });
   return response.object?.status?.members ?? [];
 }
 
-function memberFacts(
-  member: ananta.v1.MemberCheck.$Properties,
-  status: readonly ananta.v1.MemberStatus.$Properties[],
-): MemberFacts {
+function memberFacts(member: ananta.v1.MemberCheck, status: readonly ananta.v1.MemberStatus[]): MemberFacts {
   const known = status.find(({ dip }) => dip === member.dip);
   return {
-    dip: member.dip ?? "",
-    host: member.host ?? "",
+    dip: member.dip,
+    host: member.host,
     health: known?.health ?? "",
     reason: known?.reason ?? "",
-    answered: member.answered ?? false,
-    port: member.port ?? 0,
-    drop: member.drop ?? "",
-    ports: (member.ports ?? []).map(({ port, result }) => ({ port: port ?? 0, result: result ?? "" })),
-    packetsIn: member.packetsIn ?? 0,
-    packetsOut: member.packetsOut ?? 0,
-    dipPackets: member.dipPackets ?? 0,
-    probeChanges: (member.probeChanges ?? []).map(({ ageMs, healthy, reason }) => {
-      return { ageMs: ageMs ?? 0, healthy: healthy ?? false, reason: reason ?? "" };
+    answered: member.answered,
+    port: member.port,
+    drop: member.drop,
+    ports: member.ports.map(({ port, result }) => ({ port, result })),
+    packetsIn: member.packetsIn,
+    packetsOut: member.packetsOut,
+    dipPackets: member.dipPackets,
+    probeChanges: member.probeChanges.map(({ ageMs, healthy, reason }) => {
+      return { ageMs, healthy, reason };
     }),
-    waiting: member.waiting ?? 0,
-    queueFull: member.queueFull ?? 0,
+    waiting: member.waiting,
+    queueFull: member.queueFull,
   };
 }
 
-function portsOf({ vip }: ApiObject, protocol: "tcp" | "udp"): readonly string[] {
+function portsOf(object: DecodedObject, protocol: "tcp" | "udp"): readonly string[] {
   const { RULE_PROTOCOL_TCP, RULE_PROTOCOL_UDP, RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL } = ananta.v1.RuleProtocol;
   const own = protocol === "tcp" ? RULE_PROTOCOL_TCP : RULE_PROTOCOL_UDP;
   const takes = new Set<number>([own, RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL]);
-  const rules = (vip?.rules ?? []).filter((rule) => takes.has(rule.protocol ?? 0));
-  const natPorts = (vip?.inboundNat ?? []).filter((nat) => (nat.protocol === "udp") === (protocol === "udp"));
-  const ports = [...rules.map(({ port }) => (port ? String(port) : "all")), ...natPorts.map((nat) => nat.ports ?? "")];
+  const vip = vipSpecOf(object);
+  const rules = vip.rules.filter((rule) => takes.has(rule.protocol));
+  const natPorts = vip.inboundNat.filter((nat) => (nat.protocol === "udp") === (protocol === "udp"));
+  const ports = [...rules.map(({ port }) => (port ? String(port) : "all")), ...natPorts.map((nat) => nat.ports)];
   return ports.length === 0 ? [] : [`${protocol.toUpperCase()} port ${ports.join(", ")}`];
 }

@@ -6,7 +6,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { SiteFacts } from "./facts.js";
 import { finding, verdict, type Verdict } from "./verdict.js";
 
-type Share = ananta.v1.SnatShare.$Properties;
+type Share = ananta.v1.SnatShare;
 
 /** Maximum number of records that the Managers return. */
 const RECORDS_MAX = 1_000;
@@ -26,7 +26,7 @@ export async function connectionsWithoutPort(
   try {
     const request = { ...machine, failed: true, fromMs, limit: RECORDS_MAX };
     const { response } = await client.read(operator.findFlows, request);
-    return response.flows.filter(({ state }) => WITHOUT_PORT.has(state ?? "")).length;
+    return response.flows.filter(({ state }) => WITHOUT_PORT.has(state)).length;
   } catch (caught) {
     if (NO_RECORDS.has(AnantaError.from(caught).code)) return 0;
     throw caught;
@@ -48,7 +48,7 @@ export function judgeOutbound(
   );
   if (its === undefined) return verdict(finding("no-host", "no host runs the machine", [dip]), []);
   if (its.silent !== "") return verdict(finding("host-silent", `${its.name}: ${its.silent}`, [dip]), []);
-  const usable = shares.filter(({ limit }) => (limit ?? 0) > 0);
+  const usable = shares.filter(({ limit }) => limit > 0);
   if (usable.length === 0)
     return verdict(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the machine", [dip]), []);
   // A host lists few of its machines, and those of two tenants may have the same address.
@@ -57,7 +57,7 @@ export function judgeOutbound(
   );
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };
   const found = listed?.text.slice(dip.length + 1) ?? `gets no SNAT port: ${failed} connections failed lately`;
-  const atLimit = usable.filter(({ owned, limit }) => (owned ?? 0) >= (limit ?? 0));
+  const atLimit = usable.filter(({ owned, limit }) => owned >= limit);
   const why = atLimit.length === 0 ? "" : `; it owns ${atLimit[0]?.owned ?? 0} ports, the maximum of its VIP`;
   return verdict(finding("snat-ports-exhausted", `${found}${why}`, [dip]), []);
 }

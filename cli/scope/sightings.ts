@@ -71,7 +71,7 @@ async function mayHaveCome(client: Client, flow: Flow): Promise<boolean> {
   return (
     response.flows.length > 0 ||
     muxes.some(({ inFlowTable, answered }) => inFlowTable || !answered) ||
-    response.hosts.some(({ answered }) => answered !== true)
+    response.hosts.some(({ answered }) => !answered)
   );
 }
 
@@ -85,12 +85,12 @@ async function mayHaveComeBehindNat(client: Client, service: Service, tenant: st
   const { response } = await client.read(operator.findFlows, {
     ...{ tenant, vip: destination, protocol, fromMs, limit: RECORDS_MAX },
   });
-  if (response.hosts.some(({ answered }) => answered !== true)) return true;
+  if (response.hosts.some(({ answered }) => !answered)) return true;
   const byClient = new Map<string, number>();
   for (const record of response.flows) {
-    if (record.flow?.destinationPort !== destinationPort || (record.firstPacketAtMs ?? 0) < fromMs) continue;
+    if (record.flow?.destinationPort !== destinationPort || record.firstPacketAtMs < fromMs) continue;
     if (protocol === PROTOCOL_TCP && record.client?.firstByteAtMs) continue;
-    const source = record.flow.source ?? "";
+    const source = record.flow.source;
     byClient.set(source, (byClient.get(source) ?? 0) + 1);
   }
   return [...byClient.values()].some((connections) => connections >= count);

@@ -12,6 +12,7 @@ import { withoutData } from "../captures/without-data.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 import type { Service } from "./test-connections.js";
+import { withFields } from "../../lib/runtime/message.js";
 
 /** Number of bytes that hold all headers, with those of the tunnel. */
 const HEADER_BYTES = "128";
@@ -65,8 +66,8 @@ async function headersIn(
 ): Promise<{ readonly packets: Uint8Array | null; readonly missing: string }> {
   const { response } = await client.read(operator.listCaptures, {});
   const places = response.places
-    .filter(({ captures }) => captures?.some(({ name }) => name === capture))
-    .map(({ kind, name }) => ({ kind: kind ?? "", name: name ?? "" }));
+    .filter(({ captures }) => captures.some(({ name }) => name === capture))
+    .map(({ kind, name }) => ({ kind, name }));
   if (places.length === 0) return { packets: null, missing: "" };
   const parts: Uint8Array[] = [];
   let missing = "";
@@ -79,5 +80,5 @@ async function headersIn(
 
 async function* headersOf(packets: AsyncIterable<CapturedPacket>): AsyncIterable<CapturedPacket> {
   for await (const { place, packet } of packets)
-    yield { place, packet: { ...packet, data: withoutData(packet.data ?? new Uint8Array()) } };
+    yield { place, packet: withFields(packet, { data: withoutData(packet.data) }) };
 }

@@ -9,6 +9,9 @@
  * Every call has a deadline and fails with an `AnantaError`, whose `code` is stable. `outcomeUnknown` tells a change
  * that may have been made from one that was not. `read`, `change` and the tables `operator`, `cluster` and `snat` reach
  * the whole API.
+ *
+ * In a request every field is optional. In a response scalars and lists are always present, except in the metadata and
+ * spec of an object, which programs edit and send back.
  */
 import { randomBytes } from "node:crypto";
 import type { Log } from "../runtime/env.js";
@@ -17,15 +20,27 @@ import { GrpcNetwork } from "../runtime/node/grpc-network.js";
 import { openTls } from "../runtime/node/tls/certificate-store.js";
 import { clientTls, type TlsMode } from "../runtime/node/tls/settings.js";
 import { checkEndpoints } from "./endpoints.js";
-import { ObjectClient } from "./object-client.js";
+import * as methods from "./methods.js";
+import { ObjectClient, type ObjectMethods } from "./object-client.js";
 
 export { AnantaError, type ErrorCode, type ErrorFacts } from "../core/errors.js";
 export type { Answer } from "./attempts.js";
 export type { CallOptions, Pages, ReplicaStatus, Survey } from "./client.js";
-export { cluster, operator, snat } from "./methods.js";
+export { cluster, snat } from "./methods.js";
 export { RuleProtocol } from "./object-client.js";
-export type { ApiObject, Applied, ObjectClient, ObjectKind, ObjectName } from "./object-client.js";
-export type { WatchListener, WatchRequest } from "./watch.js";
+export type {
+  ApiObject,
+  Applied,
+  EditableObject,
+  ObjectClient,
+  ObjectKind,
+  ObjectName,
+  WatchListener,
+} from "./object-client.js";
+export type { WatchRequest } from "./watch.js";
+
+/** Objects (VIPs, pools, tenants, security groups), MUXes, hosts and flows. */
+export const operator: ObjectMethods = methods.operator;
 
 export interface ConnectOptions {
   /** "host:port" of Manager replicas, preferably of all: while one is down, calls use the next one. */

@@ -3,12 +3,17 @@ import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
 import { AnantaError } from "../core/errors.js";
 import type { ObjectKind } from "../objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
+import type { Method } from "../runtime/env.js";
 import { Client, type CallOptions } from "./client.js";
 import { operator } from "./methods.js";
-import { watchObjects, type WatchListener, type WatchRequest } from "./watch.js";
+import { watchObjects, type Listener, type WatchRequest } from "./watch.js";
 
 /** One object with its name in `metadata`, and its spec in the field of its kind, such as `backendPool`. */
 export type ApiObject = ananta.v1.Object.$Properties;
+/** An object as the Managers return it, for reading: scalars and lists are present at every depth. */
+export type DecodedObject = ananta.v1.Object;
+/** A returned object that a program may edit and apply again: its status is decoded, its other fields are optional. */
+export type EditableObject = Omit<ApiObject, "status"> & Pick<DecodedObject, "status">;
 /** Protocols of a VIP's rules. */
 export const { RuleProtocol } = ananta.v1;
 export type { ObjectKind };
@@ -25,8 +30,22 @@ export interface Applied {
   readonly index: number;
   /** True: all live MUXes use it. False: some did not within the time limit. */
   readonly inForce: boolean;
-  readonly outcomes: readonly ananta.v1.Outcome.$Properties[];
+  readonly outcomes: readonly ananta.v1.Outcome[];
   readonly warnings: readonly string[];
+}
+
+type WithObject<Message> = Omit<Message, "object"> & { object?: EditableObject | null };
+
+export type WatchListener = Listener<WithObject<ananta.v1.WatchEvent>>;
+
+/** The methods of the operator's service, with editable objects in their responses. */
+export interface ObjectMethods extends Omit<typeof operator, "get" | "list" | "watch"> {
+  readonly get: Method<ananta.v1.GetRequest.$Properties, WithObject<ananta.v1.GetResponse>>;
+  readonly list: Method<
+    ananta.v1.ListRequest.$Properties,
+    Omit<ananta.v1.ListResponse, "objects"> & { objects: EditableObject[] }
+  >;
+  readonly watch: Method<ananta.v1.WatchRequest.$Properties, WithObject<ananta.v1.WatchEvent>>;
 }
 
 export class ObjectClient extends Client {
@@ -37,7 +56,7 @@ export class ObjectClient extends Client {
   }
 
   /** Returns null when the object does not exist. */
-  async get(name: ObjectName, options: CallOptions = {}): Promise<ApiObject | null> {
+  async get(name: ObjectName, options: CallOptions = {}): Promise<EditableObject | null> {
     try {
       return (await this.read(operator.get, { ref: name }, options)).response.object ?? null;
     } catch (caught) {
@@ -47,7 +66,7 @@ export class ObjectClient extends Client {
   }
 
   /** Returns all objects of a kind; of all tenants unless one is given. */
-  async list(kind: ObjectKind, tenant = "", options: CallOptions = {}): Promise<readonly ApiObject[]> {
+  async list(kind: ObjectKind, tenant = "", options: CallOptions = {}): Promise<readonly EditableObject[]> {
     const { pages } = await this.readPages(operator.list, { kind, tenant }, options);
     return pages.flatMap(({ objects }) => objects);
   }

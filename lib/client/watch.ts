@@ -20,8 +20,8 @@ export interface WatchRequest {
   readonly signal: AbortSignal;
 }
 
-export interface WatchListener {
-  event(event: ananta.v1.WatchEvent): void;
+export interface Listener<Event> {
+  event(event: Event): void;
   /** A replica begins to send events. `fromIndex` 0: beginning with the current state. */
   connecting?(endpoint: string, fromIndex: number): void;
   /** The replicas have deleted the changes since the last event. The current state follows. */
@@ -49,7 +49,7 @@ const FIRST_PROGRESS_MS = 7_000;
 export async function watchObjects(
   replicas: WatchedReplicas,
   request: WatchRequest,
-  listener: WatchListener,
+  listener: Listener<ananta.v1.WatchEvent>,
 ): Promise<void> {
   const { clock, endpoints, timeoutMs } = replicas;
   const { signal, fromIndex: first = 0 } = request;

@@ -8,14 +8,14 @@ import { addressWords } from "../packet/address-words.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Clock } from "./env.js";
 
-type Question = ananta.v1.CaptureQuestion.$Properties;
+type Question = ananta.v1.CaptureQuestion;
 type Answer = ananta.v1.CaptureAnswer.$Properties;
 
 /** Captured bytes per answer. Other messages on the same stream wait for at most one answer. */
 const ANSWER_BYTES = 262_144;
 
 export function answerCapture(captures: Captures, question: Question, clock: Clock): Answer {
-  const id = question.id ?? 0;
+  const id = question.id;
   try {
     return { id, ...answerOf(captures, question, clock) };
   } catch (caught) {
@@ -49,21 +49,21 @@ function answerOf(captures: Captures, { start, stop, list, read }: Question, clo
   };
 }
 
-function specOf(spec: ananta.v1.CaptureSpec.$Properties): CaptureSpec {
+function specOf(spec: ananta.v1.CaptureSpec): CaptureSpec {
   const words = (text: string) => addressWords(text) ?? new Int32Array(4);
-  const vip = spec.vip ?? "";
+  const vip = spec.vip;
   return {
-    name: spec.name ?? "",
-    about: spec.about ?? "",
-    filter: spec.filter ?? "",
+    name: spec.name,
+    about: spec.about,
+    filter: spec.filter,
     scope: {
       vip: vip === "" ? null : words(vip),
       dipIds: new Set(spec.dipIds),
-      locators: (spec.locators ?? []).map(words),
-      isAll: spec.all === true,
+      locators: spec.locators.map(words),
+      isAll: spec.all,
     },
-    forMs: spec.forMs ?? 0,
-    isRing: spec.ring === true,
+    forMs: spec.forMs,
+    isRing: spec.ring,
     trigger: spec.trigger === "rst" ? "rst" : null,
     packetBytes: spec.packetBytes || PACKET_BYTES_MAX,
   };

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
-import type { ReplicaStatus } from "../../lib/client/client.js";
 import { clusterView } from "../../cli/cluster-view.js";
+import { ananta } from "../../proto/gen/wire.js";
+import { decoded } from "../kit/decoded.js";
 
 const DAY_MS = 86_400_000;
 const NOW_MS = 1_000 * DAY_MS;
@@ -13,7 +14,11 @@ function survey(node: number, expiresAtMs: number, hostExpiry: Readonly<Record<s
   const replicas = [1, 2].map((nodeId) => ({ nodeId, address: `m${nodeId}:1`, membership: "voter" }));
   const answer = { identity: { node: String(node) }, role: node === 1 ? "leader" : "follower", notVoting: "" };
   const state = { certificateExpiresAtMs: expiresAtMs, replicas, hosts, muxes: [mux], digest: "", appliedIndex: 1 };
-  return { endpoint: `m${node}:1`, answer: { ...answer, ...state } as unknown as ReplicaStatus, error: null };
+  return {
+    endpoint: `m${node}:1`,
+    answer: decoded(ananta.v1.ClusterStatusResponse, { ...answer, ...state }),
+    error: null,
+  };
 }
 
 test("status warns of certificates that end within 14 days, whichever replica knows them", () => {
@@ -39,9 +44,13 @@ test.each([
 ])("%i minutes into certificates for an hour, status has %i warnings", (minutes, count) => {
   const times = { certificateExpiresAtMs: NOW_MS + 3_600_000, certificateLifetimeMs: 3_600_000 };
   const [first, second] = [survey(1, 0, {}), survey(2, 0, {})];
-  const muxes = [{ name: "mux-1", state: "live", connectedHere: true, counters: times }];
+  const muxes = [decoded(ananta.v1.MuxStatus, { name: "mux-1", state: "live", connectedHere: true, counters: times })];
   Object.assign(first.answer, { muxes });
-  Object.assign(second.answer, { ...times, muxes, hosts: [{ name: "host-1", ...times }] });
+  Object.assign(second.answer, {
+    ...times,
+    muxes,
+    hosts: [decoded(ananta.v1.HostStatus, { name: "host-1", ...times })],
+  });
   const { problems } = clusterView([first, second], NOW_MS + minutes * 60_000);
   expect(problems.filter((problem) => problem.includes("certificate"))).toHaveLength(count);
 });

@@ -5,6 +5,8 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { SiteFacts } from "../../cli/console/site-facts.js";
 import type { Client } from "../../lib/client/client.js";
 import { Rates } from "../../cli/console/rates.js";
+import { ananta } from "../../proto/gen/wire.js";
+import { decoded } from "../kit/decoded.js";
 
 test("rates come from two readings by the clock of the process", () => {
   let nowMs = 0;
@@ -26,7 +28,7 @@ test("rates come from two readings by the clock of the process", () => {
 test("machines of two tenants with the same address have their own rates", async () => {
   const host = { name: "host-1", dips: ["10.0.0.1", "10.0.0.1"], dipTenants: ["bank", "shop"] };
   let counters = { readAtMs: 1_000, packets: [0, 0] };
-  const answer = (): unknown => ({ role: "leader", replicas: [], muxes: [], hosts: [{ ...host, counters }] });
+  const answer = () => decoded(ananta.v1.ClusterStatusResponse, { role: "leader", hosts: [{ ...host, counters }] });
   let nowMs = 0;
   const clock = { nowMs: () => nowMs, wallMs: () => nowMs };
   const survey = () => Promise.resolve([{ endpoint: "manager-1:7401", answer: answer(), error: null }]);
@@ -54,13 +56,14 @@ describe("shares of new connections", () => {
     spec = {},
   ) => {
     const dip = (at: number): string => `10.0.0.${at + 1}`;
-    return memberShares({
+    const pool = decoded(ananta.v1.Object, {
       backendPool: {
         ...spec,
         members: members.map(({ health: _health, ...member }, at) => ({ ...member, dip: dip(at) })),
       },
       status: { members: members.map(({ health }, at) => ({ dip: dip(at), health })) },
-    }).map(({ share }) => share);
+    });
+    return memberShares(pool).map(({ share }) => share);
   };
 
   test.each([

@@ -7,14 +7,15 @@ import type { HostId } from "../../lib/core/brands.js";
 import { PortReports } from "../../manager/projection/port-reports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { virtualTime } from "../kit/virtual-time.js";
+import { decoded } from "../kit/decoded.js";
 
 function problemsOf(more: ananta.v1.ClusterStatusResponse.$Properties): readonly string[] {
-  const answer = new ananta.v1.ClusterStatusResponse({
+  const answer = decoded(ananta.v1.ClusterStatusResponse, {
     ...{ identity: { node: "1" }, role: "leader", replicas: [{ nodeId: 1, address: "m:1", membership: "voter" }] },
     muxes: [{ name: "lb", state: "live", connectedHere: true }],
     ...more,
   });
-  return clusterView([{ endpoint: "m:1", answer, error: null }] as Parameters<typeof clusterView>[0], 0).problems;
+  return clusterView([{ endpoint: "m:1", answer, error: null }], 0).problems;
 }
 
 it("an agent reports at once when it cannot forward and when it can again, and nothing in between", () => {

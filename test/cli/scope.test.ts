@@ -3,10 +3,11 @@ import { describe, expect, test } from "vitest";
 import type { HostFacts } from "../../cli/scope/facts.js";
 import { judgeOutbound } from "../../cli/scope/outbound.js";
 import { symptom, SYMPTOMS } from "../../cli/scope/symptoms.js";
-import type { ananta } from "../../proto/gen/wire.js";
+import { ananta } from "../../proto/gen/wire.js";
 import type { TrialResult } from "../../lib/runtime/service-client.js";
 import type { FakeSite } from "./fake-site.js";
 import { siteWithWeb } from "./site-with-web.js";
+import { decoded } from "../kit/decoded.js";
 
 test("a symptom of HTTP, TLS or DNS is not made by the load balancer, and one of L4 may be", async () => {
   const site = await siteWithWeb("symptoms");
@@ -184,7 +185,7 @@ describe("connections that fail", () => {
 
 describe("connections of a machine to the outside", () => {
   const machine = { tenant: "default", dip: "10.1.0.4" };
-  const share = { ...machine, host: "host-1", owned: 8, limit: 8 };
+  const share = decoded(ananta.v1.SnatShare, { ...machine, host: "host-1", owned: 8, limit: 8 });
   const itsHost = { name: "host-1", silent: "", machines: [machine] };
 
   test("fail without a port, also if the host has more such machines than it lists", async () => {

@@ -6,6 +6,7 @@ import { type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
 import { viewUpdate } from "../../manager/projection/update-messages.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { HOST_ITEMS as CODEC } from "../../lib/runtime/projection/host-item-codec.js";
+import { decoded } from "../kit/decoded.js";
 
 const at = { clusterEpoch: 1, index: 5 as LogIndex, digest: "0123456789abcdef" };
 const vipId = 3 as VipId;
@@ -74,13 +75,8 @@ const HOST_ITEMS: readonly HostItem[] = [
   { kind: "internal", prefix: "10.0.0.0/8", tenant: "blue" },
 ];
 
-/** Encodes and decodes an update, as a stream does. */
-function overTheWire(update: ananta.v1.ProjectionUpdate.$Properties): ananta.v1.ProjectionUpdate.$Properties {
-  return ananta.v1.ProjectionUpdate.decode(ananta.v1.ProjectionUpdate.encode(update).finish());
-}
-
 test("an agent has the items that its replica sent, with equal digests", () => {
-  const received = CODEC.decode(overTheWire(viewUpdate(CODEC, HOST_ITEMS, at))).upserts;
+  const received = CODEC.decode(decoded(ananta.v1.ProjectionUpdate, viewUpdate(CODEC, HOST_ITEMS, at))).upserts;
   expect(received).toEqual(HOST_ITEMS);
   expect(received.map((item) => digestOf(hostItemKey(item), item))).toEqual(
     HOST_ITEMS.map((item) => digestOf(hostItemKey(item), item)),
@@ -91,5 +87,5 @@ test("an unknown value ends the stream with a reason", () => {
   const update = {
     hostItems: [{ endpoint: { vipId: 1, vip: "198.51.100.1", protocol: 6, dipId: 1, hairpin: "moon" } }],
   };
-  expect(() => CODEC.decode(update)).toThrow('"moon" is not known');
+  expect(() => CODEC.decode(decoded(ananta.v1.ProjectionUpdate, update))).toThrow('"moon" is not known');
 });

@@ -7,8 +7,9 @@ import { operator, snat } from "../../../lib/client/methods.js";
 import type { ApiObject } from "../../../lib/client/object-client.js";
 import { hex } from "../../../lib/core/hex.js";
 import { protocolName } from "../../../lib/documents/wire.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import type { Env, Method } from "../../../lib/runtime/env.js";
+import { metadataOf, statusOf, vipSpecOf } from "../../message-parts.js";
 
 export type { ApiObject };
 export type TransportProtocol = "tcp" | "udp";
@@ -136,7 +137,7 @@ export class ManagerApi {
     limits: CallLimits = DEFAULT_LIMITS,
   ): Promise<{ readonly index: number; readonly inForce: boolean; readonly changes: readonly string[] }> {
     const { index, inForce, outcomes } = await this.change(session, operator.apply, { objects: [...objects] }, limits);
-    const changes = outcomes.map(({ kind, name, change }) => `${kind ?? ""} ${name ?? ""} ${change ?? ""}`);
+    const changes = outcomes.map(({ kind, name, change }) => `${kind} ${name} ${change}`);
     return { index, inForce, changes };
   }
 
@@ -155,10 +156,10 @@ export class ManagerApi {
     const blocks = pages.flatMap((page) =>
       page.blocks.map(({ block, tenant, dip, host, state }): OwnedPorts => {
         return {
-          ...portBlock(block ?? {}),
-          tenant: tenant ?? "",
-          dip: dip ?? "",
-          host: host ?? "",
+          ...portBlock(block ?? new ananta.v1.RangeBlock()),
+          tenant,
+          dip,
+          host,
           state: state === "quarantined" ? "quarantined" : "owned",
         };
       }),
@@ -254,11 +255,11 @@ const callOptions = ({ deadlineMs, ...others }: CallLimits & { readonly first?: 
 
 const wireProtocol = (protocol: TransportProtocol): 6 | 17 => (protocol === "tcp" ? 6 : 17);
 
-const portBlock = (block: ananta.v1.RangeBlock.$Properties): PortBlock => ({
-  vip: block.vip ?? "",
+const portBlock = (block: ananta.v1.RangeBlock): PortBlock => ({
+  vip: block.vip,
   protocol: block.protocol === 17 ? "udp" : "tcp",
-  range: block.range ?? 0,
-  count: block.count ?? 0,
+  range: block.range,
+  count: block.count,
 });
 
 function replicaView(status: ReplicaStatus): ReplicaView {
@@ -267,36 +268,30 @@ function replicaView(status: ReplicaStatus): ReplicaView {
     nodeId: Number(identity?.node ?? 0),
     clusterId: identity?.clusterId ?? "",
     ...{ role, term, leader, commitIndex, appliedIndex, muxSafeIndex, pid, digest, notVoting },
-    muxes: status.muxes.map((mux) => ({
-      name: mux.name ?? "",
-      state: mux.state ?? "",
-      index: mux.index ?? 0,
-      packets: mux.counters?.packets ?? 0,
-      flows: mux.counters?.flows ?? 0,
-      vipsAnnounced: mux.counters?.vipsAnnounced ?? 0,
-      drops: new Map(Object.entries(mux.counters?.drops ?? {})),
-    })),
+    muxes: status.muxes.map(({ name, state, index, counters }) => {
+      const { packets, flows, vipsAnnounced, drops } = counters ?? new ananta.v1.MuxCounters();
+      return { name, state, index, packets, flows, vipsAnnounced, drops: new Map(Object.entries(drops)) };
+    }),
     hosts: status.hosts.map((host) => ({
-      name: host.name ?? "",
-      dips: host.dips ?? [],
-      connectedHere: host.connectedHere ?? false,
-      silent: host.silent ?? "",
+      name: host.name,
+      dips: host.dips,
+      connectedHere: host.connectedHere,
+      silent: host.silent,
     })),
   };
 }
 
-function vipView(object: ApiObject): VipView {
-  const { metadata, vip, status } = object;
-  const sum = (pick: (usage: ananta.v1.SnatUsage.$Properties) => number | null | undefined): number =>
-    (status?.snat ?? []).reduce((total, usage) => total + (pick(usage) ?? 0), 0);
+function vipView(object: ananta.v1.Object): VipView {
+  const [metadata, vip, status] = [metadataOf(object), vipSpecOf(object), statusOf(object)];
+  const sum = (pick: (usage: ananta.v1.SnatUsage) => number): number =>
+    status.snat.reduce((total, usage) => total + pick(usage), 0);
   return {
-    name: metadata?.name ?? "",
-    tenant: metadata?.tenant ?? "",
-    address: vip?.address ?? "",
-    phase: status?.phase ?? "",
-    rules: (vip?.rules ?? []).map(
-      (rule) =>
-        `${protocolName(rule.protocol) ?? "?"} ${rule.port ?? 0} -> ${rule.pool ?? ""}:${rule.backendPort ?? 0}`,
+    name: metadata.name,
+    tenant: metadata.tenant,
+    address: vip.address,
+    phase: status.phase,
+    rules: vip.rules.map(
+      (rule) => `${protocolName(rule.protocol) ?? "?"} ${rule.port} -> ${rule.pool}:${rule.backendPort}`,
     ),
     ownedRanges: sum((usage) => usage.ownedRanges),
     freeRanges: sum((usage) => usage.freeRanges),

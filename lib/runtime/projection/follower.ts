@@ -28,10 +28,10 @@ const RESYNC_MS = 1_000;
 /** Fields that the messages to MUXes and to agents have in common. */
 export interface FromReplica {
   readonly welcome?: { readonly identity?: ananta.v1.Identity.$Properties | null } | null;
-  readonly projection?: ananta.v1.ProjectionUpdate.$Properties | null;
+  readonly projection?: ananta.v1.ProjectionUpdate | null;
   readonly beat?: {
     readonly managers?: ReportedManagers | null;
-    readonly leader?: ananta.v1.ManagerLeader.$Properties | null;
+    readonly leader?: ananta.v1.ManagerLeader | null;
   } | null;
   readonly refused?: { readonly code?: string | null; readonly reason?: string | null } | null;
 }
@@ -264,16 +264,16 @@ export class Follower<Out, In extends FromReplica, Item> {
    * Moves a stream to the leader with the highest term, whichever replica reports it. Terms of a restored cluster begin
    * anew.
    */
-  #followLeader(leader: ananta.v1.ManagerLeader.$Properties, stream: ReplicaStream<Out>): void {
-    const address = leader.address ?? "";
-    const reported = { clusterEpoch: this.#epochs.get(stream) ?? 0, term: leader.term ?? 0 };
+  #followLeader(leader: ananta.v1.ManagerLeader, stream: ReplicaStream<Out>): void {
+    const address = leader.address;
+    const reported = { clusterEpoch: this.#epochs.get(stream) ?? 0, term: leader.term };
     const order = reported.clusterEpoch - this.#leader.clusterEpoch || reported.term - this.#leader.term;
     if (order <= 0 || address === "") return;
     this.#leader = reported;
     this.streams.prefer(address, this.#options.timings.preferWithinMs);
   }
 
-  #project(update: ananta.v1.ProjectionUpdate.$Properties, stream: ReplicaStream<Out>): void {
+  #project(update: ananta.v1.ProjectionUpdate, stream: ReplicaStream<Out>): void {
     const { codec, user } = this.#options;
     let received;
     try {
@@ -289,8 +289,8 @@ export class Follower<Out, In extends FromReplica, Item> {
     else if (received.kind === "out-of-step") this.expectView("deltas without the view they change");
     else
       this.#log.debug("older than what is in force: not applied", {
-        index: update.index ?? 0,
-        epoch: update.clusterEpoch ?? 0,
+        index: update.index,
+        epoch: update.clusterEpoch,
       });
   }
 

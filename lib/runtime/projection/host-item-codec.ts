@@ -13,7 +13,7 @@ const field = new ItemFields("host_items", "agent");
 export const HOST_ITEMS: ItemCodec<HostItem> = {
   key: hostItemKey,
   encode: (update, items) => ({ ...update, hostItems: items.map(encodeHostItem) }),
-  decode: (update) => decodeStep(update, (update.hostItems ?? []).map(decodeHostItem)),
+  decode: (update) => decodeStep(update, update.hostItems.map(decodeHostItem)),
 };
 
 export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
@@ -58,7 +58,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
   }
 }
 
-function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
+function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
   const { dip, endpoint, outbound, range, mux, internal, site, probe, group, rule, table, owner, recall } = wire;
   if (range)
     return {
@@ -66,7 +66,7 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
       vipId: field.id(range.vipId),
       vip: field.address(range.vip),
       protocol: field.protocol(range.protocol),
-      range: range.range ?? 0,
+      range: range.range,
       dipId: field.id(range.dipId),
     };
   if (dip)
@@ -75,7 +75,7 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
       dipId: field.id(dip.dipId),
       address: field.address(dip.address),
       locator: field.address(dip.locator),
-      tenant: dip.tenant ?? "",
+      tenant: dip.tenant,
       ...given({ groups: unlessEmpty(dip.groups), fastpathKey: copiedUnlessEmpty(dip.fastpathKey) }),
     };
   if (endpoint)
@@ -84,9 +84,9 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
       vipId: field.id(endpoint.vipId),
       vip: field.address(endpoint.vip),
       protocol: field.protocol(endpoint.protocol),
-      port: endpoint.port ?? 0,
+      port: endpoint.port,
       dipId: field.id(endpoint.dipId),
-      dipPort: endpoint.dipPort ?? 0,
+      dipPort: endpoint.dipPort,
       ...given({
         floating: only(endpoint.floating, true),
         hairpin: field.optionalOneOf(endpoint.hairpin, ["drop"]),
@@ -104,11 +104,11 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
       poolId: field.id(probe.poolId),
       dipId: field.id(probe.dipId),
       protocol: field.oneOf(probe.protocol, ["tcp", "http", "https", "udp"]),
-      port: probe.port ?? 0,
-      intervalSeconds: probe.intervalSeconds ?? 0,
-      timeoutSeconds: probe.timeoutSeconds ?? 0,
-      healthyThreshold: probe.healthyThreshold ?? 0,
-      unhealthyThreshold: probe.unhealthyThreshold ?? 0,
+      port: probe.port,
+      intervalSeconds: probe.intervalSeconds,
+      timeoutSeconds: probe.timeoutSeconds,
+      healthyThreshold: probe.healthyThreshold,
+      unhealthyThreshold: probe.unhealthyThreshold,
       ...given({
         path: probe.path,
         host: probe.host,
@@ -120,14 +120,14 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
   if (group)
     return {
       kind: "group",
-      group: group.group ?? "",
-      rules: (group.rules ?? []).map((one) => ({
+      group: group.group,
+      rules: group.rules.map((one) => ({
         direction: field.oneOf(one.direction, ["in", "out"]),
         protocol: field.oneOf(one.protocol, ["tcp", "udp", "icmp", "all"]),
-        ports: one.ports ?? [],
-        peer: one.peer ?? "",
+        ports: one.ports,
+        peer: one.peer,
         action: field.oneOf(one.action, ["allow", "deny"]),
-        priority: one.priority ?? 0,
+        priority: one.priority,
       })),
     };
   if (outbound)
@@ -150,7 +150,7 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
     const addressIpv6 = mux.addressIpv6 ? field.address(mux.addressIpv6) : undefined;
     return { kind: "mux", muxId: field.id(mux.muxId), address: field.address(mux.address), ...given({ addressIpv6 }) };
   }
-  if (internal) return { kind: "internal", prefix: internal.prefix ?? "", ...given({ tenant: internal.tenant }) };
+  if (internal) return { kind: "internal", prefix: internal.prefix, ...given({ tenant: internal.tenant }) };
   if (rule)
     return {
       kind: "rule",
@@ -175,7 +175,7 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
       vipId: field.id(recall.vipId),
       vip: field.address(recall.vip),
       protocol: field.protocol(recall.protocol),
-      ranges: [...(recall.ranges ?? [])],
+      ranges: [...recall.ranges],
       ...given({ surplus: recall.surplus || undefined }),
     };
   if (wire.mirror) return decodeMirror(wire.mirror);
@@ -187,24 +187,24 @@ function decodeHostItem(wire: ananta.v1.HostItem.$Properties): HostItem {
   throw field.unknown("the kind of an item");
 }
 
-const decodeMirror = (mirror: ananta.v1.Mirror.$Properties): HostItem => ({
+const decodeMirror = (mirror: ananta.v1.Mirror): HostItem => ({
   kind: "mirror",
   dipId: field.id(mirror.dipId),
   target: field.id(mirror.target),
   targetAddress: field.address(mirror.targetAddress),
   targetLocator: field.address(mirror.targetLocator),
-  until: mirror.until ?? "",
-  vni: mirror.vni ?? 0,
-  packetBytes: mirror.packetBytes ?? 0,
-  packetsPerSecond: mirror.packetsPerSecond ?? 0,
+  until: mirror.until,
+  vni: mirror.vni,
+  packetBytes: mirror.packetBytes,
+  packetsPerSecond: mirror.packetsPerSecond,
 });
 
-function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTable.$Properties): HostItem {
-  const listed = (members ?? []).map(({ dipId, weight }) => ({ dipId: field.id<DipId>(dipId), weight: weight ?? 0 }));
-  const size = maxMembers ?? 0;
+function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTable): HostItem {
+  const listed = members.map(({ dipId, weight }) => ({ dipId: field.id<DipId>(dipId), weight }));
+  const size = maxMembers;
   if (size < 1 || size > MAGLEV_SIZE_MAX || listed.length > size || listed.some(({ weight }) => weight < 1))
     throw new AnantaError("INVALID_ARGUMENT", "host_items: a table has 1 to max_members members of weight above 0");
-  return { kind: "table", poolId: field.id(poolId), revision: revision ?? 0, maxMembers: size, members: listed };
+  return { kind: "table", poolId: field.id(poolId), revision, maxMembers: size, members: listed };
 }
 
 /** Undefined for an empty list: it is not sent, because it means the same as an absent one. */

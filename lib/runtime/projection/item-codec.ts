@@ -18,17 +18,20 @@ export interface ItemCodec<Item> {
   /** Returns the update with these items added. */
   readonly encode: (update: WireUpdate, items: readonly Item[]) => WireUpdate;
   /** Throws INVALID_ARGUMENT when an item violates the schema. */
-  readonly decode: (update: WireUpdate) => ProjectionStep<Item>;
+  readonly decode: (update: ananta.v1.ProjectionUpdate) => ProjectionStep<Item>;
 }
 
-export const decodeStep = <Item>(update: WireUpdate, upserts: readonly Item[]): ProjectionStep<Item> => ({
-  clusterEpoch: update.clusterEpoch ?? 0,
-  index: (update.index ?? 0) as LogIndex,
-  snapshot: update.snapshot ?? false,
-  last: update.last ?? false,
+export const decodeStep = <Item>(
+  update: ananta.v1.ProjectionUpdate,
+  upserts: readonly Item[],
+): ProjectionStep<Item> => ({
+  clusterEpoch: update.clusterEpoch,
+  index: update.index as LogIndex,
+  snapshot: update.snapshot,
+  last: update.last,
   upserts,
-  removedKeys: update.removedKeys ?? [],
-  digest: update.digest ?? "",
+  removedKeys: update.removedKeys,
+  digest: update.digest,
 });
 
 /** Returns the fields of an item, which have the same names in its message. Undefined fields are not sent. */

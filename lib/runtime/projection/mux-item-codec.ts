@@ -17,7 +17,7 @@ const field = new ItemFields("mux_items", "MUX");
 export const MUX_ITEMS: ItemCodec<MuxItem> = {
   key: muxItemKey,
   encode: (update, items) => ({ ...update, muxItems: items.map(encodeMuxItem) }),
-  decode: (update) => decodeStep(update, (update.muxItems ?? []).map(decodeMuxItem)),
+  decode: (update) => decodeStep(update, update.muxItems.map(decodeMuxItem)),
 };
 
 export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
@@ -46,14 +46,14 @@ export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
   }
 }
 
-function decodeMuxItem(wire: ananta.v1.MuxItem.$Properties): MuxItem {
+function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
   const { vip, rule, nat, pool, dip, snat, mux, site } = wire;
   if (snat)
     return {
       kind: "snat",
       vipId: field.id(snat.vipId),
       protocol: field.protocol(snat.protocol),
-      range: snat.range ?? 0,
+      range: snat.range,
       dipId: field.id(snat.dipId),
     };
   if (vip)
@@ -61,20 +61,20 @@ function decodeMuxItem(wire: ananta.v1.MuxItem.$Properties): MuxItem {
       kind: "vip",
       vipId: field.id(vip.vipId),
       address: field.address(vip.address),
-      announced: vip.announced ?? false,
+      announced: vip.announced,
       ...given({ weight: vip.weight || undefined, tenantTag: vip.tenantTag || undefined }),
     };
   if (rule)
     return {
       kind: "rule",
       vipId: field.id(rule.vipId),
-      protocol: ruleProtocol(rule.protocol, rule.port ?? 0),
+      protocol: ruleProtocol(rule.protocol, rule.port),
       port: field.port(rule.port),
       poolId: field.id(rule.poolId),
       ...given({
         distribution: field.distribution(rule.distribution),
         idleTimeoutMs: rule.idleTimeoutMs || undefined,
-        fastpath: rule.noFastpath === true ? (false as const) : undefined,
+        fastpath: rule.noFastpath ? (false as const) : undefined,
       }),
     };
   if (nat)
@@ -89,10 +89,10 @@ function decodeMuxItem(wire: ananta.v1.MuxItem.$Properties): MuxItem {
     return {
       kind: "pool",
       poolId: field.id(pool.poolId),
-      maxMembers: pool.maxMembers ?? 0,
-      members: (pool.members ?? []).map((member) => ({
+      maxMembers: pool.maxMembers,
+      members: pool.members.map((member) => ({
         dipId: field.id(member.dipId),
-        weight: member.weight ?? 0,
+        weight: member.weight,
         ...given({ state: memberState(member.state), backup: only(member.backup, true) }),
       })),
       ...given({
@@ -115,11 +115,11 @@ function decodeMuxItem(wire: ananta.v1.MuxItem.$Properties): MuxItem {
     return {
       kind: "mux",
       muxId: field.id(mux.muxId),
-      name: mux.name ?? "",
-      incarnation: mux.incarnation ?? 0,
+      name: mux.name,
+      incarnation: mux.incarnation,
       address: field.address(mux.address),
-      bootId: mux.bootId ?? "",
-      joinedIndex: (mux.joinedIndex ?? 0) as LogIndex,
+      bootId: mux.bootId,
+      joinedIndex: mux.joinedIndex as LogIndex,
       ...given({ drained: only(mux.drained, true) }),
     };
   if (site)

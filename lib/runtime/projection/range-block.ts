@@ -24,13 +24,10 @@ export const encodeBlock = ({ vip, protocol, range, count }: Block): ananta.v1.R
 });
 
 /** Returns the ranges of a block, or null when the block violates the schema. */
-export function rangesOf(
-  block: ananta.v1.RangeBlock.$Properties | null | undefined,
-): readonly Omit<Block, "count">[] | null {
-  const vip = parseIpAddress(block?.vip ?? "");
-  const protocol = block?.protocol;
-  const first = block?.range ?? 0;
-  const count = block?.count ?? 0;
+export function rangesOf(block: ananta.v1.RangeBlock | null | undefined): readonly Omit<Block, "count">[] | null {
+  if (!block) return null;
+  const vip = parseIpAddress(block.vip);
+  const { protocol, range: first, count } = block;
   if (vip === null || (protocol !== 6 && protocol !== 17) || first < RANGE_MIN || first + count > RANGE_END)
     return null;
   return Array.from({ length: count }, (_, offset) => ({ vip, protocol, range: first + offset }));

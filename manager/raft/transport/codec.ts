@@ -18,7 +18,7 @@ import { DIGEST_PATTERN } from "../snapshot-digest.js";
 import type { PeerMessage } from "./transport.js";
 
 const wire = ananta.raft.v1;
-export type WireFrame = ananta.raft.v1.Frame.$Properties;
+export type WireFrame = ananta.raft.v1.Frame;
 
 const remembered = new WeakMap<PeerMessage, Uint8Array>(); // (C1)
 
@@ -32,7 +32,7 @@ export function encodeMessage(message: PeerMessage): Uint8Array {
 
 const age = (ticks: number | null): number => (ticks === null ? 0 : ticks + 1);
 
-function toWire(m: PeerMessage): WireFrame {
+function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
   switch (m.kind) {
     case "pre-vote-request":
       return { preVoteRequest: { term: m.term, lastIndex: m.lastIndex, lastTerm: m.lastTerm } };
@@ -127,7 +127,7 @@ const snapshotToWire = (snapshot: SnapshotMeta): ananta.raft.v1.SnapshotMeta.$Pr
   membership: encodeMembership(snapshot.membership),
 });
 
-function snapshotFromWire(snapshot: ananta.raft.v1.SnapshotMeta.$Properties | null | undefined): SnapshotMeta {
+function snapshotFromWire(snapshot: ananta.raft.v1.SnapshotMeta | null | undefined): SnapshotMeta {
   if (!snapshot) throw unreadable("a snapshot's description is missing");
   return {
     index: logIndex(snapshot.index ?? 0),
@@ -138,22 +138,18 @@ function snapshotFromWire(snapshot: ananta.raft.v1.SnapshotMeta.$Properties | nu
 
 const digestToWire = (digest: string): Uint8Array => Buffer.from(digest, "hex");
 
-function digestFromWire(bytes: Uint8Array | null | undefined): string {
-  const digest = Buffer.from(bytes ?? new Uint8Array(0)).toString("hex");
+function digestFromWire(bytes: Uint8Array): string {
+  const digest = Buffer.from(bytes).toString("hex");
   if (!DIGEST_PATTERN.test(digest)) throw unreadable("a snapshot's digest has not 32 bytes");
   return digest;
 }
 
 /** Not `slice`: protobufjs returns Buffers, and a Buffer's `slice` is a view. */
-const copyOf = (bytes: Uint8Array | null | undefined): Uint8Array =>
-  bytes ? new Uint8Array(bytes) : new Uint8Array(0);
+const copyOf = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes);
 
-const ticks = (agePlusOne: number | null | undefined): number | null => (agePlusOne ? agePlusOne - 1 : null);
+const ticks = (agePlusOne: number): number | null => (agePlusOne ? agePlusOne - 1 : null);
 
-const readId = (m: { nonce?: number | null; sequence?: number | null }): ReadId => ({
-  nonce: m.nonce ?? 0,
-  sequence: m.sequence ?? 0,
-});
+const readId = ({ nonce, sequence }: ReadId): ReadId => ({ nonce, sequence });
 
 const unreadable = (why: string): AnantaError =>
   new AnantaError("INVALID_ARGUMENT", `A frame of a replica cannot be read: ${why}.`);
