@@ -155,7 +155,7 @@ export class Health {
     });
     this.#checks.delete(attempt);
     if (outcome.ok) return "open";
-    return outcome.reason === "connection refused" ? "refused" : "silent";
+    return outcome.isRefused ? "refused" : "silent";
   }
 
   /** Newest changes of the machine's health, oldest first. */

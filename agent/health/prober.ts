@@ -6,9 +6,11 @@
  * attempt has its own port and connection, because a kept connection would hide that a service is draining.
  *
  *     start --> packets --> machine --> packets --> receive --> outcome
+ *
+ * This file has the transports: TCP, TLS and UDP. `PROBE_PROTOCOLS` says what a probe sends and accepts.
  */
 import type { DipId } from "../../lib/core/brands.js";
-import { httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import { PROBE_PROTOCOLS, type ProbeExchange } from "../../lib/core/probe-protocols.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -51,6 +53,7 @@ export interface ProberOptions {
 
 interface Attempt {
   readonly probe: HostProbeItem;
+  readonly exchange: ProbeExchange;
   readonly attempt: number;
   readonly port: number;
   readonly deadlineMs: number;
@@ -93,16 +96,19 @@ export class Prober {
     const path = { source, sourcePort: port, destination, destinationPort: probe.port };
     const send = (packet: Uint8Array): void => transmit(probe.dipId, packet);
     const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
+    const exchange = PROBE_PROTOCOLS[probe.protocol];
+    const request = exchange.request(probe, address);
     let tcp: TcpAttempt | null = null;
-    if (probe.protocol === "udp") send(buildDatagram({ ...path, payload: fromHex(probe.send ?? "") }));
+    if (exchange.transport === "udp") send(buildDatagram({ ...path, payload: request }));
     else tcp = new TcpAttempt(path, random.below(0x1_0000_0000), send, nowMs);
     const tls =
-      probe.protocol === "https"
+      exchange.transport === "tls"
         ? openTls(probe.host ?? null, {
             transmit: (bytes) => tcp?.send(bytes, nowMs),
             secured: () => {
               current.isSecured = true;
-              current.tls?.send(httpRequest(probe, address));
+              current.tls?.send(request);
+              this.#checkOutcome(current);
             },
             plain: (bytes) => {
               current.plain = joined(current.plain, bytes);
@@ -116,6 +122,7 @@ export class Prober {
         : null;
     const current: Attempt = {
       probe,
+      exchange,
       attempt,
       port,
       deadlineMs,
@@ -125,7 +132,7 @@ export class Prober {
       isSecured: false,
       failure: null,
     };
-    if (probe.protocol === "http") tcp?.send(httpRequest(probe, address), nowMs);
+    if (tls === null) tcp?.send(request, nowMs);
     this.#attempts.set(port, current);
   }
 
@@ -144,7 +151,8 @@ export class Prober {
       this.#checkOutcome(current);
     } else if (header.protocol === PROTOCOL_UDP && current.tcp === null) {
       const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
-      this.#end(current, judgeDatagram(current.probe, payload));
+      const outcome = current.exchange.judge(current.probe, payload);
+      if (outcome !== null) this.#end(current, outcome);
     }
   }
 
@@ -165,19 +173,15 @@ export class Prober {
     const header = this.#header;
     if (!isPortUnreachable(header) || parseQuoted(batch.view, header, this.#quoted) !== NO_FAULT) return;
     const current = this.#attempts.get(this.#quoted.sourcePort);
-    if (current?.probe.dipId === dipId && current.probe.protocol === "udp")
+    if (current?.probe.dipId === dipId && current.tcp === null)
       this.#end(current, { ok: false, reason: "port unreachable" });
   }
 
   #checkOutcome(current: Attempt): void {
-    const { probe, tcp, tls } = current;
+    const { probe, exchange, tcp, tls } = current;
     if (tcp === null || !this.#attempts.has(current.port)) return;
     if (tcp.state === "refused") {
-      this.#end(current, { ok: false, reason: "connection refused" });
-      return;
-    }
-    if (probe.protocol === "tcp") {
-      if (tcp.state === "open") this.#end(current, { ok: true });
+      this.#end(current, { ok: false, reason: "connection refused", isRefused: true });
       return;
     }
     // A TLS record is readable only as a whole, and may be longer than `tcp` keeps.
@@ -186,7 +190,8 @@ export class Prober {
       this.#end(current, { ok: false, reason: current.failure });
       return;
     }
-    const outcome = judgeHttp(probe, tls === null ? tcp.received : current.plain);
+    const isOpen = tls === null ? tcp.state !== "opening" : current.isSecured;
+    const outcome = isOpen ? exchange.judge(probe, tls === null ? tcp.received : current.plain) : null;
     if (outcome !== null) {
       this.#end(current, outcome);
       return;
@@ -213,21 +218,12 @@ export class Prober {
   }
 }
 
-function timeoutReason({ probe, tcp, isSecured }: Attempt): string {
+function timeoutReason({ tcp, tls, isSecured }: Attempt): string {
   if (tcp === null) return "no reply to a datagram";
   if (tcp.state === "opening") return "timed out: no answer to SYN";
-  if (probe.protocol === "https" && !isSecured) return "timed out in the TLS handshake";
+  if (tls !== null && !isSecured) return "timed out in the TLS handshake";
   return "timed out: connected, but no answer";
 }
-
-function judgeDatagram(probe: HostProbeItem, payload: Uint8Array): ProbeOutcome {
-  const expected = fromHex(probe.expect ?? "");
-  const matches = expected.every((byte, at) => payload[at] === byte);
-  return matches ? { ok: true } : { ok: false, reason: "unexpected reply" };
-}
-
-const fromHex = (digits: string): Uint8Array =>
-  Uint8Array.from(digits.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 
 function joined(a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> {
   const both = new Uint8Array(a.length + b.length);

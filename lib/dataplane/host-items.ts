@@ -6,6 +6,7 @@ import type { DipId, IpAddress, MuxId, PoolId, VipId } from "../core/brands.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { PortProtocol } from "./mux-items.js";
+import type { ProbeProtocol } from "../core/probe-protocols.js";
 
 export type HostItem =
   | HostDipItem
@@ -102,7 +103,7 @@ export interface HostProbeItem {
   readonly kind: "probe";
   readonly poolId: PoolId;
   readonly dipId: DipId;
-  readonly protocol: "tcp" | "http" | "https" | "udp";
+  readonly protocol: ProbeProtocol;
   readonly port: number;
   readonly intervalSeconds: number;
   readonly timeoutSeconds: number;

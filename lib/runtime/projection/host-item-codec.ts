@@ -7,6 +7,7 @@ import { hostItemKey, type HostItem } from "../../dataplane/host-items.js";
 import { MAGLEV_SIZE_MAX } from "../../dataplane/maglev.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { copied, copiedUnlessEmpty, decodeStep, ItemFields, only, type ItemCodec, withoutKind } from "./item-codec.js";
+import { PROBE_PROTOCOL_NAMES } from "../../core/probe-protocols.js";
 
 const field = new ItemFields("host_items", "agent");
 
@@ -103,7 +104,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       kind: "probe",
       poolId: field.id(probe.poolId),
       dipId: field.id(probe.dipId),
-      protocol: field.oneOf(probe.protocol, ["tcp", "http", "https", "udp"]),
+      protocol: field.oneOf(probe.protocol, PROBE_PROTOCOL_NAMES),
       port: probe.port,
       intervalSeconds: probe.intervalSeconds,
       timeoutSeconds: probe.timeoutSeconds,

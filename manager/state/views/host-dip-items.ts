@@ -13,6 +13,7 @@ import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
 import { ANY_MEMBER, DipItems, type MemberRow, type MemberRows } from "./member-rows.js";
 import { mirrorItems } from "./mirror-items.js";
+import { PROBE_PROTOCOLS } from "../../../lib/core/probe-protocols.js";
 
 /** Queue time in seconds that the agent uses when an item has none. */
 const QUEUE_SECONDS_DEFAULT = 3;
@@ -129,7 +130,6 @@ function probePort(objects: VipMap, pool: PoolObject, address: IpAddress): numbe
 
 function probeRow(poolId: PoolId, probe: HealthProbe, port: number): MemberRow {
   const { protocol, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = probe;
-  const isHttp = protocol === "http" || protocol === "https";
   return {
     kind: "probe",
     poolId,
@@ -140,10 +140,7 @@ function probeRow(poolId: PoolId, probe: HealthProbe, port: number): MemberRow {
     timeoutSeconds,
     healthyThreshold,
     unhealthyThreshold,
-    ...(isHttp ? { path: probe.path, expectedStatus: probe.expectedStatus } : {}),
-    ...(isHttp && probe.host !== "" ? { host: probe.host } : {}),
-    ...(protocol === "udp" ? { send: probe.send } : {}),
-    ...(protocol === "udp" && probe.expect !== "" ? { expect: probe.expect } : {}),
+    ...PROBE_PROTOCOLS[protocol].settings(probe),
   };
 }
 
