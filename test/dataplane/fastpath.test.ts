@@ -64,21 +64,6 @@ describe.each(FAMILIES)("FastPath, %s", (_, addresses) => {
     expect(early, "the host that got the message first sent one packet too early").toBe(1);
   });
 
-  it("is visible in the explanation of the flow", () => {
-    const site = new FastpathSite(addresses);
-    const flow = new Connection(site).open();
-    const tuple = {
-      protocol: 6,
-      source: addresses.server as IpAddress,
-      sourcePort: 8_080,
-      destination: addresses.clientVip as IpAddress,
-      destinationPort: flow.vipPort,
-    };
-    const why = (nowMs: number): string => site.hosts.server.explain(tuple, { nowMs }).why;
-    expect(why(site.nowMs)).toContain(`straight to the host of ${addresses.clientLocator} (FastPath)`);
-    expect(why(site.nowMs + 30_000)).not.toContain("FastPath");
-  });
-
   it("also closes directly", () => {
     const site = new FastpathSite(addresses);
     const flow = new Connection(site).open();

@@ -18,8 +18,6 @@
  *
  * An entry takes 41 bytes. Packets allocate nothing.
  */
-import type { IpAddress } from "../../../lib/core/brands.js";
-import { formatWords } from "../../../lib/packet/address-words.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
@@ -122,14 +120,6 @@ export class DirectFlows {
     this.#state[entry] = BY_VIP;
     this.#until[entry] = -Infinity;
     this.#index[entry] = 0;
-  }
-
-  /** Locator of the peer that the flow's packets go to; null: they go by the VIP. */
-  peerOf(entry: number, nowMs: number): IpAddress | null {
-    if (this.#state[entry] !== DIRECT || nowMs >= this.#until[entry]!) return null;
-    const at = entry * 4;
-    const [a = 0, b = 0, c = 0, d = 0] = this.#peers.subarray(at, at + 4);
-    return formatWords(a, b, c, d);
   }
 
   /** This host has a redirect, and the peer has not confirmed it yet. */

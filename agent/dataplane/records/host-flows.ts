@@ -2,7 +2,7 @@
 import type { FlowFilter, FlowRecord, Flows } from "../../../lib/dataplane/contract.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
-import { findEntry, natRecord } from "../explain.js";
+import { findEntry, natRecord } from "./nat-lookup.js";
 import type { HostParts } from "../host-parts.js";
 
 export class HostFlows implements Flows {

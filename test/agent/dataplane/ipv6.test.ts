@@ -9,6 +9,7 @@ import { parseIpPacket } from "../../../lib/packet/parse.js";
 import { packetOf } from "../../packet/fixtures/notation.js";
 import { SEED } from "../../packet/packet-kit.js";
 import { AgentBench, dipItem, endpointItem, muxItem, outboundItem, rangeItem, remove, upsert } from "./agent-kit.js";
+import type { DipId } from "../../../lib/core/brands.js";
 
 const VIP = "2001:db8:f::10";
 const REMOTE = "2001:db8:9::9";
@@ -161,12 +162,11 @@ describe("IPv6 in a host", () => {
     expect(bench.drops()).toEqual({ snat_hold_expired: 1 });
   });
 
-  it("explains a flow of either family", () => {
+  it("says whether a machine gets a flow of either family", () => {
     const bench = new AgentBench(HOST);
     const tuple = { protocol: 6, source: "2001:db8:7::7", sourcePort: 1, destination: VIP, destinationPort: 80 };
-    const asked = bench.agent.explain(tuple as never, { nowMs: bench.nowMs });
-    expect(asked).toMatchObject({ drop: null, translated: { destination: "fd00::1", destinationPort: 8_080 } });
-    const nothing = bench.agent.explain({ ...tuple, source: "0.1.2.3" } as never, { nowMs: bench.nowMs });
+    expect(bench.agent.admissionOf(1 as DipId, tuple as never)).toEqual({ drop: null, port: 8_080 });
+    const nothing = bench.agent.admissionOf(1 as DipId, { ...tuple, source: "0.1.2.3" } as never);
     expect(nothing).toMatchObject({ drop: "bad_ip_address" });
   });
 

@@ -404,46 +404,27 @@ describe("port ranges", () => {
   });
 });
 
-describe("explaining a flow", () => {
-  it("shows side, state and translation", () => {
+describe("a flow that an operator asks about", () => {
+  it("is found by the addresses of either side, and other flows of the VIP are told apart", () => {
     const bench = withRange(RANGE);
-    const tuple = {
-      protocol: 6,
-      source: DIP as IpAddress,
-      sourcePort: 5_000,
-      destination: "192.0.2.99" as IpAddress,
-      destinationPort: 443,
+    const remote = "192.0.2.99" as IpAddress;
+    const out = { protocol: 6, source: DIP as IpAddress, sourcePort: 5_000, destination: remote, destinationPort: 443 };
+    const lookUp = (tuple: typeof out): unknown => {
+      let found: unknown;
+      bench.agent.flows.lookUp(tuple, bench.nowMs, (flow) => (found = flow));
+      return found;
     };
-    const at = { nowMs: bench.nowMs };
-    expect(bench.agent.explain(tuple, at)).toMatchObject({
-      side: "from-vm",
-      drop: null,
-      why: "a new flow: it gets a SNAT port of VIP 1",
-    });
+    expect(lookUp(out)).toBeNull();
     const port = portOf(bench.vm(syn(5_000)).toWire);
-    expect(bench.agent.explain(tuple, at)).toMatchObject({
-      translated: { source: VIP, sourcePort: port },
-      flow: { state: "half-open" },
-    });
-    const back = {
-      protocol: 6,
-      source: "192.0.2.99" as IpAddress,
-      sourcePort: 443,
-      destination: vip,
-      destinationPort: port,
-    };
-    expect(bench.agent.explain(back, at)).toMatchObject({
-      side: "from-wire",
-      dipId: 1,
-      translated: { destination: DIP, destinationPort: 5_000 },
-    });
-    expect(bench.agent.explain({ ...back, sourcePort: 444 }, at)).toMatchObject({ drop: "no_snat_flow" });
-    expect(bench.agent.explain({ ...back, destinationPort: 80 }, at)).toMatchObject({
-      drop: null,
-      translated: { destinationPort: 8_080 },
-    });
-    expect(bench.agent.explain({ ...tuple, destination: "10.1.1.1" as IpAddress }, at).why).toBe(
-      "the destination is internal: not translated",
-    );
+    const flow = { dipId: 1, vipId: 1, state: "half-open", tuple: { source: VIP, sourcePort: port } };
+    expect(lookUp(out)).toMatchObject(flow);
+    const back = { protocol: 6, source: remote, sourcePort: 443, destination: vip, destinationPort: port };
+    expect(lookUp(back)).toMatchObject(flow);
+    expect(lookUp({ ...back, sourcePort: 444 })).toBeNull();
+    expect(bench.fromMux(tcp("192.0.2.99:444", `${VIP}:${port}`, "SA")).toVm).toEqual([]);
+    expect(bench.drops()).toEqual({ no_snat_flow: 1 });
+    expect(bench.agent.admissionOf(1 as DipId, { ...back, destinationPort: 80 })).toEqual({ drop: null, port: 8_080 });
+    const inside = bench.vm(syn(5_000, "10.1.1.1:443")).toWire;
+    expect(inside.map(read), "not translated").toMatchObject([{ flow: `${DIP}:5000 > 10.1.1.1:443` }]);
   });
 });
