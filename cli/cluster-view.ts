@@ -150,9 +150,15 @@ const sortedByName = <One extends { readonly name: string }>(all: readonly One[]
   [...all].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 
 /** Only replicas with a stream of the host know it. */
-function withoutPortsOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): string[] {
-  const known = reportedHosts(replicas).filter((seen) => seen.name === name);
-  return [...(known.find(({ withoutPorts }) => withoutPorts.length > 0)?.withoutPorts ?? [])];
+function portShortagesOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): ananta.v1.PortShortage[] {
+  const known = reportedHosts(replicas).find((seen) => seen.name === name && seen.withoutPorts.length > 0);
+  if (known === undefined) return [];
+  if (known.portShortages.length > 0) return known.portShortages;
+  // Older replicas send only sentences, which begin with the address.
+  return known.withoutPorts.map((sentence) => {
+    const [dip = "", ...words] = sentence.split(" ");
+    return { dip, text: words.join(" ") };
+  });
 }
 
 /** Expiry of the certificate by host, of those that a replica knows. Only replicas with a stream of the host do. */
@@ -178,7 +184,7 @@ function hostRows(hosts: readonly ananta.v1.HostStatus[], replicas: readonly Rep
   return sortedByName(hosts).map((host) => ({
     host: withFields(host, {
       problem: problems.get(host.name) ?? "",
-      withoutPorts: withoutPortsOf(host, replicas),
+      portShortages: portShortagesOf(host, replicas),
       certificateExpiresAtMs: expiries.get(host.name) ?? 0,
       counters: counters.get(host.name) ?? null,
     }),
@@ -230,7 +236,9 @@ function judge(
 
 /** Machines that cannot open connections to the outside, at most `DIPS_NAMED_MAX`. */
 function dipsWithoutPorts(hosts: readonly HostRow[]): readonly string[] {
-  const all = hosts.flatMap(({ host }) => host.withoutPorts.map((text) => `host ${host.name}: ${text}`));
+  const all = hosts.flatMap(({ host }) =>
+    host.portShortages.map(({ dip, text }) => `host ${host.name}: ${dip} ${text}`),
+  );
   const more = all.length - DIPS_NAMED_MAX;
   return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more machines get no SNAT port`] : all;
 }

@@ -3,6 +3,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
+import { FLOW_END_CODES } from "../../lib/runtime/flow-end-codes.js";
 
 type Query = ananta.v1.FlowQuery;
 type WireTuple = ananta.v1.FiveTuple;
@@ -53,7 +54,7 @@ function toWire(flow: HostFlow): ananta.v1.FlowRecord.$Properties {
     muxAddress: flow.mux ?? "",
     state: flow.state,
     lifetimeMs: flow.lifetimeMs,
-    end: flow.end ?? "",
+    ...(flow.end === null ? {} : { end: flow.end, endCode: FLOW_END_CODES[flow.end] }),
     firstPacketAtMs: flow.firstPacketAtMs,
     openedAtMs: flow.openedAtMs ?? 0,
     closedAtMs: flow.closedAtMs ?? 0,

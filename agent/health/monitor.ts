@@ -20,7 +20,7 @@ import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 
-export type ProbeOutcome = 
+export type ProbeOutcome =
   | { readonly ok: true }
   /** `reason` is for operators. `isRefused`: the machine answered the SYN with a reset. */
   | { readonly ok: false; readonly reason: string; readonly isRefused?: true };

@@ -79,7 +79,7 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const isOnly = all.flows.length <= 1;
   const known = found.isOutbound || !isNewest ? [] : muxesOf(path, found, client.clock.wallMs());
   const muxes = known.filter(({ resetAtMs }) => isOnly || resetAtMs !== null);
-  const record = muxes.length > 0 && found.end === "" ? await readAgain(client, found) : found;
+  const record = muxes.length > 0 && found.end === null ? await readAgain(client, found) : found;
   const ledger = isOnly ? ledgerOf(record, muxes) : null;
   const verdict = resetByMux(muxes) ?? verdictOn(record);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));

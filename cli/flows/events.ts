@@ -1,7 +1,8 @@
 /** [pure] Events of a flow in order of time, and the hops on its way with what each has seen. */
 import { formatEnd } from "../five-tuple.js";
-import type { FlowRecord, SideRecord } from "./record.js";
+import { type FlowRecord, type SideRecord, wasReset } from "./record.js";
 import { secondsText } from "./verdict.js";
+import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 
 export interface FlowEvent {
   readonly atMs: number;
@@ -22,11 +23,11 @@ export function eventsOf(record: FlowRecord, muxes: readonly MuxRecord[]): reado
   add(client.firstByteAtMs, "first byte of the client");
   add(server.firstByteAtMs, "first byte of the server");
   if (longestPauseMs >= PAUSE_MIN_MS) add(longestPauseEndAtMs, `next packet after ${secondsText(longestPauseMs)}`);
-  add(record.closedAtMs, end.startsWith("reset by") ? "reset" : "first FIN");
+  add(record.closedAtMs, wasReset(record) ? "reset" : "first FIN");
   add(client.lastPacketAtMs, "last packet of the client");
   add(server.lastPacketAtMs, "last packet of the server");
   for (const { name, resetAtMs } of muxes) add(resetAtMs, `${name} resets the client's connection`);
-  if (end !== "") add(record.endedAtMs, `end: ${end}`);
+  if (end !== null) add(record.endedAtMs, `end: ${record.endText}`);
   return events.sort((a, b) => a.atMs - b.atMs);
 }
 
@@ -58,7 +59,7 @@ const sent = ({ packets, bytes, repeated }: SideRecord): string =>
 export function hopsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop[] {
   const { flow, inside, isOutbound, client, server, dropped, host, end } = record;
   const dropText = dropped === 0 ? "dropped none" : `dropped ${dropped}`;
-  const isRefused = end === "its packets were dropped";
+  const isRefused = end === FlowEnd.FLOW_END_DROPPED;
   const passed = `passed ${packetsText(client.packets)} on to the server and ${server.packets} to the client, ${dropText}`;
   const agent: Hop = { hop: "host", name: host, found: isRefused ? `dropped all ${dropped} packets` : passed };
   if (isOutbound)

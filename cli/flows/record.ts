@@ -2,6 +2,7 @@
 import { ananta } from "../../proto/gen/wire.js";
 import { type Flow, formatFlow } from "../five-tuple.js";
 import { timeText } from "../terminal/times.js";
+import { FlowEnd, flowEndOf } from "../../lib/runtime/flow-end-codes.js";
 
 export interface SideRecord {
   readonly packets: number;
@@ -29,8 +30,10 @@ export interface FlowRecord {
   readonly mux: string;
   readonly state: string;
   readonly lifetimeMs: number;
-  /** Empty: the flow is open. */
-  readonly end: string;
+  /** Null: the flow is open. */
+  readonly end: FlowEnd | null;
+  /** The same reason in the agent's words, only for output; empty: the flow is open. */
+  readonly endText: string;
   readonly firstPacketAtMs: number;
   readonly openedAtMs: number | null;
   readonly closedAtMs: number | null;
@@ -74,7 +77,8 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   mux: wire.mux || wire.muxAddress,
   state: wire.state,
   lifetimeMs: wire.lifetimeMs,
-  end: wire.end,
+  end: flowEndOf(wire),
+  endText: wire.end,
   firstPacketAtMs: wire.firstPacketAtMs,
   openedAtMs: timeOf(wire.openedAtMs),
   closedAtMs: timeOf(wire.closedAtMs),
@@ -87,6 +91,9 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   dropped: wire.dropped,
   captures: wire.captures,
 });
+
+export const wasReset = ({ end }: FlowRecord): boolean =>
+  end === FlowEnd.FLOW_END_MACHINE_RESET || end === FlowEnd.FLOW_END_REMOTE_RESET;
 
 /** Time of the last event of the flow, in ms since 1970. */
 export const lastEventMs = ({ firstPacketAtMs, endedAtMs, client, server }: FlowRecord): number =>
@@ -115,7 +122,7 @@ export const recordDocument = (record: FlowRecord): Readonly<Record<string, unkn
   host: record.host,
   mux: record.mux,
   state: record.state,
-  end: record.end,
+  end: record.endText,
   firstPacketAt: timeText(record.firstPacketAtMs),
   handshakeAt: orNull(record.openedAtMs),
   closedAt: orNull(record.closedAtMs),

@@ -3,7 +3,8 @@
  * answering. The order of the checks matters: a client that gives up closes its connection, but the cause is the
  * missing answer.
  */
-import type { FlowRecord, SideRecord } from "./record.js";
+import { type FlowRecord, type SideRecord, wasReset } from "./record.js";
+import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 
 /**
  * - `open`, `closed`: as both sides want it
@@ -53,7 +54,9 @@ export const clockText = (ms: number): string => new Date(ms).toISOString().slic
 const timesText = (count: number): string => `${count} retransmission${count === 1 ? "" : "s"}`;
 
 export function verdictOn(record: FlowRecord): Verdict {
-  return drop(record) ?? refusal(record) ?? missingAnswer(record) ?? ending(record);
+  // A client repeats packets that the host drops, but no answer is missing.
+  if (record.end === FlowEnd.FLOW_END_DROPPED) return drop(record);
+  return refusal(record) ?? missingAnswer(record) ?? ending(record);
 }
 
 /** Reasons in words, by their names in metrics. */
@@ -68,17 +71,16 @@ const DROPS: Readonly<Record<string, string>> = {
   drain_ended: "the drain of the machine is over",
 };
 
-function drop({ end, state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict | null {
-  if (end !== "its packets were dropped") return null;
+function drop({ state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict {
   const afterMs = (client.lastPacketAtMs ?? firstPacketAtMs) - firstPacketAtMs;
   const count = `${dropped} packet${dropped === 1 ? "" : "s"}`;
   const text = `the host agent dropped ${count}: ${DROPS[state] ?? state} (${state})`;
   return { cause: "dropped", by: "host agent", text, afterMs };
 }
 
-function refusal({ end, client, server, openedAtMs, firstPacketAtMs, closedAtMs }: FlowRecord): Verdict | null {
-  if (!end.startsWith("reset by") || openedAtMs !== null || server.packets !== 1 || client.firstByteAtMs !== null)
-    return null;
+function refusal(record: FlowRecord): Verdict | null {
+  const { client, server, openedAtMs, firstPacketAtMs, closedAtMs } = record;
+  if (!wasReset(record) || openedAtMs !== null || server.packets !== 1 || client.firstByteAtMs !== null) return null;
   const afterMs = (closedAtMs ?? firstPacketAtMs) - firstPacketAtMs;
   const text = `refused by the server ${secondsText(afterMs)} after the first packet: nothing listens on its port`;
   return { cause: "refused", by: "server", text, afterMs };
@@ -94,7 +96,7 @@ function missingAnswer(record: FlowRecord): Verdict | null {
   const afterMs = (waiting.lastPacketAtMs ?? sinceMs) - sinceMs;
   if (afterMs < SILENT_MS) return null;
   const other = by === "server" ? "client" : "server";
-  const givesUp = end === "" ? "" : waiting.hasClosed || hasReset(record, other) ? `; the ${other} gave up` : "";
+  const givesUp = end === null ? "" : waiting.hasClosed || hasReset(record, other) ? `; the ${other} gave up` : "";
   const retries = timesText(waiting.repeated);
   if (openedAtMs !== null && waiting.repeatedBytes >= LARGE_BYTES && hasAnsweredData(record, silent)) {
     const large = `packets of ${waiting.repeatedBytes} bytes`;
@@ -113,59 +115,66 @@ const partyOf = ({ isOutbound }: FlowRecord, isMachine: boolean): "client" | "se
   isMachine === isOutbound ? "client" : "server";
 
 const hasReset = (record: FlowRecord, party: Party): boolean =>
-  (record.end === "reset by the machine" && partyOf(record, true) === party) ||
-  (record.end === "reset by the remote" && partyOf(record, false) === party);
+  (record.end === FlowEnd.FLOW_END_MACHINE_RESET && partyOf(record, true) === party) ||
+  (record.end === FlowEnd.FLOW_END_REMOTE_RESET && partyOf(record, false) === party);
 
 function ending(record: FlowRecord): Verdict {
   const { end, idleMs, lifetimeMs, firstPacketAtMs, closedAtMs, client, server } = record;
   const ageMs = (closedAtMs ?? record.endedAtMs ?? firstPacketAtMs) - firstPacketAtMs;
   switch (end) {
-    case "":
+    case null:
       return { cause: "open", by: null, text: openText(record), afterMs: 0 };
-    case "closed by the machine first":
-    case "closed by the remote first": {
-      const by = partyOf(record, end === "closed by the machine first");
+    case FlowEnd.FLOW_END_MACHINE_CLOSED:
+    case FlowEnd.FLOW_END_REMOTE_CLOSED: {
+      const by = partyOf(record, end === FlowEnd.FLOW_END_MACHINE_CLOSED);
       return { cause: "closed", by, text: `closed by the ${by} ${pauseText(idleMs, ageMs)}`, afterMs: idleMs };
     }
-    case "reset by the machine":
-    case "reset by the remote": {
-      const by = partyOf(record, end === "reset by the machine");
+    case FlowEnd.FLOW_END_MACHINE_RESET:
+    case FlowEnd.FLOW_END_REMOTE_RESET: {
+      const by = partyOf(record, end === FlowEnd.FLOW_END_MACHINE_RESET);
       return { cause: "reset", by, text: `reset by the ${by} ${pauseText(idleMs, ageMs)}`, afterMs: idleMs };
     }
-    case "no answer to the first packet": {
+    case FlowEnd.FLOW_END_UNANSWERED: {
       const text =
         record.flow.protocol === TCP
           ? `no answer from the server to the first packet at ${clockText(firstPacketAtMs)}`
           : `no answer from the server to ${client.packets} packets, which many UDP services never send`;
       return { cause: "no-answer", by: "server", text, afterMs: idleMs };
     }
-    case "one side closed, the other never did": {
+    case FlowEnd.FLOW_END_HALF_CLOSED: {
       const by = client.hasClosed ? "server" : "client";
       const text = `the ${by} never closed its side; the host agent forgot the flow after ${secondsText(lifetimeMs)}`;
       return { cause: "half-closed", by, text, afterMs: idleMs };
     }
-    case "idle": {
+    case FlowEnd.FLOW_END_IDLE: {
       if (record.flow.protocol !== TCP && server.packets > 0)
         return { cause: "closed", by: null, text: `no more packets for ${secondsText(lifetimeMs)}`, afterMs: idleMs };
       const text = `ended by the host agent after ${secondsText(idleMs)} without a packet: its idle timeout`;
       return { cause: "timer", by: "host agent", text, afterMs: idleMs };
     }
-    case "idle, and the machine did not answer a keepalive": {
+    case FlowEnd.FLOW_END_KEEPALIVE_UNANSWERED: {
       const pause = secondsText(Math.max(0, idleMs - lifetimeMs));
       const text = `reset by the host agent after ${pause} without a packet: its idle timeout, and the machine did not answer a keepalive`;
       return { cause: "timer", by: "host agent", text, afterMs: Math.max(0, idleMs - lifetimeMs) };
     }
-    case "ended by the operator":
+    case FlowEnd.FLOW_END_OPERATOR:
       return { cause: "operator", by: "operator", text: "ended by an operator (`ananta flow reset`)", afterMs: idleMs };
-    case "a new connection with the same ports began":
+    case FlowEnd.FLOW_END_REPLACED:
       return {
         cause: "closed",
         by: "client",
         text: "the client began a new connection with the same ports",
         afterMs: idleMs,
       };
-    default:
-      return { cause: "configuration", by: "host agent", text: `ended by the host agent: ${end}`, afterMs: idleMs };
+    case FlowEnd.FLOW_END_DROPPED:
+      return drop(record);
+    case FlowEnd.FLOW_END_DIP_GONE:
+    case FlowEnd.FLOW_END_RANGE_GONE:
+    case FlowEnd.FLOW_END_DRAINED:
+    case FlowEnd.FLOW_END_UNSPECIFIED: {
+      const text = `ended by the host agent: ${record.endText}`;
+      return { cause: "configuration", by: "host agent", text, afterMs: idleMs };
+    }
   }
 }
 

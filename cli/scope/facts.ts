@@ -7,7 +7,7 @@ import { clusterView, muxProblem } from "../cluster-view.js";
 import type { Flow } from "../five-tuple.js";
 import { hostFault } from "../host-problems.js";
 import { vipRefOf } from "../vip-address.js";
-import { metadataOf, poolSpecOf, vipSpecOf } from "../message-parts.js";
+import { metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../message-parts.js";
 
 /** A member of the pool, as the Managers and its host see it. */
 export interface MemberFacts {
@@ -16,6 +16,8 @@ export interface MemberFacts {
   /** "up", "down", "silent", "draining", "drained" or "no-host". */
   readonly health: string;
   readonly reason: string;
+  /** An operator has set its `adminState` to down. */
+  readonly isSetDown: boolean;
   /** False: the host did not answer the question, and the fields below are empty. */
   readonly answered: boolean;
   /** Port of the machine that the service's packets get; 0: none. */
@@ -56,8 +58,8 @@ export interface ServiceFacts {
 /** Problems of the site that concern all services, one sentence each. */
 export interface SiteFacts {
   readonly muxes: readonly string[];
-  /** Some machines that cannot open connections to the outside. Each text begins with the address. */
-  readonly withoutPorts: readonly { readonly host: string; readonly text: string }[];
+  /** Some machines that cannot open connections to the outside. */
+  readonly withoutPorts: readonly { readonly host: string; readonly dip: string; readonly text: string }[];
   readonly hosts: readonly HostFacts[];
 }
 
@@ -77,7 +79,9 @@ export async function readSite(client: Client): Promise<SiteFacts> {
   const allAnswer = replicas.every(({ answer }) => answer !== null);
   return {
     muxes: muxes.flatMap((row) => muxProblem(row, allAnswer)),
-    withoutPorts: hosts.flatMap(({ host }) => host.withoutPorts.map((text) => ({ host: host.name, text }))),
+    withoutPorts: hosts.flatMap(({ host }) =>
+      host.portShortages.map(({ dip, text }) => ({ host: host.name, dip, text })),
+    ),
     hosts: hosts.map(({ host }) => ({
       ...{ name: host.name, silent: host.silent },
       ...(host.problem || host.unreached ? { fault: { isOfTunnel: !host.problem, text: hostFault(host) } } : {}),
@@ -125,7 +129,8 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
     { timeoutMs: Math.max(CHECK_TIMEOUT_MS, client.timeoutMs), hedgeMs: CHECK_TIMEOUT_MS / 2 },
   );
   const { tenant, pool, rule } = response;
-  const status = pool === "" ? [] : await poolStatus(client, { tenant, name: pool });
+  const stored = pool === "" ? new ananta.v1.Object() : await readPool(client, { tenant, name: pool });
+  const status = statusOf(stored).members;
   const announced = vip.status?.conditions?.find(({ type }) => type === "Announced");
   const isBalanced = vipSpecOf(vip).rules.some(({ name }) => name === rule);
   return {
@@ -134,7 +139,7 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
     ports: [...portsOf(vip, "tcp"), ...portsOf(vip, "udp")],
     ...{ rule, pool, leftOut: response.leftOut },
     isAllDown: isBalanced && status.length > 0 && status.every(({ health }) => health === "down"),
-    members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, status))),
+    members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, stored))),
   };
 }
 
@@ -169,21 +174,22 @@ async function vipAt(client: Client, address: string): Promise<DecodedObject | n
   return response.object ?? null;
 }
 
-async function poolStatus(
+async function readPool(
   client: Client,
   ref: { readonly tenant: string; readonly name: string },
-): Promise<readonly ananta.v1.MemberStatus[]> {
+): Promise<DecodedObject> {
   const { response } = await client.read(operator.get, { ref: { kind: "BackendPool", ...ref } });
-  return response.object?.status?.members ?? [];
+  return response.object ?? new ananta.v1.Object();
 }
 
-function memberFacts(member: ananta.v1.MemberCheck, status: readonly ananta.v1.MemberStatus[]): MemberFacts {
-  const known = status.find(({ dip }) => dip === member.dip);
+function memberFacts(member: ananta.v1.MemberCheck, pool: DecodedObject): MemberFacts {
+  const known = statusOf(pool).members.find(({ dip }) => dip === member.dip);
   return {
     dip: member.dip,
     host: member.host,
     health: known?.health ?? "",
     reason: known?.reason ?? "",
+    isSetDown: poolSpecOf(pool).members.some(({ dip, adminState }) => dip === member.dip && adminState === "down"),
     answered: member.answered,
     port: member.port,
     drop: member.drop,

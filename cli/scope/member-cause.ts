@@ -35,7 +35,7 @@ export function memberCause(member: MemberFacts): MemberFinding | null {
     return found("accept-queue-full", text);
   }
   if (service?.result === "silent") return found("machine-silent", `port ${port} does not answer`);
-  if (isDown && reason.startsWith("adminState")) return found("out-of-service", reason);
+  if (isDown && member.isSetDown) return found("out-of-service", reason);
   if (isDown) return found("probe-down", `the health probe fails: ${reason}`);
   return null;
 }

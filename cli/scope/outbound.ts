@@ -52,11 +52,9 @@ export function judgeOutbound(
   if (usable.length === 0)
     return verdict(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the machine", [dip]), []);
   // A host lists few of its machines, and those of two tenants may have the same address.
-  const listed = withoutPorts.find(
-    ({ host, text }) => text.startsWith(`${dip} `) && usable.some((share) => share.host === host),
-  );
+  const listed = withoutPorts.find((one) => one.dip === dip && usable.some(({ host }) => host === one.host));
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };
-  const found = listed?.text.slice(dip.length + 1) ?? `gets no SNAT port: ${failed} connections failed lately`;
+  const found = listed?.text ?? `gets no SNAT port: ${failed} connections failed lately`;
   const atLimit = usable.filter(({ owned, limit }) => owned >= limit);
   const why = atLimit.length === 0 ? "" : `; it owns ${atLimit[0]?.owned ?? 0} ports, the maximum of its VIP`;
   return verdict(finding("snat-ports-exhausted", `${found}${why}`, [dip]), []);

@@ -65,11 +65,11 @@ function silence({ pipeline }: ClusterStatusOptions, { hostId, isExpired, dips }
   return dips.length > 0 && (isExpired || sinceMs !== null) ? silentText(sinceMs) : "";
 }
 
-/** `10.0.0.1 gets no SNAT port: 12 connections failed in the last 9 s` */
-function withoutPortsText(address: string, { connections, forMs }: DipWithoutPorts): string {
+/** `gets no SNAT port: 12 connections failed in the last 9 s` */
+function withoutPortsText({ connections, forMs }: DipWithoutPorts): string {
   const seconds = Math.max(1, Math.round(forMs / 1_000));
-  if (connections === 0) return `${address} has had no SNAT port for ${seconds} s`;
-  return `${address} gets no SNAT port: ${connections} connections failed in the last ${seconds} s`;
+  if (connections === 0) return `has had no SNAT port for ${seconds} s`;
+  return `gets no SNAT port: ${connections} connections failed in the last ${seconds} s`;
 }
 
 const drainOf = ({ reason, sinceMs }: MuxDrain, { clusterTimeMs }: StateMachine) => ({
@@ -228,6 +228,11 @@ function* hostsNow(
     const shown = host.dips.filter(isShown);
     if (tenant !== null && shown.length === 0) continue;
     const dips = shown.map((id) => state.dip(id));
+    const portShortages = portReports
+      .withoutPorts(host.hostId)
+      .filter(({ dipId }) => isShown(dipId))
+      .slice(0, DIPS_NAMED_MAX)
+      .map((dip) => ({ dip: state.dip(dip.dipId)?.address ?? String(dip.dipId), text: withoutPortsText(dip) }));
     yield {
       hostId: host.hostId,
       name: host.name,
@@ -243,11 +248,8 @@ function* hostsNow(
         drain: host.drain === undefined ? undefined : drainOf(host.drain, state),
         counters: hasTraffic ? hostCounters(options, host.hostId, shown, tenant) : null,
       }),
-      withoutPorts: portReports
-        .withoutPorts(host.hostId)
-        .filter(({ dipId }) => isShown(dipId))
-        .slice(0, DIPS_NAMED_MAX)
-        .map((dip) => withoutPortsText(state.dip(dip.dipId)?.address ?? String(dip.dipId), dip)),
+      portShortages,
+      withoutPorts: portShortages.map(({ dip, text }) => `${dip} ${text}`),
       certificateExpiresAtMs: portReports.certificateExpiresAtMs(host.hostId),
       certificateLifetimeMs: portReports.certificateLifetimeMs(host.hostId),
       otherRegion: portReports.otherRegion(host.hostId).flatMap(({ vipId, bytes }) => {

@@ -220,7 +220,9 @@ describe("connections of a machine to the outside", () => {
 
   test("are not confused with those of another tenant's machine with the same address", () => {
     const outcome = (host: string): string => {
-      const withoutPorts = [{ host, text: "10.1.0.4 gets no SNAT port: 3 connections failed in the last 9 s" }];
+      const withoutPorts = [
+        { host, dip: machine.dip, text: "gets no SNAT port: 3 connections failed in the last 9 s" },
+      ];
       return judgeOutbound(machine, { shares: [share], withoutPorts, hosts: [itsHost], failed: 0 }).outcome;
     };
     expect([outcome("host-1"), outcome("host-2")]).toEqual(["LB configuration", "L4 OK"]);
