@@ -135,7 +135,7 @@ export class Watches {
     if (changes.length > 0 || batch.results.some((result) => result.ok && result.value.kind === "none")) this.#settle();
   }
 
-  open(request: ananta.v1.WatchRequest.$Properties, stream: WatchStream): void {
+  open(request: ananta.v1.WatchRequest, stream: WatchStream): void {
     const kind = kindOf(request.kind, "kind");
     const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
     const from = (request.fromIndex ?? 0) as LogIndex;

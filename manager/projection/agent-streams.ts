@@ -29,9 +29,9 @@ import { registration } from "./registration.js";
 import { checkCount, snatCommand } from "./snat-requests.js";
 import { Turns, type Step } from "./turns.js";
 
-type FromAgent = ananta.v1.AgentToManager.$Properties;
+type FromAgent = ananta.v1.AgentToManager;
 type ToAgent = ananta.v1.ManagerToAgent.$Properties;
-type HostAnswer = ananta.v1.HostAnswer.$Properties;
+type HostAnswer = ananta.v1.HostAnswer;
 export type AgentStream = MessageStream<ToAgent, FromAgent>;
 
 /**
@@ -123,7 +123,7 @@ export class AgentStreams {
   askCaptures(
     hosts: ReadonlySet<HostId>,
     question: ananta.v1.CaptureQuestion.$Properties,
-  ): Promise<ReadonlyMap<HostId, ananta.v1.CaptureAnswer.$Properties>> {
+  ): Promise<ReadonlyMap<HostId, ananta.v1.CaptureAnswer>> {
     return this.#sessions.ask(
       ({ hostId }) => (hostId !== null && hosts.has(hostId) ? hostId : null),
       (session) => session.askCapture(question),
@@ -165,7 +165,7 @@ export class AgentStreams {
   async checkFlows(
     host: HostId,
     checks: readonly ananta.v1.FlowCheck.$Properties[],
-  ): Promise<readonly ananta.v1.FlowCheckAnswer.$Properties[] | null> {
+  ): Promise<readonly ananta.v1.FlowCheckAnswer[] | null> {
     // one stream is enough: every check makes connections to machines
     const session = this.#newestOf(host);
     const answer = await session?.ask({ checks: [...checks] }, CHECK_DEADLINE_MS);
@@ -178,7 +178,7 @@ export class AgentStreams {
   }
 
   /** Listening sockets of a machine of the host; null: it has no stream here, or did not answer in time. */
-  async socketsOf(host: HostId, dip: DipId): Promise<ananta.v1.MachineSockets.$Properties | null> {
+  async socketsOf(host: HostId, dip: DipId): Promise<ananta.v1.MachineSockets | null> {
     const answer = await this.#newestOf(host)?.ask({ socketsOf: dip }, CHECK_DEADLINE_MS);
     return answer?.sockets ?? null;
   }
@@ -190,7 +190,7 @@ export class AgentStreams {
   async findFlows(
     hosts: ReadonlySet<HostId>,
     flows: ananta.v1.FlowQuery.$Properties,
-  ): Promise<ReadonlyMap<HostId, ananta.v1.FoundFlows.$Properties | null>> {
+  ): Promise<ReadonlyMap<HostId, ananta.v1.FoundFlows | null>> {
     const answers = await this.#sessions.ask(
       ({ hostId }) => (hostId !== null && hosts.has(hostId) ? hostId : null),
       (session) => session.ask({ flows }),
@@ -271,7 +271,7 @@ class AgentSession {
     this.#session.pumpLater();
   }
 
-  askCapture(question: ananta.v1.CaptureQuestion.$Properties): Promise<ananta.v1.CaptureAnswer.$Properties | null> {
+  askCapture(question: ananta.v1.CaptureQuestion.$Properties): Promise<ananta.v1.CaptureAnswer | null> {
     return this.#session.askCapture(question);
   }
 
@@ -326,7 +326,7 @@ class AgentSession {
   }
 
   /** A report that is refused or lost needs no answer: the next whole report replaces it. */
-  #reportHealth(host: RegisteredHost, report: ananta.v1.HealthReport.$Properties): void {
+  #reportHealth(host: RegisteredHost, report: ananta.v1.HealthReport): void {
     const { replica } = this.#options;
     const command = healthCommand(replica.state, host, report);
     if (command === null) return;
@@ -337,7 +337,7 @@ class AgentSession {
     });
   }
 
-  async #greet(hello: ananta.v1.AgentHello.$Properties): Promise<void> {
+  async #greet(hello: ananta.v1.AgentHello): Promise<void> {
     const { replica } = this.#options;
     let command: RegisterHostCommand;
     let origin;
@@ -389,7 +389,7 @@ class AgentSession {
     this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, ...news } });
   }
 
-  #activate(host: HostId, activate: ananta.v1.AgentActivate.$Properties): void {
+  #activate(host: HostId, activate: ananta.v1.AgentActivate): void {
     const { replica } = this.#options;
     const { state, effects } = replica;
     this.#session.activate(activate, {
@@ -402,12 +402,12 @@ class AgentSession {
     this.pumpLater();
   }
 
-  #acknowledge(host: HostId, ack: ananta.v1.AgentAck.$Properties): void {
+  #acknowledge(host: HostId, ack: ananta.v1.AgentAck): void {
     const index = this.#session.acknowledged(ack);
     if (index !== null) this.#options.acknowledgements.host(this, host, index);
   }
 
-  #request(host: RegisteredHost, batch: ananta.v1.SnatRequests.$Properties): void {
+  #request(host: RegisteredHost, batch: ananta.v1.SnatRequests): void {
     const requests = batch.requests ?? [];
     checkCount(requests, REQUESTS_PER_MESSAGE_MAX, "requests");
     const own = new Set(this.#options.replica.state.host(host.hostId)?.dips);

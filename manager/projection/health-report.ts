@@ -17,7 +17,7 @@ const REASON_CHARACTERS_MAX = 128;
 export function healthCommand(
   state: Pick<StateMachine, "memberHealth">,
   host: { readonly hostId: HostId; readonly incarnation: number },
-  report: ananta.v1.HealthReport.$Properties,
+  report: ananta.v1.HealthReport,
 ): ReportHealthCommand | null {
   const members = report.members ?? [];
   if (members.length > MEMBERS_MAX)

@@ -43,7 +43,7 @@ export class HostTraffics {
   }
 
   /** Stores a report, which came on the stream `source`. Throws INVALID_ARGUMENT if it names too many machines. */
-  take(source: object, host: HostId, { readAtMs, cpuMs, machines }: ananta.v1.HostTraffic.$Properties): void {
+  take(source: object, host: HostId, { readAtMs, cpuMs, machines }: ananta.v1.HostTraffic): void {
     checkCount(machines ?? [], MACHINES_MAX, "machines");
     const counted = (machines ?? []).map(
       ({ dipId, packets, bytes }) => [(dipId ?? 0) as DipId, { packets: packets ?? 0, bytes: bytes ?? 0 }] as const,

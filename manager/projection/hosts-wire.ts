@@ -16,7 +16,7 @@ const VERDICTS: readonly HostReport["verdict"][] = ["good", "silent", "lossy"];
 /** Decodes a report. Throws INVALID_ARGUMENT. */
 export function hostsFromWire(
   mux: { readonly name: string; readonly bootId: string },
-  report: ananta.v1.HostsReport.$Properties,
+  report: ananta.v1.HostsReport,
 ): HostsReport {
   const hosts = report.hosts ?? [];
   if (hosts.length > HOSTS_MAX)

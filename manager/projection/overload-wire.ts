@@ -6,7 +6,7 @@ import { TALKERS_MAX, type OverloadReport } from "../stages/isolation.js";
 
 export function overloadFromWire(
   mux: { readonly name: string; readonly bootId: string },
-  overload: ananta.v1.MuxOverload.$Properties,
+  overload: ananta.v1.MuxOverload,
 ): OverloadReport {
   const talkers = overload.topTalkers ?? [];
   if (talkers.length > TALKERS_MAX)

@@ -61,7 +61,7 @@ export class PortReports {
   }
 
   /** Stores a report. Throws INVALID_ARGUMENT if a field is out of range. */
-  take(source: object, host: HostId, report: ananta.v1.PortsInUse.$Properties): void {
+  take(source: object, host: HostId, report: ananta.v1.PortsInUse): void {
     const { ports, withoutPorts, certificateExpiresAtMs, otherRegion } = report;
     const lines = ports ?? [];
     checkCount(lines, LINES_MAX, "ports");

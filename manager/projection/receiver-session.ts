@@ -57,7 +57,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
   readonly #stream: MessageStream<ToReceiver, In>;
   readonly #options: SessionOptions<In>;
   readonly #flowResets: Questions<number>;
-  readonly #captures: Questions<ananta.v1.CaptureAnswer.$Properties>;
+  readonly #captures: Questions<ananta.v1.CaptureAnswer>;
   #feed: ScopeFeed<Item> | null = null;
   #beat: Timer | null = null;
   #pumpsLater = false;
@@ -160,17 +160,17 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
     return this.#flowResets.ask((id) => this.#stream.send({ flowReset: { ...filter, id } }));
   }
 
-  flowsReset({ id, flows }: ananta.v1.FlowResetDone.$Properties): void {
+  flowsReset({ id, flows }: ananta.v1.FlowResetDone): void {
     this.#flowResets.answered(id ?? 0, flows ?? 0);
   }
 
   /** Asks the receiver about its captures. Null: no answer in time, or the stream is over. */
-  askCapture(question: ananta.v1.CaptureQuestion.$Properties): Promise<ananta.v1.CaptureAnswer.$Properties | null> {
+  askCapture(question: ananta.v1.CaptureQuestion.$Properties): Promise<ananta.v1.CaptureAnswer | null> {
     if (this.#isOver) return Promise.resolve(null);
     return this.#captures.ask((id) => this.#stream.send({ capture: { ...question, id } }));
   }
 
-  captureAnswered(answer: ananta.v1.CaptureAnswer.$Properties): void {
+  captureAnswered(answer: ananta.v1.CaptureAnswer): void {
     this.#captures.answered(answer.id ?? 0, answer);
   }
 

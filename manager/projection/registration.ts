@@ -17,8 +17,8 @@ const HELD_BLOCKS_MAX = 16_384;
 /** Returns the command that registers a process of a host. Throws INVALID_ARGUMENT. */
 export function registration(
   host: { readonly name: string; readonly bootId: string },
-  dips: readonly ananta.v1.HostDip.$Properties[],
-  held: readonly ananta.v1.OwnedBlock.$Properties[],
+  dips: readonly ananta.v1.HostDip[],
+  held: readonly ananta.v1.OwnedBlock[],
 ): RegisterHostCommand {
   checkCount(dips, DIPS_MAX, "dips");
   checkCount(held, HELD_BLOCKS_MAX, "held_ranges");

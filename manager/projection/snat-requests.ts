@@ -11,7 +11,7 @@ const PORTS_MAX = 64_512;
 /** Returns the command for one request on the stream of a host. Throws INVALID_ARGUMENT. */
 export function snatCommand(
   host: { readonly hostId: HostId; readonly incarnation: number },
-  request: ananta.v1.SnatRequest.$Properties,
+  request: ananta.v1.SnatRequest,
 ): AllocateSnatCommand | ReleaseSnatCommand {
   const dipId = (request.dipId ?? 0) as DipId;
   const { hostId, incarnation } = host;
@@ -34,10 +34,7 @@ export function snatCommand(
 }
 
 /** Returns the blocks that a release names, on a stream or in the unary call. */
-export function releasedBlocks(
-  blocks: readonly ananta.v1.RangeBlock.$Properties[],
-  where: string,
-): readonly RangeBlock[] {
+export function releasedBlocks(blocks: readonly ananta.v1.RangeBlock[], where: string): readonly RangeBlock[] {
   if (blocks.length === 0)
     throw new AnantaError("INVALID_ARGUMENT", `${where}: none given; name the ranges to release`);
   checkCount(blocks, RELEASED_BLOCKS_MAX, where);

@@ -1,4 +1,4 @@
-interface MessageClass<Fields, Message> {
+export interface MessageClass<Fields, Message> {
   encode(fields: Fields): { finish(): Uint8Array };
   decode(bytes: Uint8Array): Message;
 }

@@ -19,6 +19,8 @@ import type { CommandResult } from "../../manager/state/commands/results.js";
 import { silentLog } from "../kit/silent-log.js";
 import { virtualTime } from "../kit/virtual-time.js";
 import { Site } from "./state/fixture.js";
+import { decoded, type MessageClass } from "../kit/decoded.js";
+import { assert } from "../../lib/core/assert.js";
 
 export const CLUSTER_ID = "c1".padEnd(32, "0");
 export const CALL: CallContext = {
@@ -39,6 +41,12 @@ export class FakeStream<Out, In> implements MessageStream<Out, In> {
   ended: AnantaError | null | undefined;
   reading = true;
   #listener: StreamListener<In> | null = null;
+  readonly #incoming: MessageClass<In, In> | null;
+
+  /** `incoming`: class of the messages that `deliver` takes. The listener receives them decoded, as from a network. */
+  constructor(incoming: MessageClass<In, NoInfer<In>> | null = null) {
+    this.#incoming = incoming;
+  }
 
   send(message: Out): boolean {
     if (this.ended !== undefined) return true;
@@ -55,7 +63,8 @@ export class FakeStream<Out, In> implements MessageStream<Out, In> {
   }
 
   deliver(message: In): void {
-    this.#listener?.message(message);
+    assert(this.#incoming !== null, "a stream that delivers messages knows their class");
+    this.#listener?.message(decoded(this.#incoming, message));
   }
 
   close(): void {

@@ -63,7 +63,7 @@ async function askHosts(
     const check: FlowCheck = { dipId: place?.dipId ?? 0, flow, connectPorts: ports };
     return { dip, hostId: place?.hostId ?? null, ports, check };
   });
-  const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer.$Properties>();
+  const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer>();
   const hosts = new Set(asked.flatMap(({ hostId }) => hostId ?? []));
   await Promise.all(
     [...hosts].map(async (host) => {

@@ -5,7 +5,7 @@
 import type { HostId, LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { Patience } from "../../../lib/core/patience.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import type { Channel, MessageStream, Timer } from "../../../lib/runtime/env.js";
 import { type Acknowledgements, muxKey } from "../../projection/acknowledgements.js";
 import { ownIdentity } from "../../projection/identity.js";
@@ -19,10 +19,12 @@ import { COMMAND_BYTES_MAX } from "../../stages/readable-command.js";
 import { refusal, type Submission } from "../../stages/submission.js";
 import { decodeResult, encodeCommand } from "./forwarded-command.js";
 import type { Leader } from "../../leader.js";
-import { replicas } from "../methods.js";
+import { callsOf } from "../../../lib/runtime/method.js";
 
 type Up = ananta.v1.FollowerToLeader.$Properties;
-type Down = ananta.v1.LeaderToFollower.$Properties;
+type Down = ananta.v1.LeaderToFollower;
+
+const FORWARD = callsOf(ananta.v1.ReplicaService, ananta.v1).forward;
 
 /** Pause in ms before the stream is opened again. A new leader refuses it until its first entry is committed. */
 const REOPEN_MS = 10;
@@ -166,7 +168,7 @@ export class RemoteLeader implements Leader {
       this.#reopen = this.#options.replica.env.clock.setTimer(REOPEN_MS, () => this.#open());
       return;
     }
-    const stream = channel.open(replicas.forward);
+    const stream = channel.open(FORWARD);
     this.#stream = stream;
     this.#heardAtMs = this.#options.replica.env.clock.nowMs();
     this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));

@@ -9,7 +9,7 @@ import type { Acknowledgements } from "../../../manager/projection/acknowledgeme
 import { MuxSafeIndex } from "../../../manager/projection/mux-safe-index.js";
 import type { ReplicaView } from "../../../manager/replica-view.js";
 import type { Command } from "../../../manager/state/commands/commands.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 import { FakeStream } from "../edge.js";
 
@@ -27,7 +27,7 @@ async function scene() {
   const clock = { ...running, nowMs: () => running.nowMs() + pausedMs };
   /** Lets time pass in which this process does nothing. */
   const pause = (ms: number): void => void (pausedMs += ms);
-  const stream = new FakeStream<Up, Down>();
+  const stream = new FakeStream<Up, Down>(ananta.v1.LeaderToFollower);
   const executed = new Set<number>();
   const channel = { open: () => stream, connect: () => undefined, close: () => undefined };
   const replica = {

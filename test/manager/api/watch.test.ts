@@ -4,12 +4,13 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
 import { Watches } from "../../../manager/api/watch.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import type { ApplyObject, ObjectKind } from "../../../lib/objects/kinds.js";
 import { type Command, COMMAND_FORMAT_VERSION } from "../../../manager/state/commands/commands.js";
 import { edge, FakeStream } from "../edge.js";
 import { pool, poolRef } from "../state/fixture.js";
 import { probeSpec } from "../state/specs.js";
+import { decoded } from "../../kit/decoded.js";
 
 type Event = ananta.v1.WatchEvent.$Properties;
 
@@ -63,7 +64,7 @@ function scene({ settled = true } = {}) {
   const watch = (fromIndex: number, reading = true, kind: ObjectKind = "BackendPool") => {
     const stream = new FakeStream<Event, never>();
     stream.reading = reading;
-    watches.open({ kind, fromIndex }, stream);
+    watches.open(decoded(ananta.v1.WatchRequest, { kind, fromIndex }), stream);
     return stream;
   };
   const story = (stream: FakeStream<Event, never>): string[] =>

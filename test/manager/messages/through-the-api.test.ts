@@ -3,12 +3,13 @@ import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { Watches } from "../../../manager/api/watch.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { SETTINGS } from "../dns/questions.js";
 import { CALL, edge, FakeStream, origins } from "../edge.js";
 import { apiOf } from "../edge-api.js";
 import { pool, vip } from "../state/fixture.js";
 import { provokeAll } from "./document.js";
+import { decoded } from "../../kit/decoded.js";
 
 type Scene = ReturnType<typeof scene>;
 
@@ -164,12 +165,12 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   "changes up to index 7 are no longer held; list again and watch from that index": ({ replica, site }) => {
     while (site.machine.appliedIndex < 7) site.applyObjects(pool(`p${site.machine.appliedIndex}`, []));
     const stream = new FakeStream<ananta.v1.WatchEvent.$Properties, never>();
-    new Watches(replica).open({ kind: "Vip", fromIndex: 3 }, stream);
+    new Watches(replica).open(decoded(ananta.v1.WatchRequest, { kind: "Vip", fromIndex: 3 }), stream);
     throw stream.ended ?? new Error("the watch goes on");
   },
   "index 900 is beyond the log, which ends at 1; list again and watch from that index": async ({ replica, time }) => {
     const stream = new FakeStream<ananta.v1.WatchEvent.$Properties, never>();
-    new Watches(replica).open({ kind: "Vip", fromIndex: 900 }, stream);
+    new Watches(replica).open(decoded(ananta.v1.WatchRequest, { kind: "Vip", fromIndex: 900 }), stream);
     await time.advance(1);
     throw stream.ended ?? new Error("the watch goes on");
   },

@@ -5,19 +5,15 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
-import type { AgentStream } from "../../../manager/projection/agent-streams.js";
-import type { MuxStream } from "../../../manager/projection/mux-streams.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { CALL, FakeStream, bootIdOf, edge, origins } from "../edge.js";
 import { apiOf } from "../edge-api.js";
 
-const stream = () => new FakeStream<never, never>() as unknown as FakeStream<unknown, never>;
 const agentStream = () =>
-  stream() as unknown as FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties> &
-    AgentStream;
+  new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>(ananta.v1.AgentToManager);
 const muxStream = () =>
-  stream() as unknown as FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties> & MuxStream;
+  new FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties>(ananta.v1.MuxToManager);
 
 /** Texts that a client might put anywhere: nearly valid, empty, long, or not readable at all. */
 const oddText = fc.oneof(

@@ -24,7 +24,7 @@ test("differences become changes, with reasons of limited length", () => {
     { poolId: 3, dipId: 7, healthy: true, reason: "ignored" },
     { poolId: 3, dipId: 8, healthy: false, reason: "x".repeat(500) },
   ];
-  expect(healthCommand(state, host, { members })).toEqual({
+  expect(healthCommand(state, host, { whole: false, members })).toEqual({
     kind: "report-health",
     hostId: 1,
     incarnation: 2,
@@ -38,13 +38,12 @@ test("differences become changes, with reasons of limited length", () => {
 test("a member whose host was silent gets the reason for which its probes fail now", () => {
   const down = { poolId: 3 as PoolId, dipId: 7 as DipId, reason: silentText(0), sinceMs: 0, index: 1 as never };
   const members = [{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }];
-  expect(healthCommand({ memberHealth: () => down }, host, { members })?.transitions).toEqual([
+  expect(healthCommand({ memberHealth: () => down }, host, { whole: false, members })?.transitions).toEqual([
     { poolId: 3, dipId: 7, healthy: false, reason: "connection refused" },
   ]);
 });
 
 test("invalid ids are refused", () => {
-  expect(() => healthCommand(state, host, { members: [{ poolId: 0, dipId: 7, healthy: true }] })).toThrow(
-    "health.members[0]: ids count from 1",
-  );
+  const members = [{ poolId: 0, dipId: 7, healthy: true, reason: "" }];
+  expect(() => healthCommand(state, host, { whole: false, members })).toThrow("health.members[0]: ids count from 1");
 });

@@ -3,6 +3,8 @@ import { expect, test } from "vitest";
 import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { HostTraffics } from "../../../manager/projection/host-traffic.js";
 import { virtualTime } from "../../kit/virtual-time.js";
+import { ananta } from "../../../proto/gen/wire.js";
+import { decoded } from "../../kit/decoded.js";
 
 const HOST = 1 as HostId;
 
@@ -20,12 +22,20 @@ test("hosts are asked for 15 s after each request", async () => {
 test("the newest report counts until its stream ends", () => {
   const traffic = new HostTraffics(virtualTime().clock);
   const [first, second] = [{}, {}];
-  traffic.take(first, HOST, { readAtMs: 1, machines: [{ dipId: 7, packets: 3, bytes: 120 }] });
-  traffic.take(second, HOST, { readAtMs: 2, machines: [{ dipId: 7, packets: 5, bytes: 200 }] });
+  traffic.take(
+    first,
+    HOST,
+    decoded(ananta.v1.HostTraffic, { readAtMs: 1, machines: [{ dipId: 7, packets: 3, bytes: 120 }] }),
+  );
+  traffic.take(
+    second,
+    HOST,
+    decoded(ananta.v1.HostTraffic, { readAtMs: 2, machines: [{ dipId: 7, packets: 5, bytes: 200 }] }),
+  );
   traffic.gone(first);
   expect(traffic.find(HOST)?.machines.get(7 as DipId)).toEqual({ packets: 5, bytes: 200 });
   traffic.gone(second);
   expect(traffic.find(HOST)).toBeNull();
   const many = Array.from({ length: 1_025 }, () => ({ dipId: 1 }));
-  expect(() => traffic.take({}, HOST, { machines: many })).toThrow("machines");
+  expect(() => traffic.take({}, HOST, decoded(ananta.v1.HostTraffic, { machines: many }))).toThrow("machines");
 });

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkProtocolVersion, PROTOCOL_VERSION } from "../../../lib/core/protocol-version.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { edge, FakeStream } from "../edge.js";
 
 function refusal(versions: Parameters<typeof checkProtocolVersion>[1]): string | null {
@@ -33,7 +33,9 @@ describe("a replica", () => {
   test("refuses the hello of a MUX with an unknown version before it reads anything else of it", () => {
     const { muxes, identity, submitted } = edge();
     const before = submitted.length;
-    const stream = new FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties>();
+    const stream = new FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties>(
+      ananta.v1.MuxToManager,
+    );
     muxes.open(stream);
     stream.deliver({ hello: { identity: { ...identity("mux-1", "a"), ...newer }, address: "192.0.2.1" } });
     expect(stream.ended).toMatchObject({ code: "FAILED_PRECONDITION" });
@@ -43,7 +45,9 @@ describe("a replica", () => {
 
   test("refuses that of an agent; its own hello has its versions", () => {
     const { agents, identity } = edge();
-    const refused = new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>();
+    const refused = new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>(
+      ananta.v1.AgentToManager,
+    );
     agents.open(refused);
     refused.deliver({ hello: { identity: { ...identity("host-1", "a"), ...newer }, dips: [] } });
     expect(refused.ended).toMatchObject({ code: "FAILED_PRECONDITION" });

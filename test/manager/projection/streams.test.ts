@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { CALL, FakeStream, bootIdOf, edge, origins } from "../edge.js";
 import { apiOf } from "../edge-api.js";
 
@@ -14,7 +14,9 @@ async function agent(
   boot: string,
   options: { readonly address?: string; readonly origin?: { session: string; sequence: number } } = {},
 ) {
-  const stream = new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>();
+  const stream = new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>(
+    ananta.v1.AgentToManager,
+  );
   agents.open(stream);
   const origin = options.origin ?? origins(boot)();
   const dips = [{ address: options.address ?? "10.0.0.1" }];
@@ -24,7 +26,9 @@ async function agent(
 }
 
 function mux({ muxes, identity }: Scene, boot: string, held = 0) {
-  const stream = new FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties>();
+  const stream = new FakeStream<ananta.v1.ManagerToMux.$Properties, ananta.v1.MuxToManager.$Properties>(
+    ananta.v1.MuxToManager,
+  );
   muxes.open(stream);
   const capacity = { rules: 100, snatRanges: 100 };
   stream.deliver({ hello: { identity: identity("mux-1", boot), address: "192.0.2.1", capacity } });
