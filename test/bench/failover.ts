@@ -2,10 +2,11 @@
  * Time that a client is without a SNAT grant when the leading Manager dies, freezes, or transfers its leadership; and
  * the number of elections in a healthy cluster. test/bench/README.md describes the method.
  */
+import { basename, join } from "node:path";
 import { assert } from "../../lib/core/assert.js";
 import { ETCD_MISSING, startEtcd } from "./etcd/etcd-cluster.js";
 import { LeanEtcdClient } from "./etcd/lean-client.js";
-import { AnantaSite, type Load } from "./failover/ananta-site.js";
+import { AnantaSite, type Load, OWN_BUILD } from "./failover/ananta-site.js";
 import { EtcdLoad } from "./failover/etcd-load.js";
 import { HostBlows } from "./failover/host-blows.js";
 import { gapAfter, gapsOf, pause, printGaps, WATCH_MS } from "./failover/gaps.js";
@@ -167,6 +168,66 @@ async function electionsDuring(minutes: number, load: Load | null, portsFrom: nu
   }
 }
 
+type Counts = Readonly<Record<"kills" | "stops" | "transfers" | "host-blows" | "warm" | "ports-from", number>>;
+
+/** Results of one build. Each round adds to them. */
+class Measured {
+  readonly quiet: number[] = [];
+  readonly kills: Blow[] = [];
+  readonly stops: Blow[] = [];
+  readonly transfers: Blow[] = [];
+  readonly hostBlows: number[] = [];
+  hostsWronglyRemoved: number | null = null;
+}
+
+/** Starts a site of the build, and injects all faults. */
+async function measureRound(build: string, counts: Counts, measured: Measured): Promise<void> {
+  if (counts.kills + counts.stops + counts.transfers + counts["host-blows"] === 0) return;
+  const site = await AnantaSite.start(CLIENT, counts["ports-from"], build);
+  try {
+    await site.startGrants();
+    await pause(counts.warm * 1_000 + SETTLE_MS);
+    measured.quiet.push(...(await quietGaps(site)));
+    measured.kills.push(...(await repeat(site, counts.kills, killOnce, "kill")));
+    measured.stops.push(...(await repeat(site, counts.stops, stopOnce, "stop")));
+    measured.transfers.push(...(await repeat(site, counts.transfers, transferOnce, "transfer")));
+    if (counts["host-blows"] > 0) {
+      const blows = new HostBlows(site.embedded);
+      measured.hostBlows.push(...(await blows.run(counts["host-blows"])));
+      measured.hostsWronglyRemoved = (measured.hostsWronglyRemoved ?? 0) + (await blows.wronglyRemoved());
+    }
+    await site.verify();
+    assert(site.refusals.size === 0, `every request was granted in the end: ${[...site.refusals].join(", ")}`);
+  } finally {
+    await site.stop();
+  }
+}
+
+const gaps = (blows: readonly Blow[]): number[] => blows.map(({ gapMs }) => gapMs);
+
+function printMeasured(build: string, { quiet, kills, stops, transfers, hostBlows }: Measured): void {
+  print(`\nLongest time without an answer, in ms: ${build}`);
+  printGaps("nothing is wrong", quiet);
+  printGaps("leader killed", gaps(kills));
+  printGaps("  of these, a MUX was served by the victim", gaps(kills.filter(({ servedMux }) => servedMux)));
+  printGaps("leader stopped", gaps(stops));
+  printGaps("  of these, a MUX was served by the victim", gaps(stops.filter(({ servedMux }) => servedMux)));
+  printGaps("leadership handed over", gaps(transfers));
+  printPhases("killed", kills);
+  printPhases("stopped", stops);
+  print(`\nTime until new connections avoid a host, in ms: ${build}`);
+  printGaps("host killed, stopped or cut off", hostBlows);
+}
+
+/** Largest increase of a median in percent; negative if this build is faster after every kind of fault. */
+function slowerPercentMax(own: Measured, other: Measured): number | null {
+  const medians = ({ kills, stops, transfers, hostBlows }: Measured): readonly number[] =>
+    [gaps(kills), gaps(stops), gaps(transfers), hostBlows].map((times) => gapsOf(times).p50);
+  const before = medians(other);
+  const increases = medians(own).map((median, at) => (median / before[at]! - 1) * 100); // the same length
+  return resultNumber(Math.max(...increases.filter(Number.isFinite)), 1);
+}
+
 function printPhases(name: string, blows: readonly Blow[]): void {
   if (blows.length === 0) return;
   const median = (pick: (phases: Phases) => number): string =>
@@ -187,6 +248,7 @@ await runBenchmark({
     "host-blows": { meaning: "hosts killed, stopped or cut off, in turns", default: 30, min: 0, max: 100_000 },
     "etcd-kills": { meaning: "SIGKILLs of etcd's leader", default: 12, min: 0, max: 1_000 },
     warm: { meaning: "seconds of load before the first fault", default: WARM_SECONDS, min: 0, max: 600 },
+    rounds: { meaning: "sites of each build, each of which gets all these faults", default: 1, min: 1, max: 100 },
     "idle-minutes": {
       meaning: "minutes without load in which elections are counted",
       default: 0,
@@ -201,51 +263,26 @@ await runBenchmark({
     },
     "ports-from": { meaning: "where the search for free ports starts", default: 21_000, min: 1_024, max: 32_000 },
   },
-  async run(options) {
+  comparesBuilds: true,
+  async run(options, against) {
     const portsFrom = options["ports-from"];
-    let kills: readonly Blow[] = [];
-    let stops: readonly Blow[] = [];
-    let transfers: readonly Blow[] = [];
-    let quiet: readonly number[] = [];
-    let hostBlows: readonly number[] = [];
-    let hostsWronglyRemoved: number | null = null;
-    if (options.kills + options.stops + options.transfers + options["host-blows"] > 0) {
-      const site = await AnantaSite.start(CLIENT, portsFrom);
-      try {
-        await site.startGrants();
-        await pause(options.warm * 1_000 + SETTLE_MS);
-        quiet = await quietGaps(site);
-        kills = await repeat(site, options.kills, killOnce, "kill");
-        stops = await repeat(site, options.stops, stopOnce, "stop");
-        transfers = await repeat(site, options.transfers, transferOnce, "transfer");
-        if (options["host-blows"] > 0) {
-          const blows = new HostBlows(site.embedded);
-          hostBlows = await blows.run(options["host-blows"]);
-          hostsWronglyRemoved = await blows.wronglyRemoved();
-        }
-        await site.verify();
-        assert(site.refusals.size === 0, `every request was granted in the end: ${[...site.refusals].join(", ")}`);
-      } finally {
-        await site.stop();
+    const [own, other] = [new Measured(), new Measured()];
+    const builds = [{ name: "this build", folder: OWN_BUILD, measured: own }];
+    if (against !== null) builds.push({ name: basename(against), folder: join(against, "dist"), measured: other });
+    for (let round = 1; round <= options.rounds; round++) {
+      for (const { name, folder, measured } of round % 2 === 1 ? builds : builds.toReversed()) {
+        progress(`round ${round} of ${options.rounds}: ${name}`);
+        await measureRound(folder, options, measured);
       }
     }
     const etcd = options["etcd-kills"] === 0 ? null : await etcdKills(options["etcd-kills"], portsFrom);
     const idleElections = await electionsDuring(options["idle-minutes"], null, portsFrom);
     const loadElections = await electionsDuring(options["load-minutes"], FULL, portsFrom);
 
-    const gaps = (blows: readonly Blow[]): number[] => blows.map(({ gapMs }) => gapMs);
-    print("\nLongest time without an answer, in ms");
-    printGaps("nothing is wrong", quiet);
-    printGaps("leader killed", gaps(kills));
-    printGaps("  of these, a MUX was served by the victim", gaps(kills.filter(({ servedMux }) => servedMux)));
-    printGaps("leader stopped", gaps(stops));
-    printGaps("  of these, a MUX was served by the victim", gaps(stops.filter(({ servedMux }) => servedMux)));
-    printGaps("leadership handed over", gaps(transfers));
-    printGaps("etcd, leader killed", etcd ?? []);
-    print("\nTime until new connections avoid a host, in ms");
-    printGaps("host killed, stopped or cut off", hostBlows);
-    printPhases("killed", kills);
-    printPhases("stopped", stops);
+    for (const { name, measured } of builds) printMeasured(name, measured);
+    if (etcd !== null) print("\nLongest time without an answer, in ms: etcd");
+    printGaps("leader killed", etcd ?? []);
+    const { kills, stops, transfers, hostBlows, hostsWronglyRemoved } = own;
     const killed = gapsOf(gaps(kills));
     return {
       killP50Ms: resultNumber(killed.p50),
@@ -259,6 +296,7 @@ await runBenchmark({
       hostsWronglyRemoved,
       idleElections,
       loadElections,
+      ...(against === null ? {} : { slowerPercentMax: slowerPercentMax(own, other) }),
     };
   },
 });

@@ -36,6 +36,7 @@ export interface Victim {
   readonly term: number;
 }
 
+export const OWN_BUILD = fileURLToPath(new URL("../../..", import.meta.url));
 const READY_MS = 60_000;
 const BACK_MS = 30_000;
 const POLL_MS = 50;
@@ -53,13 +54,14 @@ export class AnantaSite {
   readonly #grants: GrantWorkload;
   readonly #discard: () => void;
 
-  static async start(load: Load, portsFrom: number): Promise<AnantaSite> {
+  /** `build`: the `dist` folder of Managers, MUXes and agents. */
+  static async start(load: Load, portsFrom: number, build = OWN_BUILD): Promise<AnantaSite> {
     const temporary = temporaryFolder("site");
     const folder = new DataFolder(temporary.path);
     folder.lock();
     const env = createNodeEnv({ name: "benchmark", dataFolder: folder.path, logTo: folder.logPath("benchmark") });
     const portBase = (await freePortBlock(PORT_SPAN + 1, portsFrom)) - 1;
-    const children = { build: fileURLToPath(new URL("../../..", import.meta.url)), plans: impatient };
+    const children = { build, plans: impatient };
     const options = { folder, portBase, restart: false, ecmp: "plain", children, onEvent: () => undefined } as const;
     const site = await EmbeddedSite.start(env, options);
     const forget = atExit(() => {
