@@ -26,6 +26,7 @@ import { scope } from "./scope.js";
 import { security } from "./security.js";
 import { smallSites } from "./small-sites.js";
 import { tenants } from "./tenants.js";
+import { twoServers } from "./two-servers.js";
 
 /** Checks of the site of the lab. */
 export const siteChecks = (muxes: number): readonly Check[] => [
@@ -58,5 +59,6 @@ export const separateChecks = (changes: Plan): readonly Check[] => [
   ...bgpPeers,
   realServers,
   ...smallSites,
+  ...twoServers,
   randomChanges(changes),
 ];
