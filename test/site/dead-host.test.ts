@@ -220,6 +220,18 @@ describe("a host that is alive", () => {
     expect(await untilServing(here, DIPS, 3_000)).toBeLessThanOrEqual(1_000);
   });
 
+  it("is taken out within 2 s at whatever moment its data path is interrupted, one host after the other", async () => {
+    const here = await start("data path in turn", plain, { muxes: 2 });
+    for (let round = 0; round < 9; round++) {
+      const host = (round % 3) + 1;
+      here.world.cut(`host-${host}`, "fabric");
+      expect(await untilServing(here, without(host), 5_000)).toBeLessThanOrEqual(2_000);
+      here.world.heal();
+      await untilServing(here, DIPS, 5_000);
+      await here.advance(1_000 + 123 * round); // probes are sent every 200 ms, and reports every second
+    }
+  });
+
   it("stays in service when the Managers reach no host at all", async () => {
     const here = await start("no control", probed);
     for (const { nodeId } of here.managers.replicas)
