@@ -4,17 +4,18 @@
  */
 import { cpSync } from "node:fs";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import type { ApiObject, ReplicaView } from "../../cli/start/control/manager-api.js";
 import { EmbeddedSite } from "../../cli/start/embedded-site.js";
 import { DataFolder } from "../../cli/start/launcher/data-folder.js";
-import { planSite, PORT_SPAN } from "../../cli/start/site.js";
+import { childPlans, planSite, PORT_SPAN } from "../../cli/start/site.js";
 import { leaderOf } from "../../cli/start/site-status.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { createNodeEnv, type NodeEnv } from "../../lib/runtime/node/env.js";
-import { LINKS_MAX, linksOf, preload } from "./links.js";
+import { LINKS_MAX, linksOf, preload, withHostNames } from "./links.js";
 import { missingPart } from "./missing-part.js";
 import { Operator } from "./operator.js";
 import { Processes } from "./processes.js";
@@ -67,6 +68,8 @@ export class ChaosSite {
     readonly portsFrom: number;
     /** False: processes reach the Managers directly, without the proxies that cut links. */
     readonly cutsLinks: boolean;
+    /** True: processes know the Managers by name, and must look them up. */
+    readonly usesHostNames: boolean;
     readonly onEvent: (text: string) => void;
   }): Promise<ChaosSite> {
     const temporary = temporaryFolder("chaos");
@@ -88,7 +91,9 @@ export class ChaosSite {
     const dataDisk = new SmallDisk(join(folder.path, diskOwner), flags, diskOwner);
     const logDisk = new SmallDisk(join(folder.path, "log"), flags, LOG_DISK);
     const { onEvent } = options;
-    const site = await EmbeddedSite.start(env, { folder, portBase, restart: false, ecmp: "plain", onEvent });
+    const build = fileURLToPath(new URL("../..", import.meta.url));
+    const children = { build, plans: options.usesHostNames ? withHostNames : childPlans };
+    const site = await EmbeddedSite.start(env, { folder, portBase, restart: false, ecmp: "plain", children, onEvent });
     const forget = atExit(() => {
       for (const { name } of site.supervisor.list()) site.supervisor.killAndHold(name);
     });

@@ -1,9 +1,10 @@
 /** Links from every process of the site to the Managers, and the module that leads them over the proxies. */
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { SitePlan } from "../../cli/start/site.js";
+import { childPlans, type SitePlan } from "../../cli/start/site.js";
 import type { Link } from "./proxy-mesh.js";
 import type { Routes } from "./reroute.js";
+import type { DELAYS_MS } from "./slow-calls.js";
 
 /** Maximum number of links: ten processes, each with two ports of five Managers. */
 export const LINKS_MAX = 100;
@@ -41,8 +42,16 @@ export function preload(folder: string, links: readonly Link[]): string {
 
 const inFlags = (name: string): string => join(process.env["ANANTA_CHAOS_FULL"] ?? "", name);
 
-/** While this file exists, every synced write of a child takes longer (reroute.ts). */
-export const slowDisksFlag = (): string => inFlags("slow-disks");
+/** While this file exists, calls of this kind take longer in every child (slow-calls.ts). */
+export const slowFlag = (kind: keyof typeof DELAYS_MS): string => inFlags(kind);
+
+/** Settings in which Managers have a host name instead of an address, so that the children must look it up. */
+export const withHostNames: typeof childPlans = (plan, site) => {
+  const addresses = new Set(plan.managers.flatMap(({ api, raft }) => [api, raft]));
+  const named = (_: string, value: unknown): unknown =>
+    typeof value === "string" && addresses.has(value) ? value.replace("127.0.0.1", "localhost") : value;
+  return JSON.parse(JSON.stringify(childPlans(plan, site), named)) as ReturnType<typeof childPlans>;
+};
 
 /** File with the child's `process.memoryUsage()` after its latest garbage collection, in a soak run. */
 export const memoryFile = (name: string): string => inFlags(`${name}.memory`);

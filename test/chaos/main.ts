@@ -8,6 +8,8 @@ import { join, resolve } from "node:path";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { ChaosSite } from "./chaos-site.js";
 import { OTHER_FAULTS } from "./faults.js";
+import type { Fault } from "./faults/fault.js";
+import { MISUSE_FAULTS } from "./faults/misuse.js";
 import { SLOW_FAULTS } from "./faults/slow.js";
 import { finalViolations } from "./final-checks.js";
 import { Nemesis } from "./nemesis.js";
@@ -31,11 +33,18 @@ function say(text: string): void {
   process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
 }
 
+function faultsOf({ mode, only }: Options): readonly Fault[] {
+  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? [...SLOW_FAULTS, ...MISUSE_FAULTS] : [])];
+  return faults.filter(({ name }) => only.length === 0 || only.some((text) => name.includes(text)));
+}
+
 async function run(options: Options): Promise<boolean> {
   const { minutes, seed, out, portsFrom, mode } = options;
-  print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes} --seed ${seed})`);
+  const only = options.only.map((text) => ` --only "${text}"`).join("");
+  print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes}${only} --seed ${seed})`);
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
-  const chaos = await ChaosSite.start({ seed, portsFrom, onEvent: note, cutsLinks: mode !== "soak" });
+  const [cutsLinks, usesHostNames] = [mode !== "soak", mode === "slow"];
+  const chaos = await ChaosSite.start({ seed, portsFrom, cutsLinks, usesHostNames, onEvent: note });
   const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
   const hasFailed = result.violations > 0;
   if (hasFailed) print(`logs of all processes: ${chaos.keepLogs(join(out, `seed-${seed}-log`))}`);
@@ -44,13 +53,13 @@ async function run(options: Options): Promise<boolean> {
   return !hasFailed;
 }
 
-async function injectFaults(chaos: ChaosSite, { minutes, seed, out, only, mode }: Options): Promise<Result> {
-  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? SLOW_FAULTS : [])].filter(({ name }) => name.includes(only));
+async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result> {
+  const { minutes, seed, out } = options;
   const { clock, random } = chaos.env;
   await chaos.configure(workloadObjects());
   say(`the site serves; the small disk of ${chaos.diskOwner} is a ${chaos.dataDisk.kind}`);
   const workload = new Workload(chaos.env, chaos.site.api, { grantIntervalMs: GRANT_INTERVAL_MS, keepsHistory: true });
-  const nemesis = new Nemesis(chaos, random.fork(), faults, say);
+  const nemesis = new Nemesis(chaos, random.fork(), faultsOf(options), say);
   await workload.start();
   chaos.traffic.start();
   await chaos.sleep(WARM_UP_MS);
@@ -59,7 +68,7 @@ async function injectFaults(chaos: ChaosSite, { minutes, seed, out, only, mode }
   const problems: string[] = [];
   const routes = new RouteWatch(chaos);
   try {
-    await nemesis.run(fromMs + minutes * 60_000);
+    await nemesis.run(fromMs + minutes * 60_000, { hasLongPause: options.only.length === 0 });
   } catch (caught) {
     problems.push(`a fault could not be carried out: ${String(caught)}`);
   }
@@ -98,6 +107,10 @@ if (options === "help") {
 }
 if ("problem" in options) {
   process.stderr.write(`ananta: ${options.problem}\n`);
+  process.exit(2);
+}
+if (faultsOf(options).length === 0) {
+  process.stderr.write(`ananta: --only names no fault; some need --slow, and test/chaos/faults/ has all\n`);
   process.exit(2);
 }
 try {

@@ -43,9 +43,9 @@ export class Nemesis {
     return this.injected.filter(({ name }) => name === KILL_LEADER.name).length;
   }
 
-  async run(untilMs: number): Promise<void> {
+  async run(untilMs: number, { hasLongPause = true } = {}): Promise<void> {
     const { clock } = this.#chaos.env;
-    const pause = this.#longPause(untilMs);
+    const pause = hasLongPause ? this.#longPause(untilMs) : null;
     let deck: readonly Fault[] = [];
     for (let round = 0; clock.nowMs() < untilMs; round++) {
       if (round % 2 === 0) await this.#round(KILL_LEADER);

@@ -5,9 +5,9 @@ export interface Options {
   /** Folder for the history and the pages. */
   readonly out: string;
   readonly portsFrom: number;
-  /** Part of the names of the faults to inject; empty: all faults. */
-  readonly only: string;
-  /** "slow": the faults of `faults/slow.ts`, too. "soak": only the clients, and no fault. */
+  /** Parts of the names of the faults to inject; none: all faults. */
+  readonly only: readonly string[];
+  /** "slow": the faults of `faults/slow.ts` and `faults/misuse.ts`, too. "soak": only the clients, and no fault. */
   readonly mode: "faults" | "slow" | "soak";
 }
 
@@ -20,7 +20,7 @@ export function parseOptions(
     seed: drawnSeed,
     out: ".ananta/chaos",
     portsFrom: 24_000,
-    only: "",
+    only: [],
     mode: "faults",
   };
   for (let at = 0; at < args.length; at++) {
@@ -39,7 +39,7 @@ export function parseOptions(
       options = { ...options, out: text };
     } else if (name === "--only") {
       if (text === "") return { problem: '--only needs a part of a name, for example --only "a host"' };
-      options = { ...options, only: text };
+      options = { ...options, only: [...options.only, text] };
     } else if (name === "--minutes" || name === "--soak") {
       if (!/^[0-9]+(\.[0-9]+)?$/.test(text) || value < 0.1 || value > 1_440)
         return { problem: `${name} needs a number in 0.1..1440, not "${text}"` };

@@ -22,8 +22,6 @@ interface Connection {
   far: Socket | null;
   nearFlows: boolean;
   farFlows: boolean;
-  /** True while its name is being looked up. */
-  isOpening: boolean;
 }
 
 const HOST = "127.0.0.1";
@@ -35,7 +33,6 @@ export class ProxyMesh {
   readonly #cuts = new Set<string>();
   readonly #down = new Set<string>();
   #distant: { readonly names: readonly string[]; readonly delayMs: number } = { names: [], delayMs: 0 };
-  #openingMs = 0;
 
   static async start(links: readonly Link[]): Promise<ProxyMesh> {
     const mesh = new ProxyMesh();
@@ -63,11 +60,6 @@ export class ProxyMesh {
   delay(names: readonly string[], delayMs: number): void {
     this.#distant = { names, delayMs };
     for (const connection of this.#connections) if (this.#isDistant(connection.link)) destroy(connection);
-  }
-
-  /** Delays each new connection, as a slow name server does; 0 ends it. */
-  delayOpening(delayMs: number): void {
-    this.#openingMs = delayMs;
   }
 
   #isDistant({ from, to }: Link): boolean {
@@ -107,19 +99,7 @@ export class ProxyMesh {
   }
 
   #accept(link: Link, near: Socket): void {
-    const connection: Connection = {
-      link,
-      near,
-      far: null,
-      nearFlows: false,
-      farFlows: false,
-      isOpening: this.#openingMs > 0,
-    };
-    if (connection.isOpening)
-      setTimeout(() => {
-        connection.isOpening = false;
-        if (!near.destroyed) this.#flow(connection);
-      }, this.#openingMs).unref();
+    const connection: Connection = { link, near, far: null, nearFlows: false, farFlows: false };
     this.#connections.add(connection);
     near.setNoDelay(true);
     near.on("error", () => undefined);
@@ -139,7 +119,7 @@ export class ProxyMesh {
     const out = !this.#cuts.has(`${link.from}>${link.to}`);
     const back = !this.#cuts.has(`${link.to}>${link.from}`);
     if (connection.far === null) {
-      if (!out || !back || connection.isOpening) return; // its handshake does not complete
+      if (!out || !back) return; // its handshake does not complete
       connection.far = this.#open(connection);
     }
     const { far } = connection;

@@ -9,9 +9,9 @@ import fsPromises from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { Socket } from "node:net";
 import { basename } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
+import { installDelays } from "./slow-calls.js";
 
 /** For each child by name: the proxy's port by the Manager's port. */
 export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
@@ -19,7 +19,6 @@ export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
 /** Name of the flag file of the disk with all logs. */
 export const LOG_DISK = "log";
 
-const SYNC_MS = 300;
 /** Interval in ms of the measurements of the heap. Each stops the process for a garbage collection. */
 const HEAP_MS = 20_000;
 
@@ -56,19 +55,8 @@ if (full !== undefined) {
   refuseLogLines(`${full}/${LOG_DISK}`);
   syncBuiltinESMExports();
   const mode = process.env["ANANTA_CHAOS_MODE"];
-  if (mode === "slow") await delaySyncedWrites(`${full}/slow-disks`);
+  if (mode === "slow") await installDelays(full);
   if (mode === "soak") reportMemory(`${full}/${basename(config, ".json")}.memory`);
-}
-
-/** Delays synced batches of LevelDB while the flag file exists. Term and vote are in such a batch, too. */
-async function delaySyncedWrites(flag: string): Promise<void> {
-  type Batch = (this: unknown, operations: unknown, options: { readonly sync?: boolean }) => Promise<void>;
-  const store = (await import("level")).Level.prototype as unknown as { _batch: Batch };
-  const batch = store._batch;
-  store._batch = async function (operations, options) {
-    if (options.sync === true && existsSync(flag)) await sleep(SYNC_MS);
-    return batch.call(this, operations, options);
-  };
 }
 
 function reportMemory(path: string): void {

@@ -20,7 +20,9 @@ describe.runIf(BUSY !== undefined)(`npm start beside ${BUSY ?? "ANANTA_TEST_BUSY
     { where: "in its own session, where they starve the launcher", detached: false },
     { where: "in a session each, where they starve its children", detached: true },
   ])("comes up and stays healthy: $where", async ({ detached }) => {
-    const busy = Array.from({ length: Number(BUSY) }, () => spawn("sh", ["-c", SPINNING], { detached, stdio: "ignore" }));
+    const busy = Array.from({ length: Number(BUSY) }, () =>
+      spawn("sh", ["-c", SPINNING], { detached, stdio: "ignore" }),
+    );
     const site = new Site((await freePortBlock(PORT_SPAN + 1, PORTS_FROM)) - 1);
     onTestFinished(async () => {
       for (const child of busy) child.kill("SIGKILL");
@@ -31,7 +33,7 @@ describe.runIf(BUSY !== undefined)(`npm start beside ${BUSY ?? "ANANTA_TEST_BUSY
     const outputBefore = site.output.length;
 
     const problems: string[] = [];
-    for (const untilMs = performance.now() + WATCHED_MS; performance.now() < untilMs; ) {
+    for (const untilMs = performance.now() + WATCHED_MS; performance.now() < untilMs;) {
       const { code, stdout, stderr } = await site.anantaBeside("status");
       if (code !== 0) problems.push(/^Problems:.*/ms.exec(stdout)?.[0] ?? stdout + stderr);
     }

@@ -77,7 +77,7 @@ const frozenHost: Fault = {
 };
 
 /** Opens connections 2 s after a host's death. None of them may fail, although the host stays away. */
-async function connectWithout(chaos: ChaosSite, host: string): Promise<void> {
+export async function connectWithout(chaos: ChaosSite, host: string): Promise<void> {
   const { traffic, promises } = chaos;
   await chaos.work.within(NOTICED_MS, () => false);
   const plan = { flows: CONNECTIONS, opensMax: CONNECTIONS, opensPerSecond: OPENS_PER_SECOND, lifetimeMs: 0 };

@@ -1,122 +1,104 @@
-/** Faults of `--slow`: a control plane that is slow, away or misused. */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { fileURLToPath } from "node:url";
+/**
+ * Faults of `--slow`: processes, disks, links and name servers that are slow. Those that the harness only imitates
+ * measure their effect, so that a change of the product cannot make them harmless unnoticed.
+ */
+import { rmSync, writeFileSync } from "node:fs";
+import { assert } from "../../../lib/core/assert.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import type { Random } from "../../../lib/core/random.js";
-import { freePortBlock } from "../../bench/measure/ports.js";
 import type { ChaosSite } from "../chaos-site.js";
-import { slowDisksFlag } from "../links.js";
-import { type Fault, hold, pick, without } from "./fault.js";
+import { slowFlag } from "../links.js";
+import { DELAYS_MS } from "../slow-calls.js";
+import { type Fault, hold, pick } from "./fault.js";
 
+/** Delay in ms in each direction. */
 const DISTANCE_MS = 150;
-const LOOK_UP_MS = 3_000;
 /** A starved process runs for the first of these times in ms, and waits for the second. */
 const [RUNS_MS, WAITS_MS] = [20, 980];
-const CLONE_PORTS_FROM = 30_000;
+const WRITE_LIMITS = { deadlineMs: 60_000, hedgeMs: 5_000 };
 
-/** Long enough for leases to end and for time limits to adapt. */
-const longHold = (random: Random): number => 3 * hold(random);
-
-const starved: Fault = {
-  name: "slow: the Managers get 2 % of a core",
+const starved = (who: string, choose: (chaos: ChaosSite, random: Random) => Promise<readonly string[]>): Fault => ({
+  name: `slow: 2 % of a core for ${who}`,
   wide: true,
   async run(chaos, random) {
-    for (let leftMs = longHold(random); leftMs > 0; leftMs -= RUNS_MS + WAITS_MS) {
-      for (const name of chaos.managers) chaos.processes.pause(name);
-      await chaos.sleep(WAITS_MS);
-      for (const name of chaos.managers) chaos.processes.resume(name);
-      await chaos.sleep(RUNS_MS);
-    }
-    return "all";
+    const names = await choose(chaos, random);
+    // Long enough for leases to end and for time limits to adapt.
+    const untilMs = chaos.env.clock.nowMs() + 5_000 + 3 * hold(random);
+    const starve = async (name: string, afterMs: number): Promise<void> => {
+      await chaos.sleep(afterMs);
+      while (chaos.env.clock.nowMs() < untilMs) {
+        chaos.processes.pause(name);
+        await chaos.sleep(WAITS_MS);
+        chaos.processes.resume(name);
+        await chaos.sleep(RUNS_MS);
+      }
+    };
+    await Promise.all(names.map((name) => starve(name, random.below(WAITS_MS))));
+    return names.length === 0 ? null : names.join(", ");
   },
-};
+});
 
-/** A fault that lasts while `set` is on. The leader dies in it. */
-const withElection = (name: string, set: (chaos: ChaosSite, isOn: boolean) => void): Fault => ({
-  name,
+const STARVED = [
+  starved("the leader", async (chaos) => [(await chaos.leader())?.name ?? []].flat()),
+  starved("all Managers", ({ managers }) => Promise.resolve(managers)),
+  starved("a MUX and a host", ({ site }, random) =>
+    Promise.resolve([pick(random, site.plan.muxes).name, pick(random, site.plan.hosts).name]),
+  ),
+];
+
+/** Returns the time in ms until a change is in force. */
+async function timeOfChange({ site, env, promises }: ChaosSite): Promise<number> {
+  const startMs = env.clock.nowMs();
+  const metadata = { tenant: "default", name: "timed", labels: { at: startMs.toFixed(0) } };
+  await site.api
+    .apply(site.api.newSession(), [{ metadata, backendPool: {} }], WRITE_LIMITS)
+    .catch((caught: unknown) => promises.break("a slow site accepts changes", AnantaError.from(caught).message));
+  return env.clock.nowMs() - startMs;
+}
+
+/**
+ * A fault that lasts while `set` is on. The leader and a MUX die in it and start again, and a change must then succeed.
+ * `least`: the shortest times in ms that the fault allows for the repair and for the change.
+ */
+const withElection = (
+  name: string,
+  set: (chaos: ChaosSite, isOn: boolean) => void,
+  least: { readonly repairMs?: number; readonly changeMs?: number },
+): Fault => ({
+  name: `slow: ${name}`,
   wide: true,
   async run(chaos, random) {
-    const leader = await chaos.leader();
-    if (leader === null) return null;
+    const { clock } = chaos.env;
     set(chaos, true);
-    await chaos.sleep(hold(random));
-    chaos.processes.kill(leader.name);
-    await chaos.repaired();
-    set(chaos, false);
-    return `and ${leader.name} died`;
-  },
-});
-
-const slowDisks = withElection("slow: 300 ms per fsync", (_, isOn) => {
-  if (isOn) writeFileSync(slowDisksFlag(), "");
-  else rmSync(slowDisksFlag());
-});
-
-const distant = withElection("slow: 150 ms between replicas", ({ mesh, managers }, isOn) =>
-  mesh.delay(managers, isOn ? DISTANCE_MS : 0),
-);
-
-const slowNames = withElection("slow: name look-ups", ({ mesh }, isOn) => mesh.delayOpening(isOn ? LOOK_UP_MS : 0));
-
-const allAway: Fault = {
-  name: "slow: all Managers away while a MUX and a host die",
-  wide: true,
-  async run(chaos, random) {
-    const { muxes, hosts } = chaos.site.plan;
-    const others = [pick(random, muxes).name, pick(random, hosts).name];
-    for (const name of chaos.managers) chaos.processes.kill(name);
-    for (const name of others) {
+    try {
       await chaos.sleep(hold(random));
-      chaos.processes.kill(name);
+      await chaos.repaired();
+      const dying = [(await chaos.leader())?.name ?? [], pick(random, chaos.site.plan.muxes).name].flat();
+      for (const victim of dying) chaos.processes.kill(victim);
+      await chaos.sleep(hold(random));
+      const startMs = clock.nowMs();
+      await chaos.repaired();
+      const [repairMs, changeMs] = [clock.nowMs() - startMs, await timeOfChange(chaos)];
+      assert(repairMs >= (least.repairMs ?? 0) && changeMs >= (least.changeMs ?? 0), `${name} slow the site down`);
+      return `${dying.join(" and ")} died; back after ${repairMs.toFixed(0)} ms, a change took ${changeMs.toFixed(0)} ms`;
+    } finally {
+      set(chaos, false);
     }
-    await chaos.sleep(hold(random));
-    return others.join(", ");
   },
-};
+});
 
-const setBack: Fault = {
-  name: "slow: a replica is set back",
-  wide: true,
-  async run(chaos, random) {
-    const name = pick(random, without(chaos.managers, chaos.diskOwner));
-    const [folder, copy] = [name, "copy"].map((part) => join(chaos.site.folder.path, part)) as [string, string];
-    await chaos.processes.end(name);
-    cpSync(folder, copy, { recursive: true });
-    await chaos.repaired();
-    await chaos.sleep(hold(random));
-    await chaos.processes.end(name);
-    rmSync(folder, { recursive: true });
-    cpSync(copy, folder, { recursive: true });
-    rmSync(copy, { recursive: true });
-    return name;
-  },
-};
+const byFlag =
+  (what: keyof typeof DELAYS_MS) =>
+  (_: ChaosSite, isOn: boolean): void =>
+    isOn ? writeFileSync(slowFlag(what), "") : rmSync(slowFlag(what));
 
-const clonedHost: Fault = {
-  name: "slow: a host is cloned",
-  wide: true,
-  async run(chaos, random) {
-    const { name } = pick(random, chaos.site.plan.hosts);
-    const { path } = chaos.site.folder;
-    const original = JSON.parse(readFileSync(join(path, "config", `${name}.json`), "utf8")) as { readonly io: object };
-    const port = await freePortBlock(3, CLONE_PORTS_FROM);
-    const [listen, vmListen, nic] = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`);
-    const own = { dataFolder: join(path, "clone"), opsAddress: null, dips: [{ address: "10.7.0.1", nic }] };
-    const file = join(path, "clone.json");
-    writeFileSync(file, JSON.stringify({ ...original, ...own, io: { ...original.io, listen, vmListen } }));
-    const program = fileURLToPath(new URL("../../../agent/main.js", import.meta.url));
-    const clone = spawn(process.execPath, [program, "--config", file], { stdio: "ignore" });
-    const [ended, end] = [once(clone, "close"), (): boolean => clone.kill("SIGKILL")];
-    process.once("exit", end);
-    await chaos.sleep(longHold(random));
-    if (clone.exitCode !== null) chaos.promises.break("a refused clone keeps trying", `exit code ${clone.exitCode}`);
-    end();
-    await ended;
-    process.off("exit", end);
-    return name;
-  },
-};
-
-export const SLOW_FAULTS: readonly Fault[] = [starved, slowDisks, distant, slowNames, allAway, setBack, clonedHost];
+export const SLOW_FAULTS: readonly Fault[] = [
+  ...STARVED,
+  withElection(`${DELAYS_MS.syncs} ms per fsync`, byFlag("syncs"), { changeMs: DELAYS_MS.syncs }),
+  withElection(
+    `${DISTANCE_MS} ms between replicas`,
+    ({ mesh, managers }, isOn) => mesh.delay(managers, isOn ? DISTANCE_MS : 0),
+    { changeMs: 2 * DISTANCE_MS },
+  ),
+  withElection(`${DELAYS_MS.lookUps} ms per name look-up`, byFlag("lookUps"), { repairMs: DELAYS_MS.lookUps }),
+];

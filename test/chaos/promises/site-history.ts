@@ -38,6 +38,9 @@ export class SiteHistory {
   }
 
   agentAway(host: string, because: AgentAbsence["because"], nowMs: number): void {
+    // A starved agent is frozen again and again. It is one absence.
+    const isOpen = this.absences.some((absence) => absence.host === host && absence.toMs === Infinity);
+    if (because === "frozen" && isOpen) return;
     this.absences.push({ host, because, fromMs: nowMs, toMs: Infinity });
   }
 

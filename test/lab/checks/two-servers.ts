@@ -38,7 +38,9 @@ async function build(site: SmallSite): Promise<void> {
   for (const family of FAMILIES)
     await until(`two MUXes and two machines, ${family}`, READY_SECONDS, async () => {
       const hops = await nextHopsAt(site.server("router"), addressOf(VIP, family));
-      return hops.length === 2 && (await whoAnswers(site.server("client"), urlHost(VIP, family), REQUESTS)).length === 2;
+      return (
+        hops.length === 2 && (await whoAnswers(site.server("client"), urlHost(VIP, family), REQUESTS)).length === 2
+      );
     });
   await site.untilHealthy(READY_SECONDS);
 }
@@ -58,7 +60,8 @@ const switchedOff = (name: keyof typeof SERVERS): Check => ({
       const answers = new Set<string>();
       for (const untilMs = performance.now() + ALONE_MS; performance.now() < untilMs; await sleep(100))
         for (const family of FAMILIES)
-          for (const answer of await whoAnswers(client, urlHost(VIP, family), 2)) answers.add(answer.split(" ")[1] ?? "");
+          for (const answer of await whoAnswers(client, urlHost(VIP, family), 2))
+            answers.add(answer.split(" ")[1] ?? "");
       return expect(
         answers.size <= FAMILIES.length,
         `new connections worked after ${timed(workingMs, WORKING_MS)}; then ${[...answers].join(" and ")} answered all`,

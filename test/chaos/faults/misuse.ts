@@ -1,0 +1,138 @@
+/** Faults of `--slow`: a control plane that is away, a replica from the past, and two hosts with one name. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import {
+  copyFileSync,
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { operator } from "../../../lib/client/methods.js";
+import { freePortBlock } from "../../bench/measure/ports.js";
+import type { ChaosSite } from "../chaos-site.js";
+import { connectWithout } from "./data-path.js";
+import { type Fault, hold, pick, without } from "./fault.js";
+
+const CLONE_PORTS_FROM = 30_000;
+/** Working time in ms in which a process starts and the site reacts to it. */
+const REACTS_MS = 30_000;
+const STATUS_MS = 3_000;
+
+const allAway: Fault = {
+  name: "away: all Managers, while a MUX and a host die",
+  wide: true,
+  async run(chaos, random) {
+    const [mux, host] = [pick(random, chaos.site.plan.muxes).name, pick(random, chaos.site.plan.hosts).name];
+    for (const name of chaos.managers) chaos.processes.kill(name);
+    for (const name of random.below(2) === 0 ? [mux, host] : [host, mux]) {
+      await chaos.sleep(hold(random));
+      chaos.processes.kill(name);
+    }
+    await connectWithout(chaos, host);
+    return `${mux}, ${host}`;
+  },
+};
+
+/** `restore` gives the folder the content of the copy. */
+const setBack = (to: string, restore: (folder: string, copy: string) => void): Fault => ({
+  name: `set back: a replica, to ${to}`,
+  wide: true,
+  async run(chaos, random) {
+    const { site, processes, work, promises } = chaos;
+    const name = pick(random, without(chaos.managers, chaos.diskOwner));
+    const [folder, copy] = [join(site.folder.path, name), join(site.folder.path, "copy")];
+    await processes.end(name);
+    cpSync(folder, copy, { recursive: true });
+    await chaos.repaired();
+    await chaos.sleep(hold(random));
+    const commitIndex = (await chaos.leader())?.view.commitIndex ?? 0;
+    await processes.end(name);
+    restore(folder, copy);
+    rmSync(copy, { recursive: true, force: true });
+    await chaos.repaired();
+    const isRepaired = await work.within(REACTS_MS, async () => {
+      const view = await site.api.status(chaos.managers.indexOf(name), STATUS_MS).catch(() => null);
+      return view !== null && view.appliedIndex >= commitIndex && view.notVoting === "";
+    });
+    if (!isRepaired) promises.break("a replica that was set back catches up and votes again", name);
+    return name;
+  },
+});
+
+function replaceFolder(folder: string, copy: string): void {
+  rmSync(folder, { recursive: true });
+  renameSync(copy, folder);
+}
+
+/** Keeps the inodes, as the image of a disk does. The replica cannot notice it. */
+function overwriteFiles(folder: string, copy: string): void {
+  for (const name of readdirSync(folder))
+    if (!existsSync(join(copy, name))) rmSync(join(folder, name), { recursive: true });
+  for (const entry of readdirSync(copy, { withFileTypes: true })) {
+    const [from, to] = [join(copy, entry.name), join(folder, entry.name)];
+    if (!existsSync(to)) renameSync(from, to);
+    else if (entry.isDirectory()) overwriteFiles(to, from);
+    else copyFileSync(from, to);
+  }
+}
+
+/** Writes the settings of a host's clone: its name and certificate, with another machine. Returns the file. */
+async function cloneSettings({ site }: ChaosSite, name: string): Promise<string> {
+  const { path } = site.folder;
+  const original = JSON.parse(readFileSync(join(path, "config", `${name}.json`), "utf8")) as { readonly io: object };
+  const port = await freePortBlock(3, CLONE_PORTS_FROM);
+  const [listen, vmListen, nic] = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`);
+  const own = { dataFolder: join(path, "clone"), opsAddress: null, dips: [{ address: "10.7.0.1", nic }] };
+  const file = join(path, "clone.json");
+  writeFileSync(file, JSON.stringify({ ...original, ...own, io: { ...original.io, listen, vmListen } }));
+  return file;
+}
+
+/** The leader's status; null: there is none. */
+async function statusOfLeader(chaos: ChaosSite) {
+  const leader = await chaos.leader();
+  if (leader === null) return null;
+  return chaos.site.api
+    .one(chaos.managers.indexOf(leader.name), operator.clusterStatus, {}, STATUS_MS)
+    .catch(() => null);
+}
+
+const clonedHost: Fault = {
+  name: "clone: a second host with the name of a running one",
+  wide: true,
+  async run(chaos, random) {
+    const { promises, work } = chaos;
+    const { name, vms } = pick(random, chaos.site.plan.hosts);
+    const program = fileURLToPath(new URL("../../../agent/main.js", import.meta.url));
+    const clone = spawn(process.execPath, [program, "--config", await cloneSettings(chaos, name)], { stdio: "ignore" });
+    const [ended, end] = [once(clone, "close"), (): boolean => clone.kill("SIGKILL")];
+    process.once("exit", end);
+    const isReported = await work.within(
+      REACTS_MS,
+      async () => (await statusOfLeader(chaos))?.nameConflicts.some((text) => text.includes(name)) === true,
+    );
+    if (!isReported) promises.break("status reports a clone", name);
+    await chaos.sleep(hold(random));
+    const dips = (await statusOfLeader(chaos))?.hosts.find((host) => host.name === name)?.dips;
+    if (dips !== undefined && dips?.length !== vms.length)
+      promises.break("a clone does not take the name of a running host", `${name} has ${dips?.join(" ") ?? ""}`);
+    if (clone.exitCode !== null) promises.break("a refused clone keeps trying", `exit code ${clone.exitCode}`);
+    end();
+    await ended;
+    process.off("exit", end);
+    return name;
+  },
+};
+
+export const MISUSE_FAULTS: readonly Fault[] = [
+  allAway,
+  setBack("a copy of its folder", replaceFolder),
+  setBack("an image of its disk", overwriteFiles),
+  clonedHost,
+];
