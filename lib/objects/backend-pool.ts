@@ -5,6 +5,7 @@ import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
 import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping } from "./unchecked.js";
+import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 
 const MAX_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
@@ -38,7 +39,8 @@ const payload = (description: string) =>
 const probe = record(
   "a mapping with protocol",
   {
-    protocol: choice("a probe protocol", ["tcp", "http", "https", "udp"], {
+    protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
+      levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
       description: "Kind of probe: a connection, a GET request, or a datagram that must be answered.",
     }),
     port: port({
