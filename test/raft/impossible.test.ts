@@ -8,7 +8,9 @@ import type { Message } from "../../manager/raft/core/messages.js";
 import { messageFromWire } from "../../manager/raft/transport/codec.js";
 import { testSeed } from "../kit/virtual-world.js";
 import { append, entry, index, ME, One, OTHER, term, THIRD } from "./one-core.js";
+import { ananta } from "../../proto/gen/wire.js";
 
+const wire = ananta.raft.v1;
 const membership = simpleMembership([ME, OTHER, THIRD]);
 const heartbeat = (of: number, from = OTHER): Message => {
   return { kind: "heartbeat", from, term: term(of), round: 1, commitIndex: index(0), quorumAgeTicks: null };
@@ -59,9 +61,9 @@ describe("an impossible message has no effect", () => {
 });
 
 test.each([
-  { heartbeat: { term: 2 ** 53 } },
-  { appendResponse: { term: 1, matchIndex: 2 ** 63 } },
-  { voteRequest: { term: 1, lastTerm: 2 ** 64 } },
+  { heartbeat: new wire.Heartbeat({ term: 2 ** 53 }) },
+  { appendResponse: new wire.AppendResponse({ term: 1, matchIndex: 2 ** 63 }) },
+  { voteRequest: new wire.VoteRequest({ term: 1, lastTerm: 2 ** 64 }) },
 ])("%j is refused as a frame, without a broken invariant", (frame) => {
   expect(() => messageFromWire(frame, OTHER)).toThrow(AnantaError);
 });
