@@ -2,7 +2,7 @@
 import { type StdioOptions, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, constants, mkdtempSync, openSync, readdirSync, rmSync, writeSync } from "node:fs";
-import { connect } from "node:net";
+import { type Socket, connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -60,7 +60,8 @@ test("idle connections to all ports leave files free, and a new client is answer
   }
 });
 
-test("SIGTERM stops a Manager in order although the pipe of its log is full", async () => {
+/** Returns a descriptor whose writes wait, because its pipe is full. */
+function fullPipe(): number {
   const pipe = join(newFolder(), "log");
   execFileSync("mkfifo", [pipe]);
   const [filler, log] = [openSync(pipe, constants.O_RDWR | constants.O_NONBLOCK), openSync(pipe, "r+")];
@@ -68,7 +69,42 @@ test("SIGTERM stops a Manager in order although the pipe of its log is full", as
   expect(() => {
     for (;;) writeSync(filler, Buffer.alloc(4_096));
   }).toThrow("EAGAIN");
+  return log;
+}
+
+/** Returns a full socket, like that of a journald that hangs. */
+async function fullSocket(): Promise<Socket> {
+  const path = join(newFolder(), "log");
+  const server = createServer({ pauseOnConnect: true }, (reader) => onTestFinished(() => void reader.destroy()));
+  onTestFinished(() => void server.close());
+  const accepted = once(server.listen(path), "connection");
+  const log = connect(path).on("error", () => undefined);
+  onTestFinished(() => void log.destroy());
+  await Promise.all([accepted, once(log, "connect")]);
+  while (log.writableLength === 0) log.write(Buffer.alloc(4_096));
+  return log;
+}
+
+test("SIGTERM stops a Manager in order although the pipe of its log is full", async () => {
+  const log = fullPipe();
   const { manager, ended } = await startManager(["ignore", log, log]);
   manager.kill("SIGTERM");
   expect(await ended).toEqual([0, null]);
+});
+
+test("SIGTERM ends a Manager although the socket of its log is full", async () => {
+  const log = await fullSocket();
+  const { manager, ended } = await startManager(["ignore", log, log]);
+  manager.kill("SIGTERM");
+  const [code, signal] = (await ended) as [number | null, string | null];
+  expect(code ?? signal).toBeOneOf([0, "SIGKILL"]); // a write that waits cannot be cancelled: the process kills itself
+});
+
+test("a MUX that cannot start ends although the pipe for its message is full", async () => {
+  const log = fullPipe();
+  const command = ["--import", "./scripts/run-ts.mjs", "mux/main.ts", "--no-such-setting", "1"];
+  const mux = spawn(process.execPath, command, { cwd: ROOT, stdio: ["ignore", log, log] });
+  onTestFinished(() => void mux.kill("SIGKILL"));
+  const [code] = (await once(mux, "exit")) as [number | null];
+  expect(code).not.toBe(0);
 });

@@ -78,16 +78,21 @@ test.each([
   await expect(node.readIndex(100)).rejects.toThrow(/not running/);
 });
 
-test("replicas follow the addresses in their settings, also after a snapshot", async () => {
-  const config = { snapshotEveryEntries: 5, trailingEntries: 1 };
+test.each([
+  ["all of them", [1, 2, 3], 20],
+  ["one of them", [2], 20],
+  ["all of them, before their first snapshot", [1, 2, 3], 0],
+])("replicas follow the addresses in their settings when these move: %s", async (_which, moved, writes) => {
+  const config = writes > 0 ? { snapshotEveryEntries: 5, trailingEntries: 1 } : {};
   const cluster = await new RaftCluster({ seed: testSeed("addresses") }, { size: 3, config }).start();
-  for (let n = 0; n < 20; n++) await cluster.write("before");
+  for (let n = 0; n < writes; n++) await cluster.write("before");
   await cluster.converge();
-  const voters = new Map([1, 2, 3].map((id) => [nodeId(id), `m${id}:7002`]));
+  const before = cluster.replica(3).node.status().members;
+  const voters = new Map(before.map(({ id, address }) => [id, moved.includes(id) ? `m${id}:7002` : address]));
   for (const id of voters.keys()) await cluster.restart(id, { voters });
   await cluster.write("after");
   await cluster.converge();
   const { members, snapshotIndex } = cluster.replica(3).node.status();
-  expect(snapshotIndex).toBeGreaterThan(0);
+  expect(snapshotIndex > 0).toBe(writes > 0);
   expect(members.map(({ address }) => address)).toEqual([...voters.values()]);
 });
