@@ -25,6 +25,8 @@ const ENTRIES_MAX = 16_384;
 /** Maximum number of changes kept over all entries, about 100 MB. One entry, such as a large VIP, may have 100,000. */
 const CHANGES_MAX = 500_000;
 
+const EVICTED: Effects = { index: 0 as LogIndex, muxChanges: NO_CHANGES, hostChanges: new Map() };
+
 export class EffectLog {
   #entries: Effects[] = [];
   #head = 0;
@@ -46,7 +48,7 @@ export class EffectLog {
 
   append(batch: AppliedBatch): void {
     const last = this.#entries.at(-1);
-    assert(batch.index > (last?.index ?? this.#after), "effects are appended in log order");
+    assert(batch.index > Math.max(last?.index ?? 0, this.#after), "effects are appended in log order");
     if (batch.muxChanges.length === 0 && batch.hostChanges.size === 0) return;
     const { index, muxChanges, hostChanges } = batch;
     this.#entries.push({ index, muxChanges, hostChanges });
@@ -63,7 +65,7 @@ export class EffectLog {
     assert(oldest !== undefined, "what is counted is kept");
     this.#after = oldest.index;
     this.#changes -= changesOf(oldest);
-    this.#entries[this.#head] = { index: oldest.index, muxChanges: [], hostChanges: new Map() }; // frees the memory now
+    this.#entries[this.#head] = EVICTED; // frees the memory now
     this.#head++;
   }
 
