@@ -9,6 +9,7 @@ import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
+import { metadataOf, statusOf } from "../message-parts.js";
 
 interface HealthOptions {
   readonly output: Format;
@@ -86,10 +87,10 @@ interface MemberHealth {
   readonly reason: string;
 }
 
-const membersOf = ({ metadata, status }: DecodedObject): readonly MemberHealth[] =>
-  (status?.members ?? []).map(({ dip, host, health: is, reason }) => ({
-    tenant: metadata?.tenant ?? "",
-    pool: metadata?.name ?? "",
+const membersOf = (pool: DecodedObject): readonly MemberHealth[] =>
+  statusOf(pool).members.map(({ dip, host, health: is, reason }) => ({
+    tenant: metadataOf(pool).tenant,
+    pool: metadataOf(pool).name,
     dip,
     host,
     health: is,

@@ -2,9 +2,11 @@
 import type { ShownStatus } from "../../lib/objects/definition.js";
 import { definitionOf, type ObjectKind } from "../../lib/objects/kinds.js";
 import { protocolName, shownSpec, wireKind } from "../../lib/documents/wire.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
 import { stateCell } from "../terminal/style.js";
 import type { Cell } from "../terminal/table.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { metadataOf, statusOf } from "../message-parts.js";
 
 /** Maximum number of items in a table cell; `-o wide` shows all. */
 const LISTED_MAX = 3;
@@ -27,13 +29,13 @@ export function objectHeader(kind: ObjectKind, choice: ColumnChoice): readonly s
   ];
 }
 
-export function objectRow(object: ApiObject, choice: ColumnChoice): readonly Cell[] {
-  const { metadata, status } = object;
+export function objectRow(object: DecodedObject, choice: ColumnChoice): readonly Cell[] {
+  const metadata = metadataOf(object);
   const cells = (which: "columns" | "wideColumns") => ownCells(object, which, choice.wide).map(([, cell]) => cell);
-  const wideEnd = [metadata?.generation ?? 0, status?.updatedIndex ?? 0, labelText(metadata?.labels)];
+  const wideEnd = [metadata.generation, statusOf(object).updatedIndex, labelText(metadata.labels)];
   return [
-    ...(choice.tenant ? [metadata?.tenant ?? ""] : []),
-    metadata?.name ?? "",
+    ...(choice.tenant ? [metadata.tenant] : []),
+    metadata.name,
     ...cells("columns"),
     statusCell(object),
     ...(choice.wide ? [...cells("wideColumns"), ...wideEnd] : []),
@@ -42,51 +44,40 @@ export function objectRow(object: ApiObject, choice: ColumnChoice): readonly Cel
 
 /** Cells of the columns that the object's kind defines, with their titles. */
 export function ownCells(
-  object: ApiObject,
+  object: DecodedObject,
   which: "columns" | "wideColumns",
   wide: boolean,
 ): readonly (readonly [title: string, Cell])[] {
   const kind = wireKind(object);
   if (kind === undefined) return [];
-  const [spec, status] = [shownSpec(kind, object), shownStatus(object)];
+  const [spec, status] = [shownSpec(kind, object), shownStatus(statusOf(object))];
   return Object.entries(definitionOf(kind)[which]).map(([title, column]) => {
     const value = column(spec, status);
     return [title, typeof value === "object" ? listText(value, wide) : value];
   });
 }
 
-const shownStatus = ({ status }: ApiObject): ShownStatus => ({
-  snat: (status?.snat ?? []).map((usage) => ({
-    protocol: protocolText(usage.protocol),
-    ownedRanges: usage.ownedRanges ?? 0,
-  })),
-  members: (status?.members ?? []).map(({ dip, host, health }) => ({
-    dip: dip ?? "",
-    host: host ?? "",
-    health: health ?? "",
-  })),
-  endpoints: (status?.endpoints ?? []).map(({ name, health, answered }) => ({
-    name: name ?? "",
-    health: health ?? "",
-    answered: answered ?? false,
-  })),
+const shownStatus = ({ snat, members, endpoints }: ananta.v1.ObjectStatus): ShownStatus => ({
+  snat: snat.map(({ protocol, ownedRanges }) => ({ protocol: protocolText(protocol), ownedRanges })),
+  members,
+  endpoints,
 });
 
 /** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost". */
-export function statusCell({ status }: ApiObject): Cell {
-  const phase = status?.phase ?? "";
-  const problems = (status?.conditions ?? []).filter(({ type, status: isMet }) => type !== "Ready" && isMet !== true);
+export function statusCell(object: DecodedObject): Cell {
+  const { phase, conditions } = statusOf(object);
+  const problems = conditions.filter(({ type, status: isMet }) => type !== "Ready" && !isMet);
   if (phase !== "Ready" || problems.length === 0) return stateCell(phase);
-  return { text: `${phase}, ${problems.map(({ reason }) => reason ?? "").join(", ")}`, style: "bad" };
+  return { text: `${phase}, ${problems.map(({ reason }) => reason).join(", ")}`, style: "bad" };
 }
 
 /**
  * Reason why clients cannot connect to a VIP; null: they can. Scarce SNAT ports concern only connections of its
  * machines to the outside.
  */
-export function serviceProblem({ status }: ApiObject): string | null {
-  const failing = (status?.conditions ?? []).find(
-    ({ type, status: isMet }) => isMet !== true && type !== "SnatPortsShared",
+export function serviceProblem(object: DecodedObject): string | null {
+  const failing = statusOf(object).conditions.find(
+    ({ type, status: isMet }) => !isMet && type !== "SnatPortsShared",
   );
   return failing === undefined ? null : failing.message || failing.reason || "it is not ready";
 }

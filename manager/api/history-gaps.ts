@@ -4,16 +4,18 @@
  * nothing.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
-import type { ananta } from "../../proto/gen/wire.js";
+import { ananta } from "../../proto/gen/wire.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import type { ChangeHistory } from "../history/change-history.js";
 import type { Change } from "../history/changes.js";
 import type { HistoryGap } from "../history/history-keys.js";
 import type { ReplicaView } from "../replica-view.js";
-import { operator } from "./methods.js";
+import { callsOf } from "../../lib/runtime/method.js";
 import { askOtherReplicas } from "./other-replicas.js";
 
-type Response = ananta.v1.HistoryResponse.$Properties;
+type Response = ananta.v1.HistoryResponse;
+
+const HISTORY = callsOf(ananta.v1.OperatorService, ananta.v1).history;
 
 /** Time in ms before the first attempt, and between attempts while some replicas do not answer. */
 const RETRY_MS = 10_000;
@@ -58,7 +60,7 @@ export class HistoryGaps {
     const others = this.#replica.members().length - 1;
     for (let gap: HistoryGap | undefined = whole; gap !== undefined && !this.#isStopped;) {
       const request = { page: String(gap.untilIndex + 1), stale: true };
-      const answers: readonly Response[] = await askOtherReplicas(this.#replica, operator.history, request, ANSWER_MS);
+      const answers: readonly Response[] = await askOtherReplicas(this.#replica, HISTORY, request, ANSWER_MS);
       const rests: (readonly HistoryGap[])[] = answers.map((answer) => restOf(gap!, answer));
       // The replica that leaves the fewest entries unknown helps the most.
       const best = rests.reduce<number>((found, rest, at) => (sizeOf(rest) < sizeOf(rests[found]) ? at : found), 0);
@@ -90,7 +92,7 @@ function restOf(gap: HistoryGap, { index, gaps, nextPage, changes }: Response): 
   return [...later, ...unknown];
 }
 
-const changesIn = (gap: HistoryGap, found: NonNullable<Response["changes"]>): readonly Change[] =>
+const changesIn = (gap: HistoryGap, found: readonly ananta.v1.Change[]): readonly Change[] =>
   found
     .map((change) => ({
       index: (change.index ?? 0) as LogIndex,

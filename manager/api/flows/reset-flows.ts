@@ -14,6 +14,7 @@ import type { VipObject } from "../../state/objects.js";
 import { isFromReplica, recordAction } from "../audit.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, keyOfHost, keyOfMux, type Question } from "../other-replicas.js";
+import { withFields } from "../../../lib/runtime/message.js";
 
 type Request = ananta.v1.ResetFlowsRequest;
 type Response = ananta.v1.ResetFlowsResponse.$Properties;
@@ -35,7 +36,7 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   const subject = subjectOf(replica, request); // before the flows end: afterwards the VIP may be gone
   const { state } = replica;
   const dip = (request.dip ?? "") === "" ? null : dipOf(replica, request);
-  const passed = { ...request, passedOnBy: replica.bootId };
+  const passed = withFields(request, { passedOnBy: replica.bootId });
   const counts = await gather(replica, RESETS, passed, { here: await resetHere(parts, filter) });
   if (request.onlyHere !== true || !isFromReplica(replica, call, request))
     await recordAction(replica, call, { action: "ended flows", subject });
