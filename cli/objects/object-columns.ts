@@ -76,9 +76,7 @@ export function statusCell(object: DecodedObject): Cell {
  * machines to the outside.
  */
 export function serviceProblem(object: DecodedObject): string | null {
-  const failing = statusOf(object).conditions.find(
-    ({ type, status: isMet }) => !isMet && type !== "SnatPortsShared",
-  );
+  const failing = statusOf(object).conditions.find(({ type, status: isMet }) => !isMet && type !== "SnatPortsShared");
   return failing === undefined ? null : failing.message || failing.reason || "it is not ready";
 }
 
