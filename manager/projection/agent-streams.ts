@@ -23,7 +23,7 @@ import { LeaderChanges } from "./leader-changes.js";
 import { PortReports } from "./port-reports.js";
 import { Questions } from "./questions.js";
 import { checkOrigin } from "./origin.js";
-import { healthCommand } from "./health-report.js";
+import { HealthReports } from "./health-report.js";
 import { ReceiverSession, Sessions } from "./receiver-session.js";
 import { registration } from "./registration.js";
 import { checkCount, snatCommand } from "./snat-requests.js";
@@ -227,6 +227,7 @@ class AgentSession {
   readonly #session: ReceiverSession<FromAgent, HostItem>;
   readonly #leader: LeaderChanges;
   readonly #questions: Questions<HostAnswer>;
+  readonly #health: HealthReports;
   #registered: RegisteredHost | null = null;
   #answers: ananta.v1.SnatAnswer.$Properties[] = [];
   /** `#answers` will be sent in a later event-loop iteration. */
@@ -238,6 +239,7 @@ class AgentSession {
     this.#options = options;
     this.#leader = new LeaderChanges(replica);
     this.#questions = new Questions(replica.env.clock, RESET_DEADLINE_MS);
+    this.#health = new HealthReports(replica);
     this.#session = new ReceiverSession(stream, {
       replica,
       later,
@@ -315,7 +317,7 @@ class AgentSession {
     else if (message.activate) this.#activate(this.#registered.hostId, message.activate);
     else if (message.ack) this.#acknowledge(this.#registered.hostId, message.ack);
     else if (message.requests) this.#request(this.#registered, message.requests);
-    else if (message.health) this.#reportHealth(this.#registered, message.health);
+    else if (message.health) this.#health.take(this.#registered, message.health);
     else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
     else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
     else if (message.answer) {
@@ -323,18 +325,6 @@ class AgentSession {
       this.#questions.answered(message.answer.id ?? 0, message.answer);
     } else if (message.flowsReset) this.#session.flowsReset(message.flowsReset);
     else if (message.capture) this.#session.captureAnswered(message.capture);
-  }
-
-  /** A report that is refused or lost needs no answer: the next whole report replaces it. */
-  #reportHealth(host: RegisteredHost, report: ananta.v1.HealthReport): void {
-    const { replica } = this.#options;
-    const command = healthCommand(replica.state, host, report);
-    if (command === null) return;
-    void replica.submit({ origin: null, command }, REQUEST_DEADLINE_MS).then((result) => {
-      if (result.ok) return;
-      const { code, message } = result;
-      replica.env.log.warn("health report not committed", { host: host.hostId, code, message });
-    });
   }
 
   async #greet(hello: ananta.v1.AgentHello): Promise<void> {

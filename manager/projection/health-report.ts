@@ -4,19 +4,77 @@
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import type { Log } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import type { ReplicaView } from "../replica-view.js";
 import { isSilentText } from "../stages/host-watch.js";
 import type { HealthTransition, ReportHealthCommand } from "../state/commands/commands.js";
-import type { StateMachine } from "../state/state-machine.js";
 
 /** Maximum number of members in a report: enough for every DIP of a host in several pools. */
 const MEMBERS_MAX = 16_384;
 const REASON_CHARACTERS_MAX = 128;
+/** Time limit in ms for committing a report. The agent's next whole report is due by then. */
+const DEADLINE_MS = 5_000;
+
+interface Reporter {
+  readonly hostId: HostId;
+  readonly incarnation: number;
+}
+
+interface KnownHealth {
+  /** Returns null for a member that is up. */
+  memberHealth(pool: PoolId, dip: DipId): { readonly reason: string } | null;
+}
+
+type Replica = Pick<ReplicaView, "submit" | "whenApplied"> & {
+  readonly state: KnownHealth;
+  readonly env: { readonly log: Pick<Log, "warn"> };
+};
+
+const keyOf = (pool: PoolId, dip: DipId): string => `${pool}/${dip}`;
+
+/** Submits the reports of one stream. A report that is refused or lost needs no answer: the next whole one replaces it. */
+export class HealthReports implements KnownHealth {
+  readonly #replica: Replica;
+  /** Newest transition of each member that is submitted and not yet applied here. A report may take it back. */
+  readonly #pending = new Map<string, HealthTransition>();
+
+  constructor(replica: Replica) {
+    this.#replica = replica;
+  }
+
+  /** Health of the member once the submitted reports are applied. */
+  memberHealth(pool: PoolId, dip: DipId): { readonly reason: string } | null {
+    const pending = this.#pending.get(keyOf(pool, dip));
+    if (pending === undefined) return this.#replica.state.memberHealth(pool, dip);
+    return pending.healthy ? null : pending;
+  }
+
+  /** Throws INVALID_ARGUMENT. */
+  take(host: Reporter, report: ananta.v1.HealthReport): void {
+    const command = healthCommand(this, host, report);
+    if (command !== null) void this.#submit(command);
+  }
+
+  async #submit(command: ReportHealthCommand): Promise<void> {
+    const replica = this.#replica;
+    const transitions = new Map(command.transitions.map((one) => [keyOf(one.poolId, one.dipId), one]));
+    for (const [key, transition] of transitions) this.#pending.set(key, transition);
+    const result = await replica.submit({ origin: null, command }, DEADLINE_MS);
+    // A replica that stays behind compares with its old state, until the agent leaves it.
+    if (result.ok) await replica.whenApplied(result.index, DEADLINE_MS).catch(() => undefined);
+    else {
+      const { code, message } = result;
+      replica.env.log.warn("health report not committed", { host: command.hostId, code, message });
+    }
+    for (const [key, transition] of transitions) if (this.#pending.get(key) === transition) this.#pending.delete(key);
+  }
+}
 
 /** Returns the command with the differences, or null if there are none. Throws INVALID_ARGUMENT. */
 export function healthCommand(
-  state: Pick<StateMachine, "memberHealth">,
-  host: { readonly hostId: HostId; readonly incarnation: number },
+  state: KnownHealth,
+  host: Reporter,
   report: ananta.v1.HealthReport,
 ): ReportHealthCommand | null {
   const members = report.members ?? [];

@@ -1,8 +1,10 @@
 /** Reports of probes: only differences from the replicated state enter the log. */
 import { expect, test } from "vitest";
 import type { DipId, HostId, PoolId } from "../../../lib/core/brands.js";
-import { healthCommand } from "../../../manager/projection/health-report.js";
+import { healthCommand, HealthReports } from "../../../manager/projection/health-report.js";
 import { silentText } from "../../../manager/stages/host-watch.js";
+import type { ReportHealthCommand } from "../../../manager/state/commands/commands.js";
+import type { CommandResult } from "../../../manager/state/commands/results.js";
 
 const host = { hostId: 1 as HostId, incarnation: 2 };
 /** Member 7 of pool 3 is down. */
@@ -46,4 +48,61 @@ test("a member whose host was silent gets the reason for which its probes fail n
 test("invalid ids are refused", () => {
   const members = [{ poolId: 0, dipId: 7, healthy: true, reason: "" }];
   expect(() => healthCommand(state, host, { whole: false, members })).toThrow("health.members[0]: ids count from 1");
+});
+
+/** Reports to a replica whose state never changes, and whose commands end when the test says so. */
+function stream() {
+  const submitted: (boolean | undefined)[] = [];
+  const [results, applied] = [[] as ((result: CommandResult) => void)[], [] as (() => void)[]];
+  const reports = new HealthReports({
+    state,
+    env: { log: { warn: () => undefined } },
+    submit({ command }) {
+      submitted.push((command as ReportHealthCommand).transitions[0]?.healthy);
+      return new Promise((resolve) => results.push(resolve));
+    },
+    whenApplied: () => new Promise((resolve) => applied.push(resolve)),
+  });
+  const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+  return {
+    submitted,
+    report: (dipId: number, healthy: boolean) =>
+      reports.take(host, { whole: false, members: [{ poolId: 3, dipId, healthy, reason: "" }] }),
+    end(ok: boolean): Promise<void> {
+      results.shift()?.({ ok } as CommandResult);
+      return settled();
+    },
+    apply(): Promise<void> {
+      applied.shift()?.();
+      return settled();
+    },
+  };
+}
+
+test.each([
+  { member: "is up", dipId: 8, changes: [false, true] },
+  { member: "is down", dipId: 7, changes: [true, false] },
+])("a report takes back one that is not committed yet, about a member that $member", ({ dipId, changes }) => {
+  const { submitted, report } = stream();
+  for (const healthy of changes.flatMap((change) => [change, change])) report(dipId, healthy);
+  expect(submitted).toEqual(changes);
+});
+
+test("a report takes back one that is committed, and not yet applied at this replica", async () => {
+  const { submitted, report, end } = stream();
+  report(8, false);
+  await end(true);
+  report(8, true);
+  expect(submitted).toEqual([false, true]);
+});
+
+test("the state counts again when a report is refused or applied", async () => {
+  const { submitted, report, end, apply } = stream();
+  report(8, false);
+  await end(false);
+  report(8, false);
+  await end(true);
+  await apply();
+  report(8, false);
+  expect(submitted).toEqual([false, false, false]);
 });
