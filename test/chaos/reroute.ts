@@ -20,7 +20,7 @@ export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
 export const LOG_DISK = "log";
 
 /** Interval in ms of the measurements of the heap. Each stops the process for a garbage collection. */
-const HEAP_MS = 20_000;
+const HEAP_MS = 60_000;
 
 interface Target {
   port?: number | string;
