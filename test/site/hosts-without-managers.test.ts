@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
 import { BACKEND_PORT } from "../../cli/start/site.js";
-import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
 const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
@@ -48,6 +48,22 @@ describe("without any Manager", () => {
     site.world.heal();
     await site.advance(2_000);
     expect(serving()).toEqual(DIPS);
+  });
+
+  it("connections that avoided a host survive their MUX, if the Managers return before that host", async () => {
+    await start("avoided, then moved");
+    site.world.cut("fabric", "host-2");
+    await site.advance(AVOIDED_MS);
+    const flows = site.flows({ flows: 60, destinations: [destination(VIP, 80)] });
+    await site.untilOpen(flows, 60);
+    await Promise.all(site.managers.replicas.map(({ nodeId }) => site.managers.restart(nodeId)));
+    await site.advance(5_000);
+    site.world.heal();
+    await site.advance(3_000);
+    expect(serving()).toEqual(DIPS);
+    site.killMux(1);
+    await site.advance(8_000);
+    expect(flows.statistics()).toMatchObject({ open: 60, brokenCount: 0 });
   });
 
   it("a pool whose hosts all fall silent keeps all its members", async () => {

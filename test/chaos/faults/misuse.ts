@@ -35,6 +35,14 @@ const allAway: Fault = {
       chaos.processes.kill(name);
     }
     await connectWithout(chaos, host);
+    // The Managers return first. Otherwise connections that avoided the host end when the MUX returns: second chance
+    // knows only the members that the Managers have seen (docs/data-path.md).
+    for (const name of chaos.managers) chaos.processes.start(name);
+    const isOut = await chaos.work.within(REACTS_MS, async () => {
+      const hosts = (await chaos.leader())?.view.hosts ?? [];
+      return hosts.some(({ name, silent }) => name === host && silent !== "");
+    });
+    if (!isOut) chaos.promises.break("Managers that return find a dead host", host);
     return `${mux}, ${host}`;
   },
 };
