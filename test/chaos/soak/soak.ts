@@ -13,15 +13,15 @@ import { MACHINES_PER_VISIT, visitObjects, Visits } from "./visits.js";
 
 const REQUESTS_PER_SECOND_MIN = 50;
 /** Length in minutes of the shortest run whose first half fills all logs and caches. */
-const JUDGED_MINUTES_MIN = 40;
+const JUDGED_MINUTES_MIN = 60;
 const SAMPLE_MS = 20_000;
 const PROGRESS_MS = 60_000;
 /** Time in ms between two grants to one DIP. With the operators and the visits, that gives about 65 requests/s. */
 const GRANT_INTERVAL_MS = 600;
 
 /**
- * Lower bounds for the records and log entries that the defaults keep for long under this load, so that the run shows their removal. All
- * other settings are the defaults.
+ * Lower bounds for the records and log entries that the defaults keep for long under this load, so that the run shows
+ * their removal. All other settings are the defaults.
  */
 export const SOAK_SETTINGS = {
   ANANTA_HISTORY_RECORDS_MAX: "10000",
