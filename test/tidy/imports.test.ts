@@ -1,7 +1,7 @@
 // Checks the sources of the pure folders: they contain only synchronous functions of their arguments, import only pure
 // folders, and use no clock, timer, randomness, process or promise.
 //
-// ESLint and dependency-cruiser check the same in more detail. This test needs neither, runs in a second and cannot be
+// oxlint and dependency-cruiser check the same in more detail. This test needs neither, runs in a second and cannot be
 // disabled with a comment. Comments and texts in strings are removed first, so a sentence may mention Date.
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
@@ -66,6 +66,7 @@ const forbidden: readonly (readonly [string, RegExp])[] = [
   ["eval", /(?<![.\w$])(?:eval|Function)\s*\(/],
   ["then", /\.(?:then|catch|finally)\s*\(/],
   ["for await", /\bfor\s+await\b/],
+  ["a dynamic import", /(?<![.\w$])import\s*\(/],
 ];
 
 /**
@@ -176,6 +177,7 @@ describe("the purity check itself", () => {
     ["an async method", `class C { async go() {} }`, "uses async"],
     ["an async generator", `async function* f() {}`, "uses async"],
     ["a chained promise", `x.then(() => 1);`, "uses then"],
+    ["a pure module that is loaded later", `void import("./objects.js");`, "uses a dynamic import"],
     ["a loop over promises", `for await (const a of b) a;`, "uses for await"],
     ["the clock by another name", `const { now } = Date;`, "uses Date"],
     ["the monotonic clock by another name", `const p = performance;`, "uses a global by another name"],
