@@ -11,21 +11,10 @@ type Caller = Pick<CallContext, "identity" | "peer">;
 export const actorOf = ({ identity, peer }: Caller): string =>
   identity === null ? peer.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1") || "unknown" : identityPath(identity);
 
-/**
- * True if another replica has passed the request on, and so records it. Any caller can set the flags that say so. A
- * replica is known by its certificate, or in plain text by its boot id.
- */
-export function isFromReplica(
-  { state, bootId: own }: Pick<ReplicaView, "state" | "bootId">,
-  { identity }: Caller,
-  { passedOnBy }: { readonly passedOnBy?: string | null },
-): boolean {
-  if (identity !== null) return identity.role === "manager";
-  return passedOnBy !== own && state.replicas().some(({ bootId }) => bootId === passedOnBy);
-}
-
 /** Time limit in ms for the record of an action that is done already. */
 const RECORD_MS = 2_000;
+/** Pause in ms after the leader had no room for a record. */
+const RETRY_MS = 100;
 
 /**
  * Records an action after it was done. Without a record the action is valid nevertheless, and this replica's log has
@@ -43,6 +32,12 @@ export async function recordAction(
   replica.env.log.info("an action of an operator", facts);
   if (replica.state.featureLevel < ACTOR_LEVEL) return;
   const origin = { session: hex(replica.env.entropy(16)), sequence: 1 };
-  const result = await replica.submit({ origin, actor, command: { kind: "record-action", ...done } }, RECORD_MS);
+  const submit = () => replica.submit({ origin, actor, command: { kind: "record-action", ...done } }, RECORD_MS);
+  let result = await submit();
+  // A full queue empties. If the record were given up, a burst of actions would hide one of them.
+  while (!result.ok && result.code === "STAGE_OVERLOADED") {
+    await new Promise<void>((resolve) => void replica.env.clock.setTimer(RETRY_MS, resolve));
+    result = await submit();
+  }
   if (!result.ok) replica.env.log.warn("the action is not in the history", { ...facts, reason: result.message });
 }

@@ -10,10 +10,11 @@ import type { CallContext, MessageStream, Method } from "../../lib/runtime/env.j
 import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { Parts } from "./parts.js";
-import { actorOf, isFromReplica, recordAction } from "./audit.js";
+import { actorOf, recordAction } from "./audit.js";
 import { budget, throwIfRefused } from "./commit.js";
 import { cluster } from "./methods.js";
+import { askReplica } from "./other-replicas.js";
+import type { Parts } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 type SnapshotStream = MessageStream<ananta.v1.SnapshotFilePart.$Properties, never>;
@@ -35,11 +36,7 @@ export async function listMembers(
   return membersNow(replica);
 }
 
-export function addReplica(
-  { replica }: Parts,
-  request: ananta.v1.AddReplicaRequest,
-  call: CallContext,
-): Promise<Members> {
+export function addReplica(parts: Parts, request: ananta.v1.AddReplicaRequest, call: CallContext): Promise<Members> {
   const member = {
     id: checkNode(request.nodeId, "node_id"),
     address: checkAddress(request.raftAddress, "raft_address"),
@@ -48,11 +45,11 @@ export function addReplica(
   if (member.address === member.service)
     throw new AnantaError("INVALID_ARGUMENT", `raft_address and api_address are both ${member.address}`);
   const change = { kind: "add-learner", member } as const;
-  return changeMembers(replica, cluster.addReplica, request, call, { change, id: member.id, action: "added" });
+  return changeMembers(parts, cluster.addReplica, request, call, { change, id: member.id, action: "added" });
 }
 
 export function promoteReplica(
-  { replica }: Parts,
+  parts: Parts,
   request: ananta.v1.PromoteReplicaRequest,
   call: CallContext,
 ): Promise<Members> {
@@ -61,33 +58,35 @@ export function promoteReplica(
   if (replacing === id) throw new AnantaError("INVALID_ARGUMENT", `replacing: node ${id} cannot replace itself`);
   const action = replacing === null ? "promoted" : `promoted in place of ${replacing}`;
   const change = { kind: "promote", id, replacing } as const;
-  return changeMembers(replica, cluster.promoteReplica, request, call, { change, id, action });
+  return changeMembers(parts, cluster.promoteReplica, request, call, { change, id, action });
 }
 
 export function removeReplica(
-  { replica }: Parts,
+  parts: Parts,
   request: ananta.v1.RemoveReplicaRequest,
   call: CallContext,
 ): Promise<Members> {
   const id = checkNode(request.nodeId, "node_id");
   const change = { kind: "remove", id } as const;
-  return changeMembers(replica, cluster.removeReplica, request, call, { change, id, action: "removed" });
+  return changeMembers(parts, cluster.removeReplica, request, call, { change, id, action: "removed" });
 }
 
-export async function transferLeadership(
-  { replica }: Parts,
+export function transferLeadership(
+  parts: Parts,
   request: ananta.v1.TransferLeadershipRequest,
   call: CallContext,
 ): Promise<ananta.v1.TransferLeadershipResponse.$Properties> {
   const target = (request.nodeId ?? 0) === 0 ? null : checkNode(request.nodeId, "node_id");
-  const answer = await atLeader(replica, cluster.transferLeadership, request, call, async () => {
-    const raft = replica.raft();
-    const before = raft.status().leader ?? 0;
-    await raft.transferLeadership(target);
-    return { leader: raft.status().leader ?? 0, before };
+  return atLeader(parts, cluster.transferLeadership, request, call, {
+    action: "made leader",
+    idOf: (answer) => answer?.leader ?? target ?? 0,
+    work: async () => {
+      const raft = parts.replica.raft();
+      const before = raft.status().leader ?? 0;
+      await raft.transferLeadership(target);
+      return { leader: raft.status().leader ?? 0, before };
+    },
   });
-  if (!isPassedOn(replica, request, call)) await record(replica, call, "made leader", answer.leader ?? 0);
-  return answer;
 }
 
 export async function raiseFeatureLevel(
@@ -112,13 +111,8 @@ export async function raiseFeatureLevel(
 
 /** Sends the bytes of a snapshot file as fast as the caller reads them. */
 export function saveSnapshot({ replica }: Parts, request: ananta.v1.SaveSnapshotRequest, stream: SnapshotStream): void {
-  const sender = new PartSender(stream);
-  sendSnapshot(replica, request, sender).then(
-    () => {
-      stream.end();
-      const subject = { kind: "Cluster", tenant: "", name: replica.config.clusterId };
-      void recordAction(replica, stream, { action: "saved as a snapshot", subject });
-    },
+  sendSnapshot(replica, request, stream).then(
+    () => stream.end(),
     (error: unknown) => stream.end(AnantaError.from(error)),
   );
 }
@@ -126,8 +120,9 @@ export function saveSnapshot({ replica }: Parts, request: ananta.v1.SaveSnapshot
 async function sendSnapshot(
   replica: ReplicaView,
   { stale, withHistory }: ananta.v1.SaveSnapshotRequest,
-  sender: PartSender,
+  stream: SnapshotStream,
 ): Promise<void> {
+  const sender = new PartSender(stream);
   const { config } = replica;
   const raft = replica.raft();
   if (stale !== true) await raft.readIndex(SNAPSHOT_READ_MS);
@@ -141,6 +136,10 @@ async function sendSnapshot(
   };
   const history = withHistory === true ? historyUpTo(replica, snapshot.meta.index) : null;
   let doubts = stale === true ? doubtsAbout(replica, snapshot.meta.index) : [];
+  // Recorded first, because a caller can stop reading when it has the keys of the site. Without a quorum the record
+  // fails after seconds, so the snapshot does not wait for it.
+  const subject = { kind: "Cluster", tenant: "", name: config.clusterId };
+  void recordAction(replica, stream, { action: "saved as a snapshot", subject });
   for await (const data of snapshotFileParts(facts, chunks, history)) {
     if (!(await sender.send({ data, doubts }))) return;
     doubts = [];
@@ -166,35 +165,24 @@ function doubtsAbout(replica: ReplicaView, index: LogIndex): string[] {
   return [`replica ${id} ${seen}: changes after index ${index} are missing`, ...(lastIndex > index ? [later] : [])];
 }
 
-/** Changes the members at the leader. The replica where the request entered the cluster records it. */
-async function changeMembers<Request extends PassedOn>(
-  replica: ReplicaView,
+function changeMembers<Request extends PassedOn>(
+  parts: Parts,
   method: Method<Request, Members>,
   request: Request,
   call: CallContext,
   { change, id, action }: { readonly change: MembershipChange; readonly id: NodeId; readonly action: string },
 ): Promise<Members> {
-  const { config } = replica;
+  const { replica } = parts;
   const leaving = change.kind === "remove" ? id : change.kind === "promote" ? change.replacing : null;
-  // A leader that leaves the cluster can no longer write to the log, so this is recorded before.
-  const isLast =
-    leaving === config.nodeId && replica.raft().status().role === "leader" && !isPassedOn(replica, request, call);
-  if (isLast) await record(replica, call, leaving === id ? "told to leave" : `told to leave for ${id}`, leaving);
-  const answer = await atLeader(replica, method, request, call, async () => {
+  const work = async (): Promise<Members> => {
     await replica.raft().changeMembership(change);
     return membersNow(replica);
-  });
-  if (!isLast && !isPassedOn(replica, request, call)) await record(replica, call, action, id);
-  return answer;
-}
-
-/** A request that was passed on is not recorded here, so only replicas may say that of theirs. */
-const isPassedOn = (replica: ReplicaView, request: PassedOn, call: CallContext): boolean =>
-  request.passedOn === true && isFromReplica(replica, call, request);
-
-function record(replica: ReplicaView, call: CallContext, action: string, id: number): Promise<void> {
-  const subject = { kind: "Replica", tenant: "", name: String(id) };
-  return recordAction(replica, call, { action, subject });
+  };
+  if (leaving !== replica.config.nodeId)
+    return atLeader(parts, method, request, call, { action, idOf: () => id, work });
+  // A replica that has left the cluster cannot write to the log.
+  const told = leaving === id ? "told to leave" : `told to leave for ${id}`;
+  return atLeader(parts, method, request, call, { action: told, idOf: () => leaving, recordsFirst: true, work });
 }
 
 function membersNow(replica: ReplicaView): Members {
@@ -202,25 +190,44 @@ function membersNow(replica: ReplicaView): Members {
   return { members: [...replica.members()], membershipIndex, changing, leader: leader ?? 0 };
 }
 
+interface LeaderAction<Response> {
+  /** Past participle for the audit log. */
+  readonly action: string;
+  /** Returns the replica that the record names. The answer is null where there is none. */
+  readonly idOf: (answer: Response | null) => number;
+  readonly recordsFirst?: boolean;
+  readonly work: () => Promise<Response>;
+}
+
+/** Does the work at the leader. The replica where the request entered the cluster records it. */
 async function atLeader<Request extends PassedOn, Response>(
-  replica: ReplicaView,
+  { replica, tickets }: Parts,
   method: Method<Request, Response>,
   request: Request,
   call: CallContext,
-  work: () => Promise<Response>,
+  { action, idOf, recordsFirst = false, work }: LeaderAction<Response>,
 ): Promise<Response> {
+  const isPassedOn = request.passedOn === true && (await tickets.isFromReplica(call, request.passedOnBy ?? ""));
   const { role, leader } = replica.raft().status();
-  if (role === "leader") return work();
-  const at = replica.members().find((member) => member.nodeId === leader)?.apiAddress ?? "";
-  if (at === "" || isPassedOn(replica, request, call))
+  const at = replica.members().find((member) => member.nodeId === leader)?.apiAddress;
+  const passOn = (address: string) => () =>
+    tickets.during((passedOnBy) =>
+      askReplica(replica, address, method, { ...request, passedOn: true, passedOnBy }, budget(call)),
+    );
+  const run = role === "leader" ? work : at && !isPassedOn ? passOn(at) : null;
+  if (run === null)
     throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
-  const channel = replica.env.network.connect(at);
-  try {
-    const passed = { ...request, passedOn: true, passedOnBy: replica.bootId };
-    return await channel.call(method, passed, { deadlineMs: budget(call) });
-  } finally {
-    channel.close();
-  }
+  if (isPassedOn) return run();
+  const record = (done: string, answer: Response | null): Promise<void> =>
+    recordAction(replica, call, { action: done, subject: { kind: "Replica", tenant: "", name: String(idOf(answer)) } });
+  if (recordsFirst) return record(action, null).then(run);
+  const answer = await run().catch(async (caught: unknown) => {
+    // The leader goes on when the caller's deadline has passed.
+    if (AnantaError.from(caught).outcomeUnknown) await record(`perhaps ${action}`, null);
+    throw caught;
+  });
+  await record(action, answer);
+  return answer;
 }
 
 /** Sends parts, and waits while the caller reads slowly. */

@@ -73,17 +73,21 @@ export async function askOtherReplicas<Request, Response>(
   deadlineMs: number,
 ): Promise<readonly Response[]> {
   const others = replica.members().filter(({ nodeId }) => nodeId !== replica.config.nodeId);
-  const answers = await Promise.all(
-    others.map(async ({ apiAddress }) => {
-      const channel = replica.env.network.connect(apiAddress);
-      try {
-        return [await channel.call(method, request, { deadlineMs })];
-      } catch {
-        return [];
-      } finally {
-        channel.close();
-      }
-    }),
-  );
-  return answers.flat();
+  const asked = others.map(({ apiAddress }) => askReplica(replica, apiAddress, method, request, deadlineMs));
+  return (await Promise.allSettled(asked)).flatMap((one) => (one.status === "fulfilled" ? [one.value] : []));
+}
+
+export async function askReplica<Request, Response>(
+  { env }: Pick<ReplicaView, "env">,
+  apiAddress: string,
+  method: Method<Request, Response>,
+  request: Request,
+  deadlineMs: number,
+): Promise<Response> {
+  const channel = env.network.connect(apiAddress);
+  try {
+    return await channel.call(method, request, { deadlineMs });
+  } finally {
+    channel.close();
+  }
 }

@@ -4,6 +4,7 @@ import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { ReplicaView } from "../replica-view.js";
 import { TenantShares } from "./access/tenant-shares.js";
+import { Tickets } from "./tickets.js";
 
 export interface Parts extends ApiState {
   readonly replica: ReplicaView;
@@ -15,6 +16,7 @@ export interface Parts extends ApiState {
 
 /** State that handlers keep between calls. It is not replicated. */
 interface ApiState {
+  readonly tickets: Tickets;
   readonly tenantShares: TenantShares;
   /** Tenant of each search for flows in progress; "": all tenants. */
   readonly flowSearches: string[];
@@ -22,8 +24,9 @@ interface ApiState {
   readonly captureReaders: Set<string>;
 }
 
-export const createApiState = ({ state }: ReplicaView): ApiState => ({
-  tenantShares: new TenantShares(state),
+export const createApiState = (replica: ReplicaView): ApiState => ({
+  tickets: new Tickets(replica),
+  tenantShares: new TenantShares(replica.state),
   flowSearches: [],
   captureReaders: new Set(),
 });

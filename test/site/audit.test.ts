@@ -123,22 +123,96 @@ describe("the history of changes", () => {
   });
 });
 
+/** Number of records whose text has the words. */
+const countOf = async (words: string, replica = 1): Promise<number> =>
+  (await told(replica)).filter((line) => line.includes(words)).length;
+
+const VIP = "203.0.113.1";
+
+async function startWithVip(name: string, hasTls = false): Promise<void> {
+  sequence = 0;
+  await start(name, hasTls);
+  await raiseLevel(3);
+  await as("operator/olga", methods.OPERATOR_APPLY, { origin: origin(), objects: [vipObject("web", VIP, {})] });
+  await managers.world.advance(2_000);
+}
+
 describe.each(["operator/anna", null])("an action of %s is recorded once", (who) => {
-  const ownWords = { passedOnBy: "0".repeat(32) };
-  test.each([false, true])("when the request says that a replica has passed it on: %s", async (isClaimed) => {
-    sequence = 0;
-    await start("passed on", who !== null);
-    await raiseLevel(3);
-    await as(who, methods.OPERATOR_APPLY, { origin: origin(), objects: [vipObject("web", "203.0.113.1", {})] });
-    await managers.world.advance(2_000);
-    await as(who, methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1", onlyHere: isClaimed, ...ownWords });
+  /** Boot ids are no secret: the status has them. */
+  const bootIds = (): string[] =>
+    managers
+      .manager(1)
+      .state.replicas()
+      .map(({ bootId }) => bootId);
+  test.each([
+    ["nothing", false, () => ["", "", ""]],
+    ["that a replica with its boot id has passed it on", true, bootIds],
+    ["that it has a ticket", true, () => bootIds().map((bootId, at) => `${at + 1}/${bootId}`)],
+  ])("when the request says %s", async (_, isClaimed, claims) => {
+    await startWithVip("passed on", who !== null);
     // Each replica gets one of the requests.
-    for (let count = 0; count < 3; count++, sequence++) {
-      await as(who, methods.CLUSTER_TRANSFER_LEADERSHIP, { passedOn: isClaimed, ...ownWords });
+    for (const passedOnBy of claims()) {
+      await as(who, methods.OPERATOR_RESET_FLOWS, { vip: VIP, onlyHere: isClaimed, passedOnBy });
+      await as(who, methods.CLUSTER_TRANSFER_LEADERSHIP, { passedOn: isClaimed, passedOnBy });
       await managers.world.advance(2_000);
+      sequence++;
     }
-    const lines = await told(1);
-    const countOf = (action: string): number => lines.filter((line) => line.includes(action)).length;
-    expect([countOf("ended flows"), countOf("made leader")]).toEqual([1, 3]);
+    expect([await countOf("ended flows"), await countOf("made leader")]).toEqual([3, 3]);
+  });
+});
+
+describe("an action is recorded although its caller", () => {
+  const follower = (): number => ((managers.leader() ?? 0) % 3) + 1;
+  const channelTo = (id: number) => managers.world.env("plain").network.connect(`${replicaName(id)}:7400`);
+
+  test("uses the method with which replicas ask each other about captures", async () => {
+    await startWithVip("captures of replicas");
+    for (const question of [{ start: { name: "look" } }, { read: { name: "look" } }, { stop: "look" }, { list: true }])
+      await as(null, methods.replicas.askCaptures, { question, passedOnBy: "1/guessed" });
+    expect(await told(1, { kind: "Capture" })).toEqual(
+      ["stopped", "read", "captured"].map((action) => `plain ${action} Capture look 0`),
+    );
+  });
+
+  test("sets a deadline that ends before the leader answers", async () => {
+    await startWithVip("short deadline");
+    const [before, nodeId] = [managers.leader(), follower()];
+    const channel = channelTo(nodeId);
+    const asked = channel.call(methods.CLUSTER_TRANSFER_LEADERSHIP, { nodeId }, { deadlineMs: 202 });
+    await expect(managers.world.run(asked.finally(() => channel.close()))).rejects.toMatchObject({
+      code: "DEADLINE_EXCEEDED",
+    });
+    await managers.world.advance(3_000);
+    expect(managers.leader()).not.toBe(before);
+    expect(await countOf(`plain perhaps made leader Replica ${nodeId}`)).toBe(1);
+  });
+
+  test("asks the follower that it removes", async () => {
+    await startWithVip("follower leaves");
+    const nodeId = follower();
+    await managers.call(nodeId, methods.CLUSTER_REMOVE_REPLICA, { nodeId });
+    expect(await told(managers.leader() ?? 0, { kind: "Replica" })).toEqual([
+      `client told to leave Replica ${nodeId} 0`,
+    ]);
+  });
+
+  test("stops reading a snapshot before its end", async () => {
+    await startWithVip("unread snapshot");
+    const dips = Array.from({ length: 20 }, (_, at) => `10.0.0.${at + 1}`);
+    const objects = Array.from({ length: 500 }, (_, at) => poolObject(`p${at}`, dips));
+    await as(null, methods.OPERATOR_APPLY, { origin: origin(), objects });
+    const channel = channelTo(1);
+    channel.subscribe(methods.CLUSTER_SAVE_SNAPSHOT, {});
+    await managers.world.advance(3_000);
+    expect(await countOf("plain saved as a snapshot")).toBe(1);
+    channel.close();
+  });
+
+  test("sends more actions at once than the leader queues", async () => {
+    await startWithVip("burst of actions");
+    const channel = channelTo(managers.leader() ?? 0);
+    const reset = () => channel.call(methods.OPERATOR_RESET_FLOWS, { vip: VIP, onlyHere: true }, { deadlineMs: 5_000 });
+    await managers.world.run(Promise.all(Array.from({ length: 400 }, reset)).finally(() => channel.close()));
+    expect(await countOf("ended flows")).toBe(400);
   });
 });

@@ -33,9 +33,11 @@ export async function askPlaces(
   question: ananta.v1.CaptureQuestion.$Properties,
 ): Promise<Answers<Answer>> {
   const request = { muxes: [...muxes], hosts: [...hosts], question };
-  return gather(parts.replica, CAPTURES, request, {
-    here: new Map(CAPTURES.answersIn(await askPlacesHere(parts, request))),
-    isComplete: (here) => [...muxes.map(keyOfMux), ...hosts.map(keyOfHost)].every((key) => here.has(key)),
+  const here = new Map(CAPTURES.answersIn(await askPlacesHere(parts, request)));
+  const isComplete = (): boolean => [...muxes.map(keyOfMux), ...hosts.map(keyOfHost)].every((key) => here.has(key));
+  return parts.tickets.during((passedOnBy) => {
+    const passed = { ...request, passedOnBy };
+    return gather(parts.replica, CAPTURES, passed, { here, isComplete });
   });
 }
 

@@ -10,7 +10,7 @@ import { checkName } from "../../projection/registration.js";
 import type { Parts } from "../parts.js";
 import { actorOf, recordAction } from "../audit.js";
 import { keyOfHost, keyOfMux } from "../other-replicas.js";
-import { type Answer, askPlaces, type Places } from "./ask-places.js";
+import { type Answer, askPlaces, askPlacesHere, type Places } from "./ask-places.js";
 import { capturePlan, liveMuxes } from "./capture-places.js";
 
 const SECONDS_MAX = 604_800;
@@ -97,6 +97,22 @@ export async function readCapture(
   // The codes are those of an `AnantaError` there.
   if (answer.code) throw new AnantaError(answer.code as ErrorCode, `${place}: ${answer.reason ?? ""}`);
   return { packets: answer.packets ?? [], next: answer.next ?? 0, end: answer.end ?? 0 };
+}
+
+/** Answers another replica, which has recorded the action. In plain text anyone may call, so that is checked. */
+export async function askCaptures(
+  parts: Parts,
+  request: ananta.v1.AskCapturesRequest,
+  call: CallContext,
+): Promise<ananta.v1.AskCapturesResponse.$Properties> {
+  const { start, stop, read } = request.question ?? {};
+  const name = start?.name ?? stop ?? read?.name ?? null;
+  if (name !== null && !(await parts.tickets.isFromReplica(call, request.passedOnBy))) {
+    const subject = { kind: "Capture", tenant: "", name: checkName(name, "name") };
+    if (read) await recordReader(parts, name, call);
+    else await recordAction(parts.replica, call, { action: start ? "captured" : "stopped", subject });
+  }
+  return askPlacesHere(parts, request);
 }
 
 async function recordReader(parts: Parts, name: string, call: CallContext): Promise<void> {

@@ -11,7 +11,7 @@ import type { ReplicaView } from "../../replica-view.js";
 import type { Parts } from "../parts.js";
 import { isVip } from "../../state/vip-map.js";
 import type { VipObject } from "../../state/objects.js";
-import { isFromReplica, recordAction } from "../audit.js";
+import { recordAction } from "../audit.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, keyOfHost, keyOfMux, type Question } from "../other-replicas.js";
 import { withFields } from "../../../lib/runtime/message.js";
@@ -31,15 +31,19 @@ const RESETS: Question<typeof operator.resetFlows, number> = {
 };
 
 export async function resetFlows(parts: Parts, request: Request, call: CallContext): Promise<Response> {
-  const { replica } = parts;
+  const { replica, tickets } = parts;
   const filter = filterOf(replica, request);
   const subject = subjectOf(replica, request); // before the flows end: afterwards the VIP may be gone
   const { state } = replica;
   const dip = (request.dip ?? "") === "" ? null : dipOf(replica, request);
-  const passed = withFields(request, { passedOnBy: replica.bootId });
-  const counts = await gather(replica, RESETS, passed, { here: await resetHere(parts, filter) });
-  if (request.onlyHere !== true || !isFromReplica(replica, call, request))
-    await recordAction(replica, call, { action: "ended flows", subject });
+  const [here, isPassedOn] = await Promise.all([
+    resetHere(parts, filter),
+    request.onlyHere && tickets.isFromReplica(call, request.passedOnBy),
+  ]);
+  const counts = await tickets.during((passedOnBy) =>
+    gather(replica, RESETS, withFields(request, { passedOnBy }), { here }),
+  );
+  if (!isPassedOn) await recordAction(replica, call, { action: "ended flows", subject });
   // A DIP without a host has no flows, so no host is asked.
   const tenant = call.identity?.tenant ?? null;
   const concerned = state

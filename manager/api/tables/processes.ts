@@ -2,7 +2,7 @@
 import { ananta } from "../../../proto/gen/wire.js";
 import { checkOwnName } from "../access/own-requests.js";
 import type { AnyAccess, Caller } from "../access/rights.js";
-import { askPlacesHere } from "../captures/ask-places.js";
+import { askCaptures } from "../captures/capture-service.js";
 import { rowsOf } from "./table.js";
 
 /** Part of a message in which the sender names itself. */
@@ -41,7 +41,12 @@ export const REPLICA_ROWS = rowsOf(ananta.v1.ReplicaService, {
     own: ownHello("speak as replica"),
     handle: ({ followers }, stream) => followers.open(stream),
   },
-  askCaptures: { does: "ask MUXes and hosts about captures", rights: { manager: "all" }, handle: askPlacesHere },
+  askCaptures: { does: "ask MUXes and hosts about captures", rights: { manager: "all" }, handle: askCaptures },
+  confirmTicket: {
+    does: "confirm requests that a replica has passed on",
+    rights: { manager: "all" },
+    handle: ({ tickets }, { ticket }) => Promise.resolve({ valid: tickets.isValid(ticket) }),
+  },
 });
 
 /** Rights to the streams that `manager/raft/` serves on its own port, with its own codec. */
