@@ -10,6 +10,7 @@
  * (H2) A replica that received a snapshot has a gap. `api/history-gaps.ts` fills it from the other replicas, so that
  * the history survives when all replicas are replaced one after the other.
  * (H3) The history never blocks the replica. If the store fails, the replica continues without it.
+ * (H4) A full history removes changes of those who have most (`audit-shares.ts`).
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -17,16 +18,17 @@ import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
+import { AuditShares, type ChangeId } from "./audit-shares.js";
 import { changesOf, type Change, type StateAfter } from "./changes.js";
 import { ConfirmedTime } from "./confirmed-time.js";
 import { DelayedWriter } from "./delayed-writer.js";
-import { bytes, endOf, gapKey, numberIn, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
+import { bytes, endOf, gapKey, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
 import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
 
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
   readonly retentionMs: number;
-  /** Maximum number of changes of about 200 bytes each. The oldest are removed first. */
+  /** Maximum number of changes of about 200 bytes each. */
   readonly recordsMax: number;
 }
 
@@ -57,7 +59,7 @@ export interface ChangePage {
 const pad = (value: number, digits: number): string => String(value).padStart(digits, "0");
 const PREFIX = "change/";
 const entryKey = (index: LogIndex): string => `${PREFIX}${pad(index, 16)}/`;
-const keyOf = ({ index, position }: Change): string => `${entryKey(index)}${pad(position, 6)}`;
+const keyOf = ({ index, position }: ChangeId): string => `${entryKey(index)}${pad(position, 6)}`;
 const ALL = { gte: bytes(PREFIX), lt: bytes(endOf(PREFIX)) };
 
 export class ChangeHistory {
@@ -70,6 +72,10 @@ export class ChangeHistory {
   #gaps: readonly HistoryGap[];
   #storedGaps: readonly HistoryGap[];
   #pending: Change[] = [];
+  /** True if some pending changes fill a gap. */
+  #hasFilled = false;
+  /** Stored changes by account; null until the history is full. */
+  #shares: AuditShares | null = null;
   #through: LogIndex;
   /** Wall clock in ms of the newest entry; null: none since the start. */
   #wallMs: number | null = null;
@@ -178,6 +184,7 @@ export class ChangeHistory {
   /** Adds changes in a gap, which another replica has returned (H2). `left` are the parts that are still unknown. */
   async fill(gap: HistoryGap, changes: readonly Change[], left: readonly HistoryGap[]): Promise<void> {
     this.#pending.push(...changes);
+    this.#hasFilled = true;
     this.#gaps = this.#gaps.flatMap((other) => (other.untilIndex === gap.untilIndex ? left : other));
     await this.flush();
   }
@@ -201,6 +208,9 @@ export class ChangeHistory {
     const changes = this.#pending;
     const gaps = this.#gaps;
     const through = this.#through;
+    // Changes of a gap are older than stored ones, so the shares must be read again.
+    if (this.#hasFilled) this.#shares = null;
+    this.#hasFilled = false;
     this.#pending = [];
     const put = (key: string, value: unknown) => putRecord([key, JSON.stringify(value)]);
     await this.#store.batch([
@@ -211,27 +221,63 @@ export class ChangeHistory {
     ]);
     this.#storedGaps = gaps;
     this.#count += changes.length;
-    await this.#forget();
+    for (const change of changes) this.#shares?.add(change);
+    await this.#forgetOld();
+    await this.#forgetExcess();
   }
 
-  /** Removes changes that are too old or too many, and gaps before them. */
-  async #forget(): Promise<void> {
+  async #forgetOld(): Promise<void> {
     const cutoffMs = (this.#confirmed.wallMs ?? -Infinity) - this.#settings.retentionMs;
     for (;;) {
-      const gone: string[] = [];
-      for await (const [key, value] of readRecords(this.#store, this.#log, ALL)) {
-        const { atMs } = JSON.parse(value) as Change;
-        if (atMs >= cutoffMs && this.#count - gone.length <= this.#settings.recordsMax) break;
-        if (gone.push(key) === RECORDS_PER_TURN) break;
-      }
-      if (gone.length === 0) return;
-      await this.#store.batch(gone.map((key) => ({ type: "del", key: bytes(key) })));
-      this.#count -= gone.length;
-      const oldest = numberIn(gone.at(-1)!.replace(/\/[^/]*$/, "")); // at least one is gone
-      this.#gaps = this.#gaps.filter(({ untilIndex }) => untilIndex > oldest);
-      if (gone.length < RECORDS_PER_TURN) return;
+      const old: Change[] = [];
+      for await (const change of this.#changes())
+        if (change.atMs >= cutoffMs || old.push(change) === RECORDS_PER_TURN) break;
+      const newest = old.at(-1);
+      if (newest === undefined) return;
+      this.#shares?.removeThrough(newest);
+      await this.#remove(old);
+      if (old.length < RECORDS_PER_TURN) return;
       await nextTurn(this.#clock);
     }
+  }
+
+  async #forgetExcess(): Promise<void> {
+    const excess = (): number => this.#count - this.#settings.recordsMax;
+    if (excess() <= 0) return;
+    const shares = (this.#shares ??= await this.#readShares());
+    while (excess() > 0) {
+      await this.#remove(shares.evict(Math.min(excess(), RECORDS_PER_TURN))); // (H4)
+      if (excess() > 0) await nextTurn(this.#clock);
+    }
+  }
+
+  /** Reads all changes, and counts them again: damaged ones are removed on the way. */
+  async #readShares(): Promise<AuditShares> {
+    const shares = new AuditShares();
+    this.#count = 0;
+    for await (const change of this.#changes()) {
+      shares.add(change);
+      if (++this.#count % RECORDS_PER_TURN === 0) await nextTurn(this.#clock);
+    }
+    return shares;
+  }
+
+  /** Removes changes, and the gaps that are older than they and than all that remain. */
+  async #remove(gone: readonly ChangeId[]): Promise<void> {
+    await this.#store.batch(gone.map((id) => ({ type: "del", key: bytes(keyOf(id)) })));
+    this.#count -= gone.length;
+    if (this.#gaps.length === 0) return;
+    let until = Math.max(...gone.map(({ index }) => index));
+    for await (const { index } of this.#changes()) {
+      until = Math.min(until, index);
+      break;
+    }
+    this.#gaps = this.#gaps.filter(({ untilIndex }) => untilIndex > until);
+  }
+
+  /** The stored changes, the oldest first. */
+  async *#changes(): AsyncGenerator<Change, void> {
+    for await (const [, value] of readRecords(this.#store, this.#log, ALL)) yield JSON.parse(value) as Change;
   }
 }
 

@@ -42,10 +42,10 @@ async function over<Result>({ time }: Machine, work: Promise<Result>): Promise<R
   return work;
 }
 
-/** Applies one entry in which `actor` changes the VIPs. */
+/** Applies one entry in which `actor` changes the VIPs, each "name" or "tenant/name". */
 function entry(history: ChangeHistory, index: number, wallMs: number, actor: string, ...vips: readonly string[]): void {
-  const objects = vips.map((name) => ({
-    ref: { kind: "Vip", tenant: "default", name } as const,
+  const objects = vips.map((path) => ({
+    ref: { kind: "Vip", tenant: path.split("/").at(-2) ?? "default", name: path.split("/").at(-1)! } as const,
     change: "configured" as const,
     generation: index,
   }));
@@ -144,5 +144,69 @@ describe("the history of changes", () => {
     expect(next.gaps()).toEqual([left]);
     expect(await told(next)).toEqual(["30 b api", "1 a web"]);
     await next.stop();
+  });
+});
+
+describe("a full history", () => {
+  const QUIET = [
+    ["tenant/bank/bob", "bank/web"],
+    ["operator/olga", "default/web"],
+  ] as const;
+  const indexes = async (machine: Machine, history: ChangeHistory, filter = {}): Promise<number[]> =>
+    (await over(machine, history.find(filter, null, 2_000))).changes.map(({ index }) => index);
+
+  test.each([
+    ["a tenant", () => "tenant/shop/anna"],
+    ["a tenant with many identities", (index: number) => `tenant/shop/robot-${index}`],
+    ["a program in plain text, for one tenant,", () => "10.0.0.7"],
+  ])("keeps the changes of others when %s makes many, also after a restart", async (_, actorOf) => {
+    const machine = new Machine();
+    let history = await machine.start({ recordsMax: 100 });
+    QUIET.forEach(([actor, vip], index) => entry(history, index + 1, 0, actor, vip));
+    for (let index = 10; index < 610; index++) {
+      entry(history, index, 0, actorOf(index), "shop/web");
+      if (index % 50 === 0) await over(machine, history.flush());
+      if (index !== 300) continue;
+      await history.stop();
+      history = await machine.start({ recordsMax: 100 });
+    }
+    expect(await indexes(machine, history)).toEqual([...Array.from({ length: 98 }, (_, n) => 609 - n), 2, 1]);
+    await history.stop();
+  });
+
+  test("keeps what operators of the site did to the tenant that fills it, and gaps among the changes that it keeps", async () => {
+    const machine = new Machine();
+    const history = await machine.start({ recordsMax: 10 });
+    entry(history, 1, 0, "operator/olga", "shop/web");
+    history.restored(at(5));
+    for (let index = 10; index < 50; index++) entry(history, index, 0, "tenant/shop/anna", "shop/web");
+    expect(await indexes(machine, history, { actor: "operator/olga" })).toEqual([1]);
+    expect(history.gaps()).toHaveLength(1);
+    await history.stop();
+  });
+
+  test("gives a tenant that comes later an equal share", async () => {
+    const machine = new Machine();
+    const history = await machine.start({ recordsMax: 10 });
+    for (let index = 1; index <= 40; index++) {
+      const tenant = index <= 20 ? "shop" : "bank";
+      entry(history, index, 0, `tenant/${tenant}/anna`, `${tenant}/web`);
+      await over(machine, history.flush());
+    }
+    // Of two equal accounts, the one with the older change loses it.
+    expect(await indexes(machine, history)).toEqual([40, 39, 38, 37, 36, 20, 19, 18, 17, 16]);
+    await history.stop();
+  });
+
+  test("removes changes that another replica has supplied in the order of their age", async () => {
+    const machine = new Machine();
+    const history = await machine.start({ recordsMax: 4 });
+    entry(history, 1, 0, "operator/olga", "default/web");
+    history.restored(at(9));
+    for (let index = 10; index < 15; index++) entry(history, index, 0, "tenant/shop/anna", "shop/web");
+    const [newest] = (await over(machine, history.find({}, null, 1))).changes;
+    await over(machine, history.fill(history.gaps()[0]!, [{ ...newest!, index: at(5) }], []));
+    expect(await indexes(machine, history)).toEqual([14, 13, 12, 1]);
+    await history.stop();
   });
 });
