@@ -4,9 +4,14 @@
  * leaves one out, and /readyz/NAME runs only one. Liveness never depends on a quorum, because a restart would not
  * restore one.
  */
-import type { Server } from "node:http";
+import type { Server, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
 import { checkListenAddress } from "./node/address.js";
 import { createHttpServer, listen } from "./node/listen.js";
+import { type Holding, MEGABYTE, MemoryLimit } from "./node/memory-limit.js";
+
+/** Memory for the metrics that clients have asked for and not read, all together. */
+const UNREAD_BYTES_MAX = 64 * MEGABYTE;
 
 export interface Check {
   /** Lower-case words with "-". The name is part of a path. */
@@ -28,6 +33,8 @@ export class OpsServer {
   readonly #server: Server;
   /** Reading of the metrics that is in progress. */
   #metrics: Promise<Buffer> | null = null;
+  readonly #unread = new MemoryLimit(UNREAD_BYTES_MAX);
+  readonly #holdings = new WeakMap<Socket, Holding>();
 
   constructor(content: OpsContent) {
     this.#server = createHttpServer((request, response) => {
@@ -46,7 +53,7 @@ export class OpsServer {
       switch (endpoint) {
         case "metrics":
           this.#metricsOf(content).then(
-            (text) => send(200, text),
+            (text) => this.#hold(request.socket, response, text.length) && send(200, text),
             (error: unknown) => send(500, `${String(error)}\n`),
           );
           return;
@@ -61,6 +68,20 @@ export class OpsServer {
           send(404, "try /metrics, /livez or /readyz?verbose\n");
       }
     });
+    this.#server.on("connection", (socket: Socket) => {
+      const client = { name: socket.remoteAddress ?? "", bytesMax: UNREAD_BYTES_MAX };
+      const holding = this.#unread.open(client, () => socket.destroy());
+      this.#holdings.set(socket, holding);
+      socket.once("close", () => this.#unread.close(holding));
+    });
+  }
+
+  /** Counts an answer until it is sent. Returns false if its connection is closed. */
+  #hold(socket: Socket, response: ServerResponse, byteCount: number): boolean {
+    const holding = this.#holdings.get(socket);
+    if (holding === undefined || !this.#unread.add(holding, byteCount)) return false;
+    response.once("finish", () => this.#unread.add(holding, -byteCount));
+    return true;
   }
 
   /** Requests that arrive together share one reading and its memory. */

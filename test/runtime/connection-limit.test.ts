@@ -74,3 +74,10 @@ test("any order of arrivals and ends leaves files free, and closed connections f
   for (const socket of all) socket.destroy();
   expect(openOf(times(16, () => connect(limit, "10.0.0.1", 0)))).toBe(16);
 });
+
+test("a process with many files and little memory keeps only the connections that fit", () => {
+  const limit = new ConnectionLimit(1_000_000, 8_000_000);
+  const callers = times(100, (at) => connect(limit, `10.0.0.${at}`, 1));
+  const strangers = times(100, (at) => connect(limit, `10.0.1.${at}`));
+  expect([openOf(callers), openOf(strangers)]).toEqual([40, 10]);
+});

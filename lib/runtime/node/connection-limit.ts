@@ -10,10 +10,13 @@
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
+import { PROCESS_BYTES } from "./memory-limit.js";
 
-/** Maximum numbers of connections, whatever the limit of files. Each takes some 50 kB. */
+/** Maximum numbers of connections, whatever the limit of files. */
 const STRANGERS_MAX = 4_096;
 const CALLERS_MAX = 32_768;
+/** Approximate memory of a connection without calls. */
+const CONNECTION_BYTES = 50_000;
 /** Limit of open files that is assumed where the system does not tell it. */
 const FILES_UNKNOWN = 8_192;
 
@@ -39,11 +42,12 @@ export class ConnectionLimit {
   readonly #callers: Room;
   readonly #byEnds = new Map<string, Accepted>();
 
-  /** `filesMax` is the process's limit of open files. A quarter of them stays free. */
-  constructor(filesMax: number) {
+  /** `filesMax` is the process's limit of open files. A quarter of them stays free, and most of `bytesMax`. */
+  constructor(filesMax: number, bytesMax = Infinity) {
+    const fitting = bytesMax / CONNECTION_BYTES;
     this.outgoingMax = Math.floor(filesMax / 8);
-    this.#strangers = new Room(Math.min(STRANGERS_MAX, Math.floor(filesMax / 8)));
-    this.#callers = new Room(Math.min(CALLERS_MAX, Math.floor(filesMax / 2)));
+    this.#strangers = new Room(Math.floor(Math.min(STRANGERS_MAX, filesMax / 8, fitting / 16)));
+    this.#callers = new Room(Math.floor(Math.min(CALLERS_MAX, filesMax / 2, fitting / 4)));
   }
 
   /** Numbers of connections that were closed to make room. */
@@ -144,4 +148,4 @@ function filesMax(): number {
 /**
  * Limit of this process. Node.js raises the limit of files to the hard one at its start; it is read once after that.
  */
-export const connectionLimit = new ConnectionLimit(filesMax());
+export const connectionLimit = new ConnectionLimit(filesMax(), PROCESS_BYTES);

@@ -1,8 +1,7 @@
 /**
- * Limits the memory that the calls of one client hold in a gRPC server: the calls themselves, requests that have not
- * arrived completely or are being handled, and answers that the client has not read. A client is a tenant, another
- * identity, or an address that speaks plain text, with all its connections. The call that exceeds the limit is
- * cancelled.
+ * Limits the memory that calls hold in a gRPC server: the calls themselves, requests that have not arrived completely
+ * or are being handled, and answers that the client has not read. A client is a tenant, another identity, or an address
+ * that speaks plain text, with all its connections. `memory-limit.ts` chooses the calls that are cancelled.
  *
  * grpc-js has no such limit and does not show its HTTP/2 streams to handlers. So the streams are watched beside it, and
  * a number in the metadata leads from a call to its account.
@@ -12,8 +11,10 @@ import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "nod
 import { type Identity, identityPath } from "../../core/identity.js";
 import type { Log } from "../env.js";
 import { MESSAGE_BYTES_MAX } from "../serving.js";
+import { type Client, type Holding, MEGABYTE, MemoryLimit, PROCESS_BYTES } from "./memory-limit.js";
 
-const MEGABYTE = 1_048_576;
+/** Limit for all clients of one server. A Manager has two, so that calls to its API never cancel those of Raft. */
+const SERVER_BYTES_MAX = Math.max(64 * MEGABYTE, Math.floor(PROCESS_BYTES / 8));
 const CLIENT_BYTES_MAX = 64 * MEGABYTE;
 /** A Manager speaks for all its clients, and one address in plain text may be that of a whole site. */
 const LARGE_CLIENT_BYTES_MAX = 256 * MEGABYTE;
@@ -22,11 +23,6 @@ const CALL_BYTES = 16_384;
 /** Each message follows one byte "is compressed" and four bytes of length. */
 const PREFIX_BYTES = 5;
 const ENTRY = "ananta-call";
-
-export interface Client {
-  readonly name: string;
-  readonly bytesMax: number;
-}
 
 export function clientOf(identity: Identity | null, address: string): Client {
   if (identity === null) return { name: address, bytesMax: LARGE_CLIENT_BYTES_MAX };
@@ -39,63 +35,60 @@ export function clientOf(identity: Identity | null, address: string): Client {
 /** Adds to the bytes that a call holds, or takes away from them. Returns false if the call is over. */
 export type Hold = (byteCount: number) => boolean;
 
-interface Account {
-  bytes: number;
-  isLogged: boolean;
-}
-
 export class CallLimit {
-  readonly #log: Log;
+  readonly #memory: MemoryLimit;
   readonly #bidiPaths: ReadonlySet<string>;
-  /** Clients with open calls, by name. */
-  readonly #accounts = new Map<string, Account>();
-  readonly #calls = new Map<string, Hold>();
+  /** Open calls, by their number. */
+  readonly #calls = new Map<string, Holding>();
   #callNumber = 0;
 
   /** `bidiPaths` are the methods that take any number of requests, one after the other. */
-  constructor(log: Log, bidiPaths: ReadonlySet<string>) {
-    this.#log = log;
+  constructor(log: Log, bidiPaths: ReadonlySet<string>, bytesMax = SERVER_BYTES_MAX) {
+    this.#memory = new MemoryLimit(bytesMax, (client) => {
+      log.warn("calls of a client are cancelled: they hold too much memory", { ...client, serverBytesMax: bytesMax });
+    });
     this.#bidiPaths = bidiPaths;
   }
 
   /** Must be called before grpc-js sees the stream. */
   watch(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, client: Client): void {
     const number = String(++this.#callNumber);
-    const account = this.#accounts.get(client.name) ?? { bytes: 0, isLogged: false };
-    this.#accounts.set(client.name, account);
-    let held = 0;
-    const release = (): void => {
-      if (!this.#calls.delete(number)) return;
-      account.bytes -= held;
-      if (account.bytes === 0) this.#accounts.delete(client.name);
-    };
-    const hold: Hold = (byteCount) => {
-      if (!this.#calls.has(number)) return false;
-      held += byteCount;
-      account.bytes += byteCount;
-      if (account.bytes <= client.bytesMax) return true;
-      if (!account.isLogged)
-        this.#log.warn("calls of a client are cancelled: they hold too much memory", { ...client });
-      account.isLogged = true;
-      release();
+    const holding = this.#memory.open(client, () => {
       // CANCEL does not promise that nothing was done. Only `destroy` drops what waits to be sent.
       stream.close(constants.NGHTTP2_CANCEL);
       stream.destroy();
-      return false;
-    };
-    this.#calls.set(number, hold);
+    });
+    this.#calls.set(number, holding);
     headers[ENTRY] = number;
-    stream.once("close", release);
+    stream.once("close", () => {
+      this.#calls.delete(number);
+      this.#memory.close(holding);
+    });
     const requests = new RequestBytes(this.#bidiPaths.has(headers[":path"] ?? ""));
-    stream.on("data", (chunk: Buffer) => hold(requests.add(chunk)));
+    stream.on("data", (chunk: Buffer) => this.#memory.add(holding, requests.add(chunk)));
     let headerBytes = 0;
     for (const name in headers) headerBytes += name.length + String(headers[name]).length;
-    hold(CALL_BYTES + headerBytes);
+    this.#memory.add(holding, CALL_BYTES + headerBytes);
   }
 
   /** Account of the call with this metadata. */
   of(metadata: Metadata): Hold {
-    return this.#calls.get(String(metadata.get(ENTRY)[0])) ?? (() => false);
+    const holding = this.#holdingOf(metadata);
+    return (byteCount) => holding !== undefined && this.#memory.add(holding, byteCount);
+  }
+
+  /**
+   * Counts the call until the returned function is called, because a handler keeps its request when the caller has
+   * gone. Returns null if the call is over, or if there is no room for it.
+   */
+  handling(metadata: Metadata): (() => void) | null {
+    const holding = this.#holdingOf(metadata);
+    if (holding === undefined || !this.#memory.beginWork(holding)) return null;
+    return () => this.#memory.endWork(holding);
+  }
+
+  #holdingOf(metadata: Metadata): Holding | undefined {
+    return this.#calls.get(String(metadata.get(ENTRY)[0]));
   }
 }
 

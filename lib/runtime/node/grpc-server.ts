@@ -43,6 +43,9 @@ const FAREWELL_MS = 250;
 /** Time in ms between the end of a cancelled call's reading side and its "cancelled" event: a few event-loop turns. */
 const CANCEL_FOLLOWS_END_MS = 50;
 
+/** Time in ms after which a caller may repeat a call for which there was no memory. */
+const FULL_RETRY_MS = 500;
+
 type UnaryHandler = Extract<Handler, { kind: "unary" }>;
 type UnaryCall = ServerUnaryCall<Uint8Array, Uint8Array>;
 type StreamCall = ServerWritableStream<Uint8Array, Uint8Array> | ServerDuplexStream<Uint8Array, Uint8Array>;
@@ -54,6 +57,8 @@ export interface GrpcServerOptions {
   readonly publicServices: PublicServices | null;
   /** Null: plain text only. */
   readonly tls: TlsOptions | null;
+  /** Memory in bytes for the calls of all clients. Default: an eighth of what the process may use. */
+  readonly callBytesMax?: number;
 }
 
 export class GrpcServer implements Server {
@@ -70,12 +75,12 @@ export class GrpcServer implements Server {
   #stopping: Promise<void> | null = null;
   #allOver: (() => void) | null = null;
 
-  constructor({ clock, log, handlers, publicServices, tls }: GrpcServerOptions) {
+  constructor({ clock, log, handlers, publicServices, tls, callBytesMax }: GrpcServerOptions) {
     this.#clock = clock;
     this.#log = log;
     this.#publicServices = publicServices;
     const bidiPaths = handlers.flatMap(({ kind, method }) => (kind === "bidi" ? [method.path] : []));
-    this.#calls = new CallLimit(log, new Set(bidiPaths));
+    this.#calls = new CallLimit(log, new Set(bidiPaths), callBytesMax);
     this.#callers = new Callers(this.#calls);
     this.#server = withListeners(new GrpcJsServer(KEEPALIVE_OPTIONS), (server) => {
       // With TLS, `TlsListener` has counted the connection.
@@ -238,11 +243,19 @@ export class GrpcServer implements Server {
       finish(AnantaError.from(caught));
       return;
     }
+    const handled = this.#calls.handling(call.metadata);
+    if (handled === null) {
+      const message = `calls in progress hold too much memory; retry after ${FULL_RETRY_MS} ms`;
+      finish(new AnantaError("STAGE_OVERLOADED", message, { retryAfterMs: FULL_RETRY_MS }));
+      return;
+    }
     answerUnary(handler, request, context, this.#log)
       .then((response) => {
+        handled();
         if (!isOver) finish(null, encodeMessage(responseCodec, path, response));
       })
       .catch((caught: unknown) => {
+        handled();
         // Errors of `answerUnary` are typed and logged already. Any other error means that the answer could not be
         // encoded.
         finish(caught instanceof AnantaError ? caught : handlerError(caught, path, this.#log));
