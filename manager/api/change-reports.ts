@@ -6,9 +6,9 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { ChangeFilter, ChangeHistory } from "../history/change-history.js";
-import type { Parts } from "./parts.js";
 import { noPage } from "./objects/pages.js";
 import { budget } from "./commit.js";
+import type { Parts } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 type Request = ananta.v1.HistoryRequest;

@@ -4,8 +4,8 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { canonicalName } from "../../lib/documents/dns-name.js";
 import { linesOf, linesOfTop, namesOf } from "../dns/master-file.js";
-import type { Parts } from "./parts.js";
 import { budget } from "./commit.js";
+import type { Parts } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 /** Number of names in a page: some 100 kB, which take a few ms. */

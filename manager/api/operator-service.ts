@@ -5,7 +5,6 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { checkName, tenantOf } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { Parts } from "./parts.js";
 import { type ApplyObject, isKind, KIND_WORDS, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../state/commands/commands.js";
 import { unreadable } from "../stages/readable-command.js";
@@ -19,6 +18,7 @@ import { levelProblems, problemsError } from "../../lib/documents/request-proble
 import { objectPage } from "./objects/pages.js";
 import { warningsOf, wireObject } from "./objects/status.js";
 import { checkVipPrefixes } from "./objects/vip-prefixes.js";
+import type { Parts } from "./parts.js";
 import { objectsFromWire } from "../../lib/documents/wire.js";
 import { readPoint } from "./read-state.js";
 

@@ -10,13 +10,13 @@ import { checkAddress } from "../projection/address-wire.js";
 import { checkProtocol } from "../projection/range-wire.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { Parts } from "./parts.js";
 import type { SnatShare } from "../state/state-machine.js";
 import { FIRST_RANGE, PORTS_PER_RANGE, rangeOfPort, SNAT_PROTOCOLS } from "../state/snat/port-ranges.js";
 import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
 import { snat } from "./methods.js";
 import { gather, type Question } from "./other-replicas.js";
+import type { Parts } from "./parts.js";
 import { pageOf, spaceOfPage } from "./snat-service.js";
 
 const PORT_MIN = FIRST_RANGE * PORTS_PER_RANGE;

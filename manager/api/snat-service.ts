@@ -12,11 +12,11 @@ import { checkProtocol } from "../projection/range-wire.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import { checkPorts, releasedBlocks } from "../projection/snat-requests.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { Parts } from "./parts.js";
 import type { Command } from "../state/commands/commands.js";
 import type { SnatFilter, SnatSpace } from "../state/state-machine.js";
 import { noPage } from "./objects/pages.js";
 import { budget, committed } from "./commit.js";
+import type { Parts } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 export async function register(

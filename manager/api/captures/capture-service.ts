@@ -7,9 +7,9 @@ import { parseFilter } from "../../../lib/packet/filter/parse-filter.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { checkName } from "../../projection/registration.js";
-import type { Parts } from "../parts.js";
 import { actorOf, recordAction } from "../audit.js";
 import { keyOfHost, keyOfMux } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
 import { type Answer, askPlaces, askPlacesHere, type Places } from "./ask-places.js";
 import { capturePlan, liveMuxes } from "./capture-places.js";
 

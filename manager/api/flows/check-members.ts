@@ -1,12 +1,12 @@
 /** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { Parts } from "../parts.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
 import type { PoolObject, VipObject } from "../../state/objects.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import { operator } from "../methods.js";
 import { gather, type Question } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
 import { checkFlow } from "./explain-flow.js";
 import type { FlowTuple } from "./flow-decision.js";
 import { natTarget, poolOf, type PoolPort, portsOfRule } from "./served-ports.js";

@@ -2,9 +2,9 @@
 import { parseIpAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { Parts } from "../parts.js";
 import { operator } from "../methods.js";
 import { answerOf, gather, type Question } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
 import { servedPorts } from "./served-ports.js";
 
 const SOCKETS: Question<typeof operator.dipSockets, ananta.v1.MachineSockets.$Properties> = {

@@ -8,10 +8,10 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkProtocol } from "../../projection/range-wire.js";
 import type { ReplicaView } from "../../replica-view.js";
-import type { Parts } from "../parts.js";
 import { type FlowTuple, decideFlow } from "./flow-decision.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, type Question } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
 
 type MuxView = ananta.v1.MuxFlowView.$Properties;
 

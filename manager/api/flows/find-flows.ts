@@ -7,12 +7,12 @@ import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
-import type { Parts } from "../parts.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import { isVip } from "../../state/vip-map.js";
 import { operator } from "../methods.js";
 import { gather, type Question } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
 import { checkFlow } from "./explain-flow.js";
 
 type Request = ananta.v1.FindFlowsRequest;

@@ -7,14 +7,14 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
+import { withFields } from "../../../lib/runtime/message.js";
 import type { ReplicaView } from "../../replica-view.js";
-import type { Parts } from "../parts.js";
 import { isVip } from "../../state/vip-map.js";
 import type { VipObject } from "../../state/objects.js";
 import { recordAction } from "../audit.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, keyOfHost, keyOfMux, type Question } from "../other-replicas.js";
-import { withFields } from "../../../lib/runtime/message.js";
+import type { Parts } from "../parts.js";
 
 type Request = ananta.v1.ResetFlowsRequest;
 type Response = ananta.v1.ResetFlowsResponse.$Properties;
