@@ -232,6 +232,22 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
     breaks: "a MUX whose lease has expired withdraws its routes when the Managers have a quorum",
     killers: ["test/mux/control/lease.test.ts", "sim"],
   },
+  {
+    name: "mux-announces-only-with-a-lease",
+    file: "mux/control/membership.ts",
+    find: `this.state.kind === "announcing" || this.standsIn(facts);`,
+    replace: `this.state.kind === "announcing" && facts.lease === "held";`,
+    breaks: "a VIP has a route while a MUX lives, however slow or absent the Managers are",
+    killers: ["sim"],
+  },
+  {
+    name: "mux-takes-a-view-older-than-its-copy",
+    file: "mux/control/view-floor.ts",
+    find: "comparePositions(view, this.#position) < 0",
+    replace: "comparePositions(view, view) < 0",
+    breaks: "after a reboot a MUX serves the newest view that it has had",
+    killers: ["test/site/mux-reboot.test.ts"],
+  },
   // ---- agent ----
   {
     name: "range-is-used-before-it-is-on-record",

@@ -78,7 +78,9 @@ function starve(one: Process<unknown>, untilMs: number, strike: Strike): void {
 
 /** Copies the folder of a replica, and puts the copy back later. */
 function setBack(afterMs: number, { site, random, later, damageable }: Strike): boolean {
-  const one = damageable();
+  // Also beyond the fault budget: a majority that is set back loses entries, and nothing can prevent that.
+  const isMinority = 2 * (site.managers.filter(({ damaged }) => damaged === SET_BACK).length + 1) < site.plan.managers;
+  const one = isMinority ? damageable() : null;
   if (one === null) return false;
   const restore = site.world.disk(one.name).save();
   one.damaged = SET_BACK;

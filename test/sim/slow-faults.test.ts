@@ -1,0 +1,64 @@
+/** Each slow fault alone, in a small site: it must have an effect, and break no invariant. */
+import { beforeAll, describe, expect, test } from "vitest";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { createRandom } from "../../lib/core/random.js";
+import type { Fault, FaultKind } from "./fault-script.js";
+import { runWorld } from "./run-world.js";
+import type { WorldPlan } from "./world-plan.js";
+
+const QUIET: WorldPlan = {
+  ...{ seed: 1, budget: "within", managers: 3, muxes: 2, hosts: 2, featureLevel: FEATURE_LEVEL_MAX },
+  ...{ disk: {}, link: {}, clockRates: new Map(), faultMs: 3_000, faults: [], recoveryMs: 15_000 },
+  raft: { tickMs: 40, heartbeatMs: 120, electionTimeoutMinMs: 600, electionTimeoutMaxMs: 1_000 },
+  clients: { requesters: 1, pauseMs: 60, portsMax: 8, objects: 0, operatorPauseMs: 900, flows: 2 },
+};
+const TIME_LIMIT = { timeout: 120_000 };
+
+/** Returns a fault whose first draws, each below `bound`, are these. They choose its targets. */
+function fault(kind: FaultKind, atMs: number, forMs: number, bound = 1, draws: readonly number[] = []): Fault {
+  for (let seed = 1; ; seed++) {
+    const random = createRandom(seed);
+    if (draws.every((draw) => random.below(bound) === draw)) return { kind, atMs, forMs, seed, strength: 1 };
+  }
+}
+
+async function run(faults: readonly Fault[], faultMs = QUIET.faultMs): Promise<{ grants: number; trace: string }> {
+  const lines: string[] = [];
+  const { violation, grants } = await runWorld({ ...QUIET, faults, faultMs }, (line) => lines.push(line));
+  expect(violation).toBeNull();
+  return { grants, trace: lines.join("\n") };
+}
+
+describe("a slow fault has an effect", TIME_LIMIT, () => {
+  let quietGrants = 0;
+  beforeAll(async () => {
+    quietGrants = (await run([])).grants;
+  }, TIME_LIMIT.timeout);
+
+  test.each([
+    fault("2 % of a core", 0, 2_999, 6, [0]), // all Managers
+    fault("300 ms per fsync", 0, 2_999),
+    fault("150 ms between replicas", 0, 2_999),
+    fault("slow name look-ups", 0, 2_999),
+    fault("all Managers away", 0, 2_999),
+  ])("$kind: less than half of the grants", async (one) => {
+    expect((await run([one])).grants).toBeLessThan(quietGrants / 2);
+  });
+
+  test.each([
+    ["replica set back", "this replica may have been set back"],
+    ["cloned host", "two processes have one name"],
+  ] as const)("%s: the product notices it", async (kind, line) => {
+    expect((await run([fault(kind, 0, 2_000)])).trace).toContain(line);
+  });
+});
+
+test("a host of which the leader hears nothing loses its name to a second clone, and sends on", TIME_LIMIT, async () => {
+  const faults = [
+    fault("cloned host", 0, 100, 2, [0]),
+    fault("partition, symmetric", 1_000, 7_000, 2, [0, 0, 0, 1, 1, 1, 0]), // both MUXes and host-1
+    fault("slow name look-ups", 1_500, 1), // breaks the leader's stream to the host
+    fault("cloned host", 4_000, 3_900, 2, [0]),
+  ];
+  expect((await run(faults, 8_000)).trace).toContain("clone > following a replica");
+});
