@@ -36,6 +36,7 @@ export const SLOW: readonly string[] = [
   "raft/storage-damage",
   "raft/storage-faults",
   "sim/found",
+  "sim/slow-faults",
   "site/capture",
   "site/comings-and-goings",
   "site/edits/edits-under-traffic",

@@ -53,12 +53,16 @@ describe("a slow fault has an effect", TIME_LIMIT, () => {
   });
 });
 
-test("a host of which the leader hears nothing loses its name to a second clone, and sends on", TIME_LIMIT, async () => {
-  const faults = [
-    fault("cloned host", 0, 100, 2, [0]),
-    fault("partition, symmetric", 1_000, 7_000, 2, [0, 0, 0, 1, 1, 1, 0]), // both MUXes and host-1
-    fault("slow name look-ups", 1_500, 1), // breaks the leader's stream to the host
-    fault("cloned host", 4_000, 3_900, 2, [0]),
-  ];
-  expect((await run(faults, 8_000)).trace).toContain("clone > following a replica");
-});
+test(
+  "a host of which the leader hears nothing loses its name to a second clone, and sends on",
+  TIME_LIMIT,
+  async () => {
+    const faults = [
+      fault("cloned host", 0, 100, 2, [0]),
+      fault("partition, symmetric", 1_000, 7_000, 2, [0, 0, 0, 1, 1, 1, 0]), // both MUXes and host-1
+      fault("slow name look-ups", 1_500, 1), // breaks the leader's stream to the host
+      fault("cloned host", 4_000, 3_900, 2, [0]),
+    ];
+    expect((await run(faults, 8_000)).trace).toContain("clone > following a replica");
+  },
+);
