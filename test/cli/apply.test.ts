@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { OBJECT_TYPE_WORDS } from "../../cli/objects/resource-types.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { FakeSite } from "./fake-site.js";
@@ -287,7 +288,7 @@ describe("delete", () => {
   it("refuses to delete something that is not an object, or everything", async () => {
     const site = await new FakeSite("delete refuse").start();
     expect((await site.run("delete mux mux-1")).err).toBe(
-      "error: a mux cannot be deleted; only vips, backendpools, tenants, securitygroups, globalendpoints and mirrorsessions can\n",
+      `error: a mux cannot be deleted; only ${OBJECT_TYPE_WORDS} can\n`,
     );
     expect((await site.run("delete vips")).err).toBe("error: name what to delete: ananta delete vip NAME...\n");
     expect((await site.run("delete vips")).code).toBe(2);

@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../cli/objects/resource-types.js";
 import { createProgress } from "../../cli/terminal/progress.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
@@ -192,7 +193,7 @@ describe("a wrong command line exits 2 and says what is expected", () => {
     { words: "get vipz", says: 'error: "vipz" is not a type; did you mean "vip"?' },
     {
       words: "get services",
-      says: 'error: "services" is not a type; use one of vips, backendpools (pools), tenants, securitygroups (sg), globalendpoints (ge), mirrorsessions (ms), muxes, hosts, replicas',
+      says: `error: "services" is not a type; use one of ${TYPE_WORDS}`,
     },
     { words: "get vip/", says: 'error: "vip/" is not TYPE/NAME; write for example vip/web' },
     { words: "get vips -o xml", says: "Allowed choices are table, wide, json, yaml, name." },
@@ -206,7 +207,7 @@ describe("a wrong command line exits 2 and says what is expected", () => {
     },
     {
       words: "get muxes -w",
-      says: "error: a mux cannot be watched; only vips, backendpools, tenants, securitygroups, globalendpoints and mirrorsessions can",
+      says: `error: a mux cannot be watched; only ${OBJECT_TYPE_WORDS} can`,
     },
     { words: "get vip web -A", says: "error: a name belongs to one tenant: give --tenant, not --all-tenants" },
     { words: "vip show web -A", says: "error: a name belongs to one tenant: give --tenant, not --all-tenants" },

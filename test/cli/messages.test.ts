@@ -2,6 +2,7 @@
  * Section "On the command line" of docs/messages.md: errors that `ananta` prints without a request, or when an object
  * does not exist.
  */
+import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../cli/objects/resource-types.js";
 import { provokeAll } from "../manager/messages/document.js";
 import type { RunOptions } from "./fake-site.js";
 import { SITE_FILE } from "./site-file.js";
@@ -33,7 +34,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   '--timeout: "720h" is too long; use at most 596h': ["status --timeout 720h"],
   'ANANTA_TLS: "on" is not a mode; use off, both, required': ["status", { variables: { ANANTA_TLS: "on" } }],
   "-f FILE is missing": ["apply"],
-  "name a type: one of vips, backendpools (pools), tenants, securitygroups (sg), globalendpoints (ge), mirrorsessions (ms), muxes, hosts, replicas":
+  [`name a type: one of ${TYPE_WORDS}`]:
     ["delete"],
   "empty: no .yaml, .yml or .json files in this folder": ["apply -f empty", { files }],
   "no objects in none.yaml": ["apply -f none.yaml", { files }],
@@ -54,7 +55,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
     { files: { "list.yaml": "{apiVersion: ananta/v1, kind: List, items: 7}" } },
   ],
   '"vipz" is not a type; did you mean "vip"?': ["get vipz"],
-  "a mux cannot be deleted; only vips, backendpools, tenants, securitygroups, globalendpoints and mirrorsessions can": [
+  [`a mux cannot be deleted; only ${OBJECT_TYPE_WORDS} can`]: [
     "delete mux mux-1",
   ],
   "names belong to one type; write for example vip/web": ["get vips,pools web"],

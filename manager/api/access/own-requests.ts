@@ -6,6 +6,8 @@
  *   tenant               the objects, DIPs and VIPs must be the tenant's; a request for all tenants becomes one for it
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
+import type { ObjectKind } from "../../../lib/objects/kinds.js";
+import { behaviourOf } from "../../state/kinds/index.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import { isVip } from "../../state/vip-map.js";
 import { type Caller, refused } from "./rights.js";
@@ -36,14 +38,10 @@ export function checkTenant({ identity, method }: Caller, name: string | null | 
   throw refused(identity, method, `${does} tenant "${tenant}"`, `tenant/${tenant}/<name> or operator/<name>`);
 }
 
-/** A Tenant object limits its tenant, so the tenant cannot change it. */
-export function refuseTenantObject({ identity, method }: Caller, name: string): never {
-  throw refused(identity, method, `change or delete Tenant "${name}"`, "operator/<name>");
-}
-
-/** As for captures, only operators may copy packets. */
-export function refuseMirrors({ identity, method }: Caller): never {
-  throw refused(identity, method, "mirror packets", "operator/<name>");
+/** Refuses kinds that only operators of the site may write. */
+export function checkKind({ identity, method }: Caller, kind: ObjectKind, name: string | null | undefined): void {
+  const does = behaviourOf(kind).reservedAction?.(name ?? "");
+  if (does !== undefined) throw refused(identity, method, does, "operator/<name>");
 }
 
 /** An address that is no VIP passes: the method itself says so. */

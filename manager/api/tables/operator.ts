@@ -1,12 +1,13 @@
 /** Methods for operators and their tools (proto/ananta/v1/operator.proto). */
+import { specField } from "../../../lib/documents/wire.js";
+import { isKind, KINDS } from "../../../lib/objects/kinds.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import {
   anyRequest,
+  checkKind,
   checkTenant,
   checkVip,
   ofTenant,
-  refuseMirrors,
-  refuseTenantObject,
 } from "../access/own-requests.js";
 import { type Caller, OPERATORS, READERS, READERS_AND_TENANTS } from "../access/rights.js";
 import * as actions from "../actions.js";
@@ -29,9 +30,9 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
     does: "change objects",
     rights: { ...OPERATORS, viewer: "dry run", tenant: "own" },
     own: ({ objects }, caller) => {
-      for (const { metadata, tenant, mirrorSession } of objects ?? []) {
-        if (mirrorSession) refuseMirrors(caller);
-        if (tenant) refuseTenantObject(caller, metadata?.name ?? "");
+      for (const object of objects) {
+        const { metadata } = object;
+        for (const kind of KINDS) if (object[specField(kind)]) checkKind(caller, kind, metadata?.name);
         checkTenant(caller, metadata?.tenant, "change objects of");
       }
     },
@@ -121,8 +122,7 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
 
 function ownDeletion({ refs }: ananta.v1.DeleteRequest, caller: Caller): void {
   for (const { kind, tenant, name } of refs ?? []) {
-    if (kind === "MirrorSession") refuseMirrors(caller);
-    if (kind === "Tenant") refuseTenantObject(caller, name ?? "");
+    if (isKind(kind)) checkKind(caller, kind, name);
     checkTenant(caller, tenant, "delete objects of");
   }
 }

@@ -23,6 +23,8 @@ export interface Behaviour<Stored extends AnyStoredObject> {
   readonly activation: "staged" | "immediate";
   /** First element of its lines in a snapshot. No other line may have it. */
   readonly snapshotTag: string;
+  /** Words for the refusal, if only operators of the site may write the kind: "mirror packets". */
+  readonly reservedAction?: (name: string) => string;
   /** Limits that its objects use up. A kind that tenants may write needs at least one. */
   readonly shared: readonly SharedResource<Stored["spec"]>[];
 

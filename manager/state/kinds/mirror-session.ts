@@ -18,6 +18,7 @@ interface Session {
 export const mirrorSession: Behaviour<Stored<"MirrorSession">> = {
   activation: "immediate",
   snapshotTag: "mirror-session",
+  reservedAction: () => "mirror packets", // as for captures
   shared: [],
   checkTogether: checkMirrorSessions,
   store(state, session, before) {

@@ -9,6 +9,8 @@ import type { Behaviour } from "./behaviour.js";
 export const tenant: Behaviour<Stored<"Tenant">> = {
   activation: "staged",
   snapshotTag: "tenant",
+  // The object limits its tenant.
+  reservedAction: (name) => `change or delete Tenant "${name}"`,
   shared: [],
   check: checkTenant,
   users: ({ objects }, { ref }) => KINDS.flatMap((kind) => (kind === "Tenant" ? [] : objects.list(kind, ref.name))),

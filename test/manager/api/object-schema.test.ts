@@ -1,3 +1,4 @@
+import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { nearest } from "../../../lib/core/nearest.js";
 import { describe, expect, it } from "vitest";
 import { describeField } from "../../../lib/documents/schema-fields.js";
@@ -41,7 +42,7 @@ describe("an invalid document", () => {
       given: { apiVersion: "v1", kind: "Service" },
       then: [
         'apiVersion: "v1" is not known; use ananta/v1',
-        'kind: "Service" is not a kind; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession',
+        `kind: "Service" is not a kind; use ${KIND_WORDS}`,
       ],
     },
     {
@@ -54,7 +55,7 @@ describe("an invalid document", () => {
       given: { metadata: {} },
       then: [
         "apiVersion: missing; use ananta/v1",
-        "kind: missing; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession",
+        `kind: missing; use ${KIND_WORDS}`,
       ],
     },
     {

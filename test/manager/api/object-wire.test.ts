@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import type { IpAddress, LogIndex, PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
@@ -102,7 +103,7 @@ describe("objects on the wire", () => {
     const error = caught as AnantaError;
     expect(error.code).toBe("INVALID_ARGUMENT");
     expect(error.message).toBe(
-      "objects[0] spec.rules[0].port: 70000 is not a port; use 1 to 65535; objects[1] kind: missing; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession",
+      `objects[0] spec.rules[0].port: 70000 is not a port; use 1 to 65535; objects[1] kind: missing; use ${KIND_WORDS}`,
     );
     expect(JSON.parse(String(error.facts["problems"]))).toEqual([
       {
@@ -114,7 +115,7 @@ describe("objects on the wire", () => {
       {
         object: 1,
         path: "kind",
-        message: "missing; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession",
+        message: `missing; use ${KIND_WORDS}`,
         code: "INVALID_ARGUMENT",
       },
     ]);

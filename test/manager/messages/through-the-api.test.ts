@@ -1,4 +1,5 @@
 /** Section "Through the API" of docs/messages.md: requests that the API refuses, from any client. */
+import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { Watches } from "../../../manager/api/watch.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
@@ -76,7 +77,7 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
     mirroring(scene, "2099-01-01T00:00:00Z"),
   'objects[1]: Vip "web" is given twice; it is objects[0] already': ({ service, next }) =>
     service.apply({ origin: next(), objects: [web, web] }, CALL),
-  'ref.kind: "Pool" is not a kind; use Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint or MirrorSession': ({
+  [`ref.kind: "Pool" is not a kind; use ${KIND_WORDS}`]: ({
     service,
   }) => service.get({ ref: { kind: "Pool", name: "web" } }, CALL),
   "objects[0] spec: more than 20000 items in lists; divide the object": ({ service }) =>

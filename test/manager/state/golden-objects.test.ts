@@ -6,13 +6,14 @@
 import { createHash } from "node:crypto";
 import { expect, test } from "vitest";
 import { objectHeader, objectRow } from "../../../cli/objects/object-columns.js";
+import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../../cli/objects/resource-types.js";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { levelProblems } from "../../../lib/documents/request-problems.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
 import { documentFromWire, wireApplyObject } from "../../../lib/documents/wire.js";
-import type { ApplyObject, ObjectKind } from "../../../lib/objects/kinds.js";
+import { type ApplyObject, KIND_WORDS, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";
 import { createStateMachine, decodeBatch, encodeBatch } from "../../../manager/state/index.js";
 import { readSpec } from "../../../manager/state/spec-readers.js";
@@ -249,4 +250,12 @@ test("objects have the recorded bytes, messages and checks", { timeout: 60_000 }
     ...KINDS.flatMap((kind) => [...fieldRecord(kind)]),
   ];
   await expect(`${lines.join("\n")}\n`).toMatchFileSnapshot("golden-objects.txt");
+});
+
+test("messages list the kinds in their released order, before any others", () => {
+  expect(KIND_WORDS).toMatch(/^Vip, BackendPool, Tenant, SecurityGroup, GlobalEndpoint( or|, MirrorSession.* or) \w+$/);
+  expect(OBJECT_TYPE_WORDS).toMatch(/^vips, backendpools, tenants, securitygroups, globalendpoints.* and \w+$/);
+  expect(TYPE_WORDS).toMatch(
+    /^vips, backendpools \(pools\), tenants, securitygroups \(sg\), globalendpoints \(ge\), mirrorsessions \(ms\), .*muxes, hosts, replicas$/,
+  );
 });

@@ -8,11 +8,12 @@ import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
 import { type ApplyObject, KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { SCHEMAS, validateDocument } from "../../../lib/documents/schema.js";
+import { isForMuxes } from "../../../manager/state/kinds/index.js";
 import { Site } from "./fixture.js";
 
 type Fields = Record<string, unknown>;
-/** MUXes and hosts do not use global endpoints: test/manager/regions. */
-type Kind = Exclude<ObjectKind, "GlobalEndpoint">;
+/** Kinds that MUXes or hosts use. Global endpoints have their tests in test/manager/regions. */
+type Kind = "Tenant" | "SecurityGroup" | "BackendPool" | "MirrorSession" | "Vip";
 
 const SPECS: Readonly<Record<Kind, Fields>> = {
   Tenant: { weight: 1, addressSpaces: ["10.0.0.0/8"], maxVips: 9, maxRulesPerVip: 99 },
@@ -206,7 +207,7 @@ const visit = (path: string, { fields }: Field): void => {
   if (fields.length === 0) leaves.push(path);
   for (const field of fields) visit(`${path}.${field.name}`, field);
 };
-for (const kind of KINDS.filter((each) => each !== "GlobalEndpoint"))
+for (const kind of KINDS.filter((each) => isForMuxes(each) || each in SPECS))
   for (const field of describeField(SCHEMAS[kind], "spec")?.fields ?? []) visit(`${kind}.${field.name}`, field);
 
 /** Only a UDP probe has the fields `send` and `expect`. */

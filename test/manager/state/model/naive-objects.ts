@@ -5,21 +5,13 @@
 import { isDeepStrictEqual } from "node:util";
 import { parsePrefix, prefixContains } from "../../../../lib/core/prefix.js";
 import type { IpAddress } from "../../../../lib/core/brands.js";
-import type { ApplyObject, ObjectRef } from "../../../../lib/objects/kinds.js";
+import type { ApplyObject, ObjectRef, ObjectSpec } from "../../../../lib/objects/kinds.js";
 import type { BackendPoolSpec } from "../../../../lib/objects/backend-pool.js";
 import type { SecurityGroupSpec } from "../../../../lib/objects/security-group.js";
 import type { TenantSpec } from "../../../../lib/objects/tenant.js";
 import type { VipSpec } from "../../../../lib/objects/vip.js";
-import type { MirrorSessionSpec } from "../../../../lib/objects/mirror-session.js";
-import type { GlobalEndpointSpec } from "../../../../lib/objects/global-endpoint.js";
 
-export type AnySpec =
-  | TenantSpec
-  | SecurityGroupSpec
-  | BackendPoolSpec
-  | VipSpec
-  | GlobalEndpointSpec
-  | MirrorSessionSpec;
+export type AnySpec = ObjectSpec["spec"];
 
 export interface NaiveObject {
   readonly ref: ObjectRef;
