@@ -3,6 +3,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
+import { checkOrigin } from "../projection/origin.js";
 import { checkName, tenantOf } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type ApplyObject, isKind, KIND_WORDS, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
@@ -51,6 +52,7 @@ export async function applyObjects(
     ...tenantShares.problems({ tenant, objects }),
   ];
   if (problems[0] !== undefined) throw problemsError(problems[0].code, problems);
+  if (!request.dryRun) tenantShares.useSession(tenant, checkOrigin(request.origin).session);
   return tenantShares.during({ tenant, objects }, store);
 }
 
@@ -92,11 +94,16 @@ async function checkLevel(replica: ReplicaView, objects: readonly ApplyObject[],
 }
 
 export async function deleteObjects(
-  { replica }: Parts,
+  { replica, tenantShares }: Parts,
   request: ananta.v1.DeleteRequest,
   call: CallContext,
 ): Promise<ananta.v1.DeleteResponse.$Properties> {
   const command = deletionOf(request);
+  const tenant = call.identity?.tenant ?? null;
+  if (tenant !== null) {
+    await readPoint(replica, false, budget(call));
+    tenantShares.useSession(tenant, checkOrigin(request.origin).session);
+  }
   const warnings = endedByDeletion(command.objects, replica.state); // before the change
   return { ...(await change(replica, request, call, command)), warnings: [...warnings] };
 }

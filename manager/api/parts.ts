@@ -26,7 +26,7 @@ interface ApiState {
 
 export const createApiState = (replica: ReplicaView): ApiState => ({
   tickets: new Tickets(replica),
-  tenantShares: new TenantShares(replica.state),
+  tenantShares: new TenantShares(replica.state, replica.env.clock),
   flowSearches: [],
   captureReaders: new Set(),
 });

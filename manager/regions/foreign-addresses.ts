@@ -1,13 +1,16 @@
 /**
  * [pure] Addresses that the checks of a tenant may not reach. The Managers call them from inside the site, where the
  * tenant itself may have no access, and the tenant reads the results.
+ *
+ * Members of pools do not count: a tenant can name addresses there, and would end the checks of others with that.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isOfKind } from "../state/vip-map.js";
 
-export type AddressFacts = Pick<StateMachine, "dipAtLocator" | "object" | "tenantsAt" | "vipAt">;
+export type AddressFacts = Pick<StateMachine, "dipAtLocator" | "object" | "objects" | "tenantsAt" | "vipAt">;
 
 /** RFC 1918, RFC 6598 and RFC 4193. */
 const PRIVATE = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];
@@ -29,12 +32,17 @@ export function foreignAddress(address: IpAddress, tenant: string, state: Addres
   // Tenants may use the same addresses. The Managers reach the machine that has it as its locator.
   const machine = state.dipAtLocator(address);
   if (machine !== null && machine.hostId !== null) return machine.tenant === tenant ? null : foreign;
-  // Any tenant can name any address in a pool, so that alone must not end the checks of a public one.
   if (!isInPrefixes(address, PRIVATE)) return null;
   const object = state.object({ kind: "Tenant", tenant, name: tenant });
   const spaces = isOfKind("Tenant", object) ? object.spec.addressSpaces : [];
   if (isInPrefixes(address, spaces)) return null;
   // The default tenant is that of the site's own operators, whose other regions have private addresses, too.
-  if (spaces.length > 0 && tenant !== "default") return `outside the addressSpaces of tenant ${tenant}`;
+  if (tenant !== DEFAULT_TENANT) {
+    if (spaces.length > 0) return `outside the addressSpaces of tenant ${tenant}`;
+    const isAssigned = state
+      .objects("Tenant", null)
+      .some((other) => isOfKind("Tenant", other) && isInPrefixes(address, other.spec.addressSpaces));
+    if (isAssigned) return foreign;
+  }
   return state.tenantsAt(address).some((other) => other !== tenant) ? foreign : null;
 }

@@ -112,7 +112,7 @@ export interface StateMachine {
   dip(id: DipId): Dip | null;
   /** DIP that a pool or a host has named, and its host; null: none has. */
   dipAt(tenant: string, address: IpAddress): PlacedDip | null;
-  /** Tenants that have a machine with this address, on a host or in a pool. */
+  /** Tenants for which a host runs a machine with this address. */
   tenantsAt(address: IpAddress): readonly string[];
   dipAtLocator(locator: IpAddress): PlacedDip | null;
   /** Rows of a Vip or BackendPool in the MUX view, without port ranges. Empty before its first activation. */

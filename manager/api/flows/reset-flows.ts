@@ -36,6 +36,8 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   const subject = subjectOf(replica, request); // before the flows end: afterwards the VIP may be gone
   const { state } = replica;
   const dip = (request.dip ?? "") === "" ? null : dipOf(replica, request);
+  const tenant = call.identity?.tenant ?? null;
+  if (tenant !== null) parts.tenantShares.useSession(tenant, Symbol("the record in the audit log"));
   const [here, isPassedOn] = await Promise.all([
     resetHere(parts, filter),
     request.onlyHere && tickets.isFromReplica(call, request.passedOnBy),
@@ -45,7 +47,6 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   );
   if (!isPassedOn) await recordAction(replica, call, { action: "ended flows", subject });
   // A DIP without a host has no flows, so no host is asked.
-  const tenant = call.identity?.tenant ?? null;
   const concerned = state
     .hosts()
     .filter(({ hostId }) => dip === null || hostId === dip.hostId)

@@ -8,7 +8,7 @@ import { assignNatPorts } from "../nat-ports.js";
 import type { PoolObject } from "../objects.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
-import { isSpecNew, poolNames, versionsOf } from "../vip-map.js";
+import { isSpecNew, membersToHold, poolNames, versionsOf } from "../vip-map.js";
 import type { Behaviour } from "./behaviour.js";
 
 export const backendPool: Behaviour<PoolObject> = {
@@ -16,7 +16,16 @@ export const backendPool: Behaviour<PoolObject> = {
   snapshotTag: "pool",
   shared: [
     { noun: "pools", limit: POOLS_MAX },
-    { noun: "members", limit: MEMBERS_MAX, amount: ({ members }) => members.length },
+    {
+      noun: "members",
+      limit: MEMBERS_MAX,
+      // Former members stay in the tables while they drain.
+      amount: (spec, stored, state) =>
+        stored === null
+          ? spec.members.length
+          : membersToHold({ spec, active: stored.active }) +
+            state.drainsOf(stored.poolId).filter(({ leftPort }) => leftPort !== null).length,
+    },
   ],
   check: checkPool,
   users: ({ objects }, { poolId, ref }) =>

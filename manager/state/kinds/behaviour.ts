@@ -1,18 +1,19 @@
 /** The Managers' side of a kind of object: what its objects need of others, and what follows from their changes. */
-import type { LogIndex } from "../../../lib/core/brands.js";
+import type { LogIndex, PoolId } from "../../../lib/core/brands.js";
 import type { CheckedObject, ObjectRequest } from "../apply/object-request.js";
+import type { Drain } from "../drain-table.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import type { AnyStoredObject } from "../objects.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
 
 /** A limit of the site of which each tenant gets a share (docs/decisions/0059). */
-export interface SharedResource<Spec> {
+export interface SharedResource<Stored extends AnyStoredObject> {
   /** Plural for messages: "internal VIPs". */
   readonly noun: string;
   readonly limit: number | ((muxes: readonly Mux[]) => number);
-  /** Amount that one object takes. Left out: 1. */
-  amount?(spec: Spec): number;
+  /** Amount that an object takes with this spec, if `stored` has its name now. Left out: 1. */
+  amount?(spec: Stored["spec"], stored: Stored | null, state: { drainsOf(pool: PoolId): readonly Drain[] }): number;
 }
 
 export interface Behaviour<Stored extends AnyStoredObject> {
@@ -26,7 +27,7 @@ export interface Behaviour<Stored extends AnyStoredObject> {
   /** Words for the refusal, if only operators of the site may write the kind: "mirror packets". */
   readonly reservedAction?: (name: string) => string;
   /** Limits that its objects use up. A kind that tenants may write needs at least one. */
-  readonly shared: readonly SharedResource<Stored["spec"]>[];
+  readonly shared: readonly SharedResource<Stored>[];
 
   /** Checks a new or changed object against the state, and against the other objects of its request. */
   check?(request: ObjectRequest, object: CheckedObject, spec: Stored["spec"]): void;

@@ -10,6 +10,7 @@ import { methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
 import type { WireObject } from "../../../lib/documents/wire.js";
 import { ROWS } from "../../../manager/api/services.js";
+import { TENANT_SESSIONS_MAX } from "../../../manager/api/access/tenant-shares.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import type { Method } from "../../../lib/runtime/env.js";
 import { answering } from "../../kit/fake-services.js";
@@ -175,17 +176,24 @@ describe("calls", () => {
 });
 
 describe("a check of an endpoint", () => {
+  const SQUATTED = "192.168.7.7";
+
   test.each([
     ["the bank's machine, whose address the shop has too", "shop", SHARED, /not an address of tenant shop/],
     ["the same by a host name", "shop", "db.example.net", /resolves to 10.0.0.4, which is not an address of/],
     ["the bank's internal VIP", "shop", "198.51.100.2", /^the VIP does not serve$/],
     ["a private address outside of its spaces", "shop", "192.168.0.1", /outside the addressSpaces/],
     ["a member of the bank, for a tenant without spaces", "guest", "10.0.0.5", /not an address of tenant guest/],
+    ["an address that the bank has only named, for the default tenant", "default", "10.0.0.5", null],
+    ["an address that a tenant without spaces has named", "guest", SQUATTED, null],
+    ["the same, for the default tenant", "default", SQUATTED, null],
+    ["an address in its spaces that the bank has named", "shop", "10.0.0.5", null],
     ["its own machine", "shop", "10.0.9.4", null],
     ["another region within its spaces", "shop", "10.0.200.1", null],
     ["a public address", "shop", "192.0.2.80", null],
   ])("at %s", async (_what, tenant, address, reason) => {
     const target = address.startsWith("db.") ? SHARED : address;
+    await apply("tenant/squatter/sam", poolObject("mine", [SQUATTED], {}, "squatter"));
     world.services.names.set("db.example.net", [SHARED]);
     world.services.at.set(`${target}:80`, answering(200));
     await apply(`tenant/${tenant}/anna`, globalEndpoint("a.example.org", { tenant, address }));
@@ -195,6 +203,32 @@ describe("a check of an endpoint", () => {
     expect(world.services.opened.includes(`${target}:80`)).toBe(reason === null);
   });
 });
+
+const many = <Item>(count: number, make: (at: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, at) => make(at));
+
+/** Machines of the shop on one host. */
+const CROWD = many(128, (at) => `10.0.1.${at + 1}`);
+const registerCrowd = (tenant = "shop", dips = CROWD) =>
+  as("host/crowded", methods.SNAT_REGISTER, {
+    ...{ origin: origin(), host: "crowded", bootId: "d".repeat(32) },
+    dips: dips.map((address) => ({ tenant, address })),
+  });
+
+/** Uses up the sessions of the shop, half of all. The log refuses each request, which makes no difference. */
+async function exhaustSessions(count = TENANT_SESSIONS_MAX / 2): Promise<void> {
+  const refs = [{ kind: "Vip", tenant: "shop", name: "none" }];
+  const env = world.env("busy", { identity: parseIdentity(`spiffe://site/${ANNA}`)! });
+  const channel = env.network.connect("manager-1:7400");
+  const call = () => said(channel.call(methods.OPERATOR_DELETE, { origin: origin(), refs }, { deadlineMs: 30_000 }));
+  for (let left = count; left > 0; left -= 64) {
+    const answers = await world.run(Promise.all(many(Math.min(left, 64), call)));
+    expect(new Set(answers)).toEqual(new Set(["VIP shop/none does not exist"]));
+  }
+  channel.close();
+}
+const NO_SESSION =
+  "tenant shop has used 2048 sessions within 10 minutes, and its share is 2048; wait, or send more changes with one client";
 
 const internalVips = (tenant: string, count: number, first = 0): WireObject[] =>
   Array.from({ length: count }, (_, at) =>
@@ -207,8 +241,6 @@ const internalVips = (tenant: string, count: number, first = 0): WireObject[] =>
   );
 
 describe("shared limits", () => {
-  const many = <Item>(count: number, make: (at: number) => Item): Item[] =>
-    Array.from({ length: count }, (_, at) => make(at));
   const checking = (at: number): WireObject => ({
     metadata: { name: `checks-${at}`, tenant: "shop" },
     globalEndpoint: {
@@ -225,16 +257,73 @@ describe("shared limits", () => {
       "shop",
     );
 
+  /** VIPs of the shop, for a pool of all `CROWD`. */
+  const ofCrowd = (count: number, spec: Parameters<typeof vipObject>[2]): WireObject[] => [
+    ...many(count, (at) => vipObject(`crowd-${at}`, `203.0.115.${at + 1}`, spec, "shop")),
+    poolObject("crowd", CROWD, { maxMembers: CROWD.length }, "shop"),
+  ];
+  const manyRules = (count: number) => ({ rules: many(count, (at) => ruleObject(`tcp/${at + 1} -> crowd:80`)) });
+
   test.each([
+    ["endpoints", ofCrowd(9, manyRules(57))],
+    ["outbound VIPs of machines", ofCrowd(65, { outbound: { pools: ["crowd"] } })],
+    ["SNAT ranges reserved by minPorts", ofCrowd(17, { outbound: { pools: ["crowd"], minPorts: 256 } })],
     ["internal VIPs", internalVips("shop", 64)],
     ["checks of endpoints", many(32, checking)],
     ["rules", many(33, forwarding)],
   ])("%s: a tenant takes at most half, and an operator of the site more", async (noun, objects) => {
     const check = (path: string, some: WireObject[]) =>
       said(as(path, methods.OPERATOR_APPLY, { objects: some, dryRun: true }));
+    await registerCrowd();
     expect(await check(ANNA, objects)).toContain(`${noun}, and its share`);
     expect(await check(ANNA, objects.slice(1))).toMatch(/^accepted/);
     expect(await check(OLGA, objects)).toMatch(/^accepted/);
+  });
+
+  test("what other tenants have on a host lowers the share there, and only there", async () => {
+    const banks = many(128, (at) => `10.0.2.${at + 1}`);
+    const check = (members: string[]) => {
+      const objects = [...ofCrowd(1, manyRules(500)).slice(0, 1), poolObject("crowd", members, { maxMembers: 128 }, "shop")];
+      return said(as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true }));
+    };
+    await registerCrowd();
+    expect(await check(CROWD)).toMatch(/^accepted/);
+    await registerCrowd("bank", banks);
+    const pool = poolObject("crowd", banks, { maxMembers: 128 }, "bank");
+    await apply(OLGA, pool, vipObject("crowd", "203.0.116.1", manyRules(32), "bank"));
+    expect(await check(CROWD)).toContain("64000 endpoints, and its share of host crowded is 63488");
+    expect(await check([SHARED, ...CROWD.slice(2)])).toMatch(/^accepted/);
+  });
+
+  test("former members count while they drain", async () => {
+    const members = (from: number) => many(200, (at) => `10.0.${from}.${at + 1}`);
+    const pool = (from: number, drainTimeoutSeconds: number) =>
+      poolObject("churn", members(from), { maxMembers: 200, drainTimeoutSeconds }, "shop");
+    const fill = (count: number) =>
+      many(count, (at) => poolObject(`fill-${at}`, many(650, (n) => `10.0.${100 + (n >> 8)}.${n & 255}`), { maxMembers: 650 }, "shop"));
+    const check = (...objects: WireObject[]) => said(as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true }));
+    await apply(ANNA, pool(3, 600));
+    await apply(ANNA, pool(4, 600));
+    await world.advance(5_000);
+    // 1 member of "web", 200 of "churn" and 200 that drain; 65,000 more; then 200 more that would drain.
+    expect(await check(pool(5, 600), ...fill(100))).toContain("would have 65601 members, and its share");
+  });
+
+  test("sessions: one that exists goes on, others are not affected, and new ones work after ten minutes", async () => {
+    const own = origin();
+    const again = (sequence: number) =>
+      said(as(ANNA, methods.OPERATOR_APPLY, { origin: { ...own, sequence }, objects: [poolObject("a", [], {}, "shop")] }));
+    await again(1);
+    await as(ANNA, methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1" });
+    await exhaustSessions(TENANT_SESSIONS_MAX / 2 - 2);
+    const refs = [{ kind: "BackendPool", tenant: "shop", name: "a" }];
+    expect(await said(as(ANNA, methods.OPERATOR_DELETE, { origin: origin(), refs }))).toBe(NO_SESSION);
+    expect(await said(as(ANNA, methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1" }))).toBe(NO_SESSION);
+    expect(await again(2)).toMatch(/^accepted/);
+    await apply(OLGA, poolObject("b", [], {}, "shop"));
+    await apply("tenant/bank/bob", poolObject("b", [], {}, "bank"));
+    await world.advance(600_000);
+    await apply(ANNA, poolObject("c", [], {}, "shop"));
   });
 
   test("requests at the same moment count together, and the next tenant finds room", async () => {
@@ -262,6 +351,10 @@ describe("docs/messages.md", () => {
     ],
     "objects[63] spec: tenant shop would have 64 internal VIPs, and its share of the site is 63; remove some, or ask an operator of the site":
       internalVips("shop", 64),
+    [NO_SESSION]: [poolObject("more", [], {}, "shop")],
   };
-  provokeAll("Refused for a tenant", messages, async (objects) => [await said(apply(ANNA, ...objects))]);
+  provokeAll("Refused for a tenant", messages, async (objects) => {
+    if (objects === messages[NO_SESSION]) await exhaustSessions();
+    return [await said(apply(ANNA, ...objects))];
+  });
 });
