@@ -1,11 +1,11 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
+import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 import type { Definition, ShownStatus } from "./definition.js";
 import { address, choice, integer, list, nullable, port, record, seconds, text, type ValueOf } from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
 import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping } from "./unchecked.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 
 const MAX_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;

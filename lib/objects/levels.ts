@@ -1,4 +1,5 @@
 /** Feature levels that objects need (lib/core/feature-level.ts). */
+import { FEATURE_LEVEL_FIRST } from "../core/feature-level.js";
 import type { Field } from "./fields.js";
 import { definitionOf, type ObjectSpec } from "./kinds.js";
 import { isMapping } from "./unchecked.js";
@@ -17,8 +18,11 @@ export function laterPart({ kind, spec }: ObjectSpec, level: number): LaterPart 
 }
 
 /** Level that this value of the field needs, without the fields inside it. */
-export const levelOf = (field: Field, value: unknown): number =>
-  Math.max(field.level ?? 1, field.type === "choice" && typeof value === "string" ? (field.levels?.[value] ?? 1) : 1);
+export function levelOf(field: Field, value: unknown): number {
+  const word = field.type === "choice" ? field.words.find((known) => known === value) : undefined;
+  const ofWord = field.type === "choice" && word !== undefined ? field.levels?.[word] : undefined;
+  return Math.max(field.level ?? FEATURE_LEVEL_FIRST, ofWord ?? FEATURE_LEVEL_FIRST);
+}
 
 function laterField(field: Field, value: unknown, path: string, level: number): LaterPart | null {
   if (value === undefined) return null;

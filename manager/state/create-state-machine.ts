@@ -150,8 +150,7 @@ export function createStateMachine(): InspectableStateMachine {
     },
     dip: (id) => state.dips.get(id),
     dipAt: (tenant, address) => state.dips.find(tenant, address),
-    tenantsAt: (address) =>
-      state.dips.withAddress(address).flatMap((dip) => (dip.hostId === null ? [] : [dip.tenant])),
+    tenantsAt: (address) => state.dips.withAddress(address).flatMap((dip) => (dip.hostId === null ? [] : [dip.tenant])),
     dipAtLocator: (locator) => state.dips.atLocator(locator),
     muxItemsOf: (ref, view) => {
       const object = state.objects.get(ref);

@@ -53,7 +53,7 @@ describe("explain", () => {
 describe("the JSON Schema", () => {
   test("in schema/ equals the output of `ananta explain --json-schema`", async () => {
     const { out } = await run("explain --json-schema");
-    expect(readFileSync(here("schema/ananta-v1.schema.json"), "utf8")).toBe(out);
+    await expect(out).toMatchFileSnapshot("../../schema/ananta-v1.schema.json"); // `-u` writes it
   });
 
   test("contains required fields, bounds, defaults, values and descriptions", async () => {

@@ -34,8 +34,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   '--timeout: "720h" is too long; use at most 596h': ["status --timeout 720h"],
   'ANANTA_TLS: "on" is not a mode; use off, both, required': ["status", { variables: { ANANTA_TLS: "on" } }],
   "-f FILE is missing": ["apply"],
-  [`name a type: one of ${TYPE_WORDS}`]:
-    ["delete"],
+  [`name a type: one of ${TYPE_WORDS}`]: ["delete"],
   "empty: no .yaml, .yml or .json files in this folder": ["apply -f empty", { files }],
   "no objects in none.yaml": ["apply -f none.yaml", { files }],
   "more than 1000 objects for one request; ananta apply --in-steps takes them in several": [
@@ -55,9 +54,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
     { files: { "list.yaml": "{apiVersion: ananta/v1, kind: List, items: 7}" } },
   ],
   '"vipz" is not a type; did you mean "vip"?': ["get vipz"],
-  [`a mux cannot be deleted; only ${OBJECT_TYPE_WORDS} can`]: [
-    "delete mux mux-1",
-  ],
+  [`a mux cannot be deleted; only ${OBJECT_TYPE_WORDS} can`]: ["delete mux mux-1"],
   "names belong to one type; write for example vip/web": ["get vips,pools web"],
   '"vip/" is not TYPE/NAME; write for example vip/web': ["get vip/"],
   "name what to delete: ananta delete vip NAME...": ["delete vip"],

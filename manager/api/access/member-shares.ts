@@ -22,7 +22,8 @@ export interface MemberResource {
   perMember(vip: VipSpec): readonly (readonly [pool: string, amount: number])[];
 }
 
-const ofOutbound = ({ outbound }: VipSpec, amount: number) => outbound?.pools.map((pool) => [pool, amount] as const) ?? [];
+const ofOutbound = ({ outbound }: VipSpec, amount: number) =>
+  outbound?.pools.map((pool) => [pool, amount] as const) ?? [];
 
 export const MEMBER_RESOURCES: readonly MemberResource[] = [
   {
@@ -61,7 +62,10 @@ export function configurationAfter(
   state: Pick<StateMachine, "objects">,
 ): Configuration {
   const stored = [...state.objects("Vip", tenant), ...state.objects("BackendPool", tenant)];
-  const objects = [...stored.map(({ ref, spec }) => ({ ref, object: { kind: ref.kind, spec } as ObjectSpec })), ...requested];
+  const objects = [
+    ...stored.map(({ ref, spec }) => ({ ref, object: { kind: ref.kind, spec } as ObjectSpec })),
+    ...requested,
+  ];
   const vips = new Map<string, Configuration["vips"][number]>();
   const pools = new Map<string, BackendPoolSpec>();
   for (const { ref, object } of objects) {

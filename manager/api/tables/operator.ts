@@ -2,13 +2,7 @@
 import { specField } from "../../../lib/documents/wire.js";
 import { isKind, KINDS } from "../../../lib/objects/kinds.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import {
-  anyRequest,
-  checkKind,
-  checkTenant,
-  checkVip,
-  ofTenant,
-} from "../access/own-requests.js";
+import { anyRequest, checkKind, checkTenant, checkVip, ofTenant } from "../access/own-requests.js";
 import { type Caller, OPERATORS, READERS, READERS_AND_TENANTS } from "../access/rights.js";
 import * as actions from "../actions.js";
 import { listCaptures, readCapture, startCapture, stopCapture } from "../captures/capture-service.js";

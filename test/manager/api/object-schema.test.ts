@@ -40,10 +40,7 @@ describe("an invalid document", () => {
     {
       title: "a kind of another system is refused with the kinds there are",
       given: { apiVersion: "v1", kind: "Service" },
-      then: [
-        'apiVersion: "v1" is not known; use ananta/v1',
-        `kind: "Service" is not a kind; use ${KIND_WORDS}`,
-      ],
+      then: ['apiVersion: "v1" is not known; use ananta/v1', `kind: "Service" is not a kind; use ${KIND_WORDS}`],
     },
     {
       title: "a misspelt kind is told which one was meant",
@@ -53,10 +50,7 @@ describe("an invalid document", () => {
     {
       title: "a missing kind is told the kinds there are",
       given: { metadata: {} },
-      then: [
-        "apiVersion: missing; use ananta/v1",
-        `kind: missing; use ${KIND_WORDS}`,
-      ],
+      then: ["apiVersion: missing; use ananta/v1", `kind: missing; use ${KIND_WORDS}`],
     },
     {
       title: "a port beyond 65535 is refused with the range",

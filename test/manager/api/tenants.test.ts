@@ -283,7 +283,10 @@ describe("shared limits", () => {
   test("what other tenants have on a host lowers the share there, and only there", async () => {
     const banks = many(128, (at) => `10.0.2.${at + 1}`);
     const check = (members: string[]) => {
-      const objects = [...ofCrowd(1, manyRules(500)).slice(0, 1), poolObject("crowd", members, { maxMembers: 128 }, "shop")];
+      const objects = [
+        ...ofCrowd(1, manyRules(500)).slice(0, 1),
+        poolObject("crowd", members, { maxMembers: 128 }, "shop"),
+      ];
       return said(as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true }));
     };
     await registerCrowd();
@@ -300,7 +303,14 @@ describe("shared limits", () => {
     const pool = (from: number, drainTimeoutSeconds: number) =>
       poolObject("churn", members(from), { maxMembers: 200, drainTimeoutSeconds }, "shop");
     const fill = (count: number) =>
-      many(count, (at) => poolObject(`fill-${at}`, many(650, (n) => `10.0.${100 + (n >> 8)}.${n & 255}`), { maxMembers: 650 }, "shop"));
+      many(count, (at) =>
+        poolObject(
+          `fill-${at}`,
+          many(650, (n) => `10.0.${100 + (n >> 8)}.${n & 255}`),
+          { maxMembers: 650 },
+          "shop",
+        ),
+      );
     const check = (...objects: WireObject[]) => said(as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true }));
     await apply(ANNA, pool(3, 600));
     await apply(ANNA, pool(4, 600));
@@ -312,7 +322,9 @@ describe("shared limits", () => {
   test("sessions: one that exists goes on, others are not affected, and new ones work after ten minutes", async () => {
     const own = origin();
     const again = (sequence: number) =>
-      said(as(ANNA, methods.OPERATOR_APPLY, { origin: { ...own, sequence }, objects: [poolObject("a", [], {}, "shop")] }));
+      said(
+        as(ANNA, methods.OPERATOR_APPLY, { origin: { ...own, sequence }, objects: [poolObject("a", [], {}, "shop")] }),
+      );
     await again(1);
     await as(ANNA, methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1" });
     await exhaustSessions(TENANT_SESSIONS_MAX / 2 - 2);

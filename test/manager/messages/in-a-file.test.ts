@@ -79,8 +79,7 @@ const provocations: Readonly<Record<string, string>> = {
   "spec.target: fd00::9 is IPv6, and spec.dip 10.0.0.1 is IPv4; use addresses of one family": mirror('"fd00::9"'),
   'apiVersion: "v1" is not known; use ananta/v1': vip("").replace("ananta/v1", "v1"),
   'kind: "Vipp" is not a kind; did you mean Vip?': vip("").replace("kind: Vip", "kind: Vipp"),
-  [`kind: missing; use ${KIND_WORDS}`]:
-    "{apiVersion: ananta/v1}",
+  [`kind: missing; use ${KIND_WORDS}`]: "{apiVersion: ananta/v1}",
   'metadata.name: "Web_1" is not a name; use 1 to 63 of a-z, 0-9 and "-", with a letter or digit at both ends': vip(
     "",
   ).replace("name: web", "name: Web_1"),

@@ -77,9 +77,8 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
     mirroring(scene, "2099-01-01T00:00:00Z"),
   'objects[1]: Vip "web" is given twice; it is objects[0] already': ({ service, next }) =>
     service.apply({ origin: next(), objects: [web, web] }, CALL),
-  [`ref.kind: "Pool" is not a kind; use ${KIND_WORDS}`]: ({
-    service,
-  }) => service.get({ ref: { kind: "Pool", name: "web" } }, CALL),
+  [`ref.kind: "Pool" is not a kind; use ${KIND_WORDS}`]: ({ service }) =>
+    service.get({ ref: { kind: "Pool", name: "web" } }, CALL),
   "objects[0] spec: more than 20000 items in lists; divide the object": ({ service }) =>
     service.apply({ objects: [{ backendPool: { members: Array.from({ length: 20_001 }, () => ({})) } }] }, CALL),
   "ref.name: missing": ({ service }) => service.get({ ref: { kind: "Vip" } }, CALL),

@@ -2,8 +2,9 @@
 import { expect, test } from "vitest";
 import { RESOURCE_TYPES } from "../../../cli/objects/resource-types.js";
 import { specField, wireSpec } from "../../../lib/documents/wire.js";
-import type { Field } from "../../../lib/objects/fields.js";
+import { choice, type Field } from "../../../lib/objects/fields.js";
 import { definitionOf, KINDS, type ObjectSpec } from "../../../lib/objects/kinds.js";
+import { levelOf } from "../../../lib/objects/levels.js";
 import { behaviourOf } from "../../../manager/state/kinds/index.js";
 import { ananta } from "../../../proto/gen/wire.js";
 
@@ -33,4 +34,9 @@ test("no two kinds have the same snapshot tag, or the same name on the command l
   const names = RESOURCE_TYPES.flatMap(({ name, aliases }) => [name, ...aliases]);
   expect([...new Set(tags)]).toEqual(tags);
   expect([...new Set(names)]).toEqual(names);
+});
+
+test("a word that was added later needs its own level, and the other words do not", () => {
+  const field = choice("a protocol", ["tcp", "grpc"], { levels: { grpc: 9 } });
+  expect([levelOf(field, "tcp"), levelOf(field, "grpc"), levelOf(field, "constructor")]).toEqual([1, 9, 1]);
 });
