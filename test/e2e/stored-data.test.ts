@@ -1,7 +1,7 @@
 /**
- * Every later build must open data that commit 2831563 stored. The folder belongs to a follower that ran that commit
- * until entry 125, with `snapshotEveryEntries` 100, so that it has a snapshot and a log after it. expected.json has the
- * output of that commit's `ananta status`, `get` and `snat list` at that entry.
+ * Every later build must open data that a release stored. Each folder belongs to replica 1 of a site that ran the
+ * release with `snapshotEveryEntries` 100, so that it has a snapshot and a log after it. expected.json has the digest,
+ * objects and grants that the release itself gives at `appliedIndex`.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,13 +26,20 @@ interface Expected {
   readonly session: string;
 }
 
-const STORED = fileURLToPath(new URL("stored-by-2831563", import.meta.url));
-const folder = mkdtempSync(join(tmpdir(), "ananta-stored-"));
-afterAll(() => rmSync(folder, { recursive: true, force: true }));
+const FIRST_KINDS = ["BackendPool", "SecurityGroup", "Tenant", "Vip"];
+const FOLDERS = [
+  { commit: "2831563", level: 1, snapshotFormat: 3, kinds: FIRST_KINDS },
+  { commit: "40a5dd36", level: 5, snapshotFormat: 7, kinds: [...FIRST_KINDS, "GlobalEndpoint", "MirrorSession"] },
+];
 
-test("the data folder of commit 2831563 opens completely: objects, grants, sessions", async () => {
-  cpSync(STORED, folder, { recursive: true });
-  const expected = JSON.parse(readFileSync(join(STORED, "expected.json"), "utf8")) as Expected;
+const copies = mkdtempSync(join(tmpdir(), "ananta-stored-"));
+afterAll(() => rmSync(copies, { recursive: true, force: true }));
+
+test.each(FOLDERS)("the data folder of commit $commit opens completely: objects, grants, sessions", async (row) => {
+  const stored = fileURLToPath(new URL(`stored-by-${row.commit}`, import.meta.url));
+  const folder = join(copies, row.commit);
+  cpSync(stored, folder, { recursive: true });
+  const expected = JSON.parse(readFileSync(join(stored, "expected.json"), "utf8")) as Expected;
   const storage = new LevelStorage({
     disk: createNodeDisk(folder),
     clock: nodeClock,
@@ -46,7 +53,7 @@ test("the data folder of commit 2831563 opens completely: objects, grants, sessi
   const chunk = snapshot === null ? null : await storage.readSnapshotChunk(snapshot.digest, 0);
   await storage.close();
 
-  expect(chunk?.[0], "snapshot format").toBe(3);
+  expect(chunk?.[0], "snapshot format").toBe(row.snapshotFormat);
   const machine = createStateMachine();
   machine.restore([chunk ?? new Uint8Array()], snapshot!.meta.index); // one chunk was read
   const behind = entries.filter(({ index }) => index > snapshot!.meta.index && index <= expected.appliedIndex);
@@ -55,8 +62,9 @@ test("the data folder of commit 2831563 opens completely: objects, grants, sessi
     if (membership === undefined && payload.length > 0) machine.apply(decodeBatch(payload), index);
 
   expect(machine.appliedIndex).toBe(expected.appliedIndex);
-  expect(machine.featureLevel).toBe(1);
+  expect(machine.featureLevel).toBe(row.level);
   const objects = OBJECT_KINDS.flatMap((kind) => machine.objects(kind, null));
+  expect(new Set(objects.map(({ ref }) => ref.kind))).toEqual(new Set(row.kinds));
   const names = objects.map(({ ref, generation }) => `${ref.kind}/${ref.tenant}/${ref.name} ${generation}`);
   expect(names.sort()).toEqual([...expected.objects].sort());
   const grants = machine.snatBlocks({}).map(({ vip, protocol, range, count, dip, state }) => {
