@@ -189,7 +189,7 @@ module.exports = {
   ],
   options: {
     doNotFollow: { path: "^(node_modules|proto/gen)/" },
-    exclude: { path: "^dist/" },
+    exclude: { path: "^(dist|cli/console/page)/" }, // the page runs in a browser
     tsPreCompilationDeps: true, // a type-only import is an import
     tsConfig: { fileName: "tsconfig.json" },
     enhancedResolveOptions: {
