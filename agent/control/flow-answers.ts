@@ -25,22 +25,22 @@ function filterOf({ flow, protocol, vip, dipIds, remote, fromMs, untilMs, state,
     ...(flow ? { flow: tupleOf(flow) } : {}),
     ...(protocol ? { protocol } : {}),
     ...(vip ? { vip } : {}),
-    ...(dipIds?.length ? { dipIds: new Set(dipIds) } : {}),
+    ...(dipIds.length ? { dipIds: new Set(dipIds) } : {}),
     ...(remote ? { remote } : {}),
     ...(fromMs ? { fromMs } : {}),
     ...(untilMs ? { untilMs } : {}),
     ...(state === FLOW_STATE_OPEN ? { state: "open" } : state === FLOW_STATE_ENDED ? { state: "ended" } : {}),
-    ...(failed === true ? { hasFailed: true } : {}),
+    ...(failed ? { hasFailed: true } : {}),
   };
 }
 
 const tupleOf = ({ protocol, source, sourcePort, destination, destinationPort }: WireTuple): FiveTuple =>
   ({
-    protocol: protocol ?? 0,
-    source: source ?? "",
-    sourcePort: sourcePort ?? 0,
-    destination: destination ?? "",
-    destinationPort: destinationPort ?? 0,
+    protocol,
+    source,
+    sourcePort,
+    destination,
+    destinationPort,
   }) as FiveTuple;
 
 function toWire(flow: HostFlow): ananta.v1.FlowRecord.$Properties {

@@ -35,11 +35,11 @@ export interface CheckedHost {
 export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promise<readonly Answer[]> {
   return Promise.all(
     checks.slice(0, CHECKS_MAX).map(async (check): Promise<Answer> => {
-      const dipId = (check.dipId ?? 0) as DipId;
+      const dipId = check.dipId as DipId;
       const tuple = check.flow ? tupleOf(check.flow) : null;
       if (tuple === null) return { port: 0, drop: "bad_ip_address" };
       const { port, drop } = host.admissionOf(dipId, tuple);
-      const ports = (check.connectPorts ?? []).slice(0, PORTS_MAX);
+      const ports = check.connectPorts.slice(0, PORTS_MAX);
       const before = await host.socketsOf(dipId);
       const connected = await Promise.all(ports.map((one) => host.checkPort(dipId, one)));
       const after = connected.includes("silent") ? await host.socketsOf(dipId) : before;
@@ -88,15 +88,15 @@ async function ipv6OnlyPorts(
 }
 
 function tupleOf(flow: ananta.v1.FiveTuple): FiveTuple | null {
-  const source = parseIpAddress(flow.source ?? "");
-  const destination = parseIpAddress(flow.destination ?? "");
+  const source = parseIpAddress(flow.source);
+  const destination = parseIpAddress(flow.destination);
   if (source === null || destination === null) return null;
   const { protocol, sourcePort, destinationPort } = flow;
   return {
-    protocol: protocol ?? 0,
+    protocol,
     source,
-    sourcePort: sourcePort ?? 0,
+    sourcePort,
     destination,
-    destinationPort: destinationPort ?? 0,
+    destinationPort,
   };
 }

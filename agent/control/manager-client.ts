@@ -215,22 +215,22 @@ export class ManagerClient {
 
   #receive(message: FromManager, stream: Stream): void {
     if (message.answers) {
-      for (const answer of message.answers.answers ?? []) this.#requests.answered(answer, stream);
+      for (const answer of message.answers.answers) this.#requests.answered(answer, stream);
     } else if (message.beat) {
       this.#portReports.beat(stream);
-      if (message.beat.reportTraffic === true) this.#trafficReports.send(stream);
+      if (message.beat.reportTraffic) this.#trafficReports.send(stream);
     } else if (message.welcome) this.#welcome(message.welcome);
     else if (message.flowReset) {
       const flows = this.#options.resetFlows(flowFilter(message.flowReset));
-      stream.send({ flowsReset: { id: message.flowReset.id ?? 0, flows } });
+      stream.send({ flowsReset: { id: message.flowReset.id, flows } });
     } else if (message.capture) stream.send({ capture: this.#options.capture(message.capture) });
     else if (message.question) {
       const { id, countConnections, reportHealth, flows } = message.question;
-      const checks = message.question.checks ?? [];
-      const openConnections = countConnections === true ? this.#options.openConnections() : 0;
+      const checks = message.question.checks;
+      const openConnections = countConnections ? this.#options.openConnections() : 0;
       const found = flows ? { flows: answerFlowQuery(flows, this.#options.findFlows) } : {};
-      const answer = { id: id ?? 0, openConnections, ...found };
-      const socketsOf = message.question.socketsOf ?? 0;
+      const answer = { id, openConnections, ...found };
+      const socketsOf = message.question.socketsOf;
       if (socketsOf > 0)
         void machineSockets(this.#options.checkedHost, socketsOf as DipId).then((sockets) =>
           stream.send({ answer: { ...answer, sockets } }),
@@ -240,30 +240,30 @@ export class ManagerClient {
         void answerChecks(this.#options.checkedHost, checks).then((done) =>
           stream.send({ answer: { ...answer, checks: [...done] } }),
         );
-      if (reportHealth === true) this.#options.activated();
+      if (reportHealth) this.#options.activated();
     }
     this.#requests.heard(stream);
   }
 
   #welcome(welcome: ananta.v1.AgentWelcome): void {
-    this.#hostId = welcome.hostId ?? 0;
-    this.#incarnation = welcome.incarnation ?? 0;
+    this.#hostId = welcome.hostId;
+    this.#incarnation = welcome.incarnation;
     this.#options.dipsKnown(
-      (welcome.dips ?? []).map((dip) => ({
-        tenant: dip.tenant ?? "",
-        address: dip.address ?? "",
-        dipId: (dip.dipId ?? 0) as DipId,
+      welcome.dips.map((dip) => ({
+        tenant: dip.tenant,
+        address: dip.address,
+        dipId: dip.dipId as DipId,
       })),
     );
-    const refused = (welcome.refusedRanges ?? []).flatMap(({ block }) => rangesOf(block) ?? []);
+    const refused = welcome.refusedRanges.flatMap(({ block }) => rangesOf(block) ?? []);
     if (refused.length > 0)
       this.#log.warn("the Managers refused ranges: their use has ended", {
         ranges: refused.length,
-        index: welcome.index ?? 0,
+        index: welcome.index,
       });
     const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfMachine(range))]; // (A2)
     if (ended.length === 0) return;
-    const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: (welcome.index ?? 0) as LogIndex };
+    const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: welcome.index as LogIndex };
     this.#inForce.refused(ended, position);
   }
 

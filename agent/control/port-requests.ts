@@ -155,14 +155,14 @@ export class PortRequests {
   }
 
   answered(answer: ananta.v1.SnatAnswer, stream: Stream): void {
-    const request = this.#requests.find(answer.sequence ?? 0);
+    const request = this.#requests.find(answer.sequence);
     if (request === null) return; // (A2): the same answer has arrived on the other stream
     if (stream !== this.#first) this.#preferAnsweringReplica(request);
     const { env } = this.#options;
     const nowMs = env.clock.nowMs();
-    const code = answer.code ?? "";
+    const code = answer.code;
     // The Managers store an answer from the log under the origin: the same request would get it again and again.
-    const isStored = (answer.index ?? 0) > 0;
+    const isStored = answer.index > 0;
     if (code === "") {
       this.#requests.settle(request.sequence);
       this.#succeeded(request, answer);
@@ -173,7 +173,7 @@ export class PortRequests {
     ) {
       // One replica was overloaded. Another copy of the request may succeed; the Managers store its answer under the
       // same origin.
-      this.#requests.again(request.sequence, nowMs + Math.max(AGAIN_MS, answer.retryAfterMs ?? 0));
+      this.#requests.again(request.sequence, nowMs + Math.max(AGAIN_MS, answer.retryAfterMs));
     } else {
       this.#requests.settle(request.sequence);
       this.refusals++;
@@ -182,11 +182,11 @@ export class PortRequests {
         dip: request.dipId,
         protocol: request.protocol,
         code,
-        reason: answer.reason ?? "",
-        retryAfterMs: answer.retryAfterMs ?? 0,
+        reason: answer.reason,
+        retryAfterMs: answer.retryAfterMs,
         replica: stream.address,
       });
-      const retryAfterMs = answer.retryAfterMs ?? 0;
+      const retryAfterMs = answer.retryAfterMs;
       this.#reserve.refused(request.dipId, request.protocol, request.body.kind, { retryAfterMs, nowMs });
       if (request.body.kind === "release") this.#options.inForce.resume(request.body.ranges);
       if (code === "NO_LIVE_MUX" && isStored) {
@@ -204,9 +204,9 @@ export class PortRequests {
       return;
     }
     this.grants++;
-    const index = (answer.index ?? 0) as LogIndex;
+    const index = answer.index as LogIndex;
     const items: HostRangeItem[] = [];
-    for (const block of answer.blocks ?? []) {
+    for (const block of answer.blocks) {
       const vipId = this.#options.inForce.view.vipId(block.vip as HostRangeItem["vip"]);
       if (vipId === null) continue; // the view does not show the VIP yet; the projection will bring its ranges
       for (const range of rangesOf(block) ?? []) items.push({ kind: "range", vipId, ...range, dipId });

@@ -21,9 +21,9 @@ export async function withdrawVip(
   request: ananta.v1.WithdrawVipRequest,
   call: CallContext,
 ): Promise<ananta.v1.WithdrawVipResponse.$Properties> {
-  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant ?? "", name: request.name ?? "" }, "vip");
+  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant, name: request.name }, "vip");
   const reason = checkReason(request.reason);
-  const forSeconds = request.forSeconds ?? 0;
+  const forSeconds = request.forSeconds;
   if (forSeconds !== 0 && (forSeconds < 30 || forSeconds > 86_400))
     throw new AnantaError("INVALID_ARGUMENT", `for_seconds: ${forSeconds} is out of bounds; use 30 to 86400`);
   const command: Command = { kind: "withdraw-vip", tenant, name, reason, forSeconds, isOverload: false };
@@ -36,7 +36,7 @@ export async function restoreVip(
   request: ananta.v1.RestoreVipRequest,
   call: CallContext,
 ): Promise<ananta.v1.RestoreVipResponse.$Properties> {
-  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant ?? "", name: request.name ?? "" }, "vip");
+  const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant, name: request.name }, "vip");
   const { index } = await commit(replica, request, call, { kind: "restore-vip", tenant, name }, "none");
   return { index };
 }
@@ -79,7 +79,7 @@ export async function drainMux(
 ): Promise<ananta.v1.DrainMuxResponse.$Properties> {
   const name = checkName(request.name, "name");
   const reason = checkReason(request.reason);
-  const command: Command = { kind: "drain-mux", name, reason, force: request.force === true };
+  const command: Command = { kind: "drain-mux", name, reason, force: request.force };
   const { index, value, leftMs } = await commit(replica, request, call, command, "mux-drained");
   const { changed, announcing } = value;
   return { index, changed, announcing, inForce: await whenMuxesHave(replica, index, leftMs()) };

@@ -18,9 +18,9 @@ type Response = ananta.v1.HistoryResponse.$Properties;
 const PAGE_CHANGES = 500;
 
 export async function readHistory({ replica }: Parts, request: Request, call: CallContext): Promise<Response> {
-  const before = indexOfPage(request.page ?? "");
+  const before = indexOfPage(request.page);
   const history = openHistory(replica.changes());
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const limit = Math.min(request.limit || PAGE_CHANGES, PAGE_CHANGES);
   const { changes, next } = await history.find(filterOf(request), before, limit);
   const gaps = history.gaps().map((gap) => ({ ...gap, fromMs: gap.fromMs ?? 0 }));

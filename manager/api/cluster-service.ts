@@ -32,7 +32,7 @@ export async function listMembers(
   request: ananta.v1.MembersRequest,
   call: CallContext,
 ): Promise<Members> {
-  await readPoint(replica, request.stale === true, budget(call));
+  await readPoint(replica, request.stale, budget(call));
   return membersNow(replica);
 }
 
@@ -54,7 +54,7 @@ export function promoteReplica(
   call: CallContext,
 ): Promise<Members> {
   const id = checkNode(request.nodeId, "node_id");
-  const replacing = (request.replacing ?? 0) === 0 ? null : checkNode(request.replacing, "replacing");
+  const replacing = request.replacing === 0 ? null : checkNode(request.replacing, "replacing");
   if (replacing === id) throw new AnantaError("INVALID_ARGUMENT", `replacing: node ${id} cannot replace itself`);
   const action = replacing === null ? "promoted" : `promoted in place of ${replacing}`;
   const change = { kind: "promote", id, replacing } as const;
@@ -76,7 +76,7 @@ export function transferLeadership(
   request: ananta.v1.TransferLeadershipRequest,
   call: CallContext,
 ): Promise<ananta.v1.TransferLeadershipResponse.$Properties> {
-  const target = (request.nodeId ?? 0) === 0 ? null : checkNode(request.nodeId, "node_id");
+  const target = request.nodeId === 0 ? null : checkNode(request.nodeId, "node_id");
   return atLeader(parts, cluster.transferLeadership, request, call, {
     action: "made leader",
     idOf: (answer) => answer?.leader ?? target ?? 0,
@@ -94,7 +94,7 @@ export async function raiseFeatureLevel(
   request: ananta.v1.RaiseFeatureLevelRequest,
   call: CallContext,
 ): Promise<ananta.v1.RaiseFeatureLevelResponse.$Properties> {
-  const level = request.featureLevel ?? 0;
+  const level = request.featureLevel;
   if (level < 1 || level > FEATURE_LEVEL_MAX) {
     const message = `feature_level: this build supports levels 1 to ${FEATURE_LEVEL_MAX}, not ${level}`;
     throw new AnantaError("INVALID_ARGUMENT", message);
@@ -125,7 +125,7 @@ async function sendSnapshot(
   const sender = new PartSender(stream);
   const { config } = replica;
   const raft = replica.raft();
-  if (stale !== true) await raft.readIndex(SNAPSHOT_READ_MS);
+  if (!stale) await raft.readIndex(SNAPSHOT_READ_MS);
   else if (replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
   const { snapshot, chunks } = await raft.exportSnapshot();
   const facts = {
@@ -134,8 +134,8 @@ async function sendSnapshot(
     clusterEpoch: Math.max(replica.state.site?.clusterEpoch ?? 0, config.clusterEpoch),
     snapshot,
   };
-  const history = withHistory === true ? historyUpTo(replica, snapshot.meta.index) : null;
-  let doubts = stale === true ? doubtsAbout(replica, snapshot.meta.index) : [];
+  const history = withHistory ? historyUpTo(replica, snapshot.meta.index) : null;
+  let doubts = stale ? doubtsAbout(replica, snapshot.meta.index) : [];
   // Recorded first, because a caller can stop reading when it has the keys of the site. Without a quorum the record
   // fails after seconds, so the snapshot does not wait for it.
   const subject = { kind: "Cluster", tenant: "", name: config.clusterId };

@@ -101,8 +101,8 @@ export async function clusterStatus(
   { identity }: CallContext,
 ): Promise<ananta.v1.ClusterStatusResponse.$Properties> {
   const tenant = identity?.tenant ?? null;
-  const digest = request.digest === true ? options.digests.ask() : "";
-  const hasTraffic = request.traffic === true;
+  const digest = request.digest ? options.digests.ask() : "";
+  const hasTraffic = request.traffic;
   if (hasTraffic) options.agentStreams.traffic.want();
   const status = statusNow(options, tenant);
   const hosts: HostStatus[] = [];

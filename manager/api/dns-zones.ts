@@ -16,8 +16,8 @@ export async function dnsZone(
   request: ananta.v1.DnsZoneRequest,
   call: CallContext,
 ): Promise<ananta.v1.DnsZoneResponse.$Properties> {
-  const text = request.zone ?? "";
-  const page = request.page ?? "";
+  const text = request.zone;
+  const page = request.page;
   if (dns === null)
     throw new AnantaError("FAILED_PRECONDITION", "this Manager has no DNS server: its setting dns is missing");
   const { config, sources } = dns;
@@ -26,7 +26,7 @@ export async function dnsZone(
     const known = config.zones.map(({ name }) => name).join(" and ");
     throw new AnantaError("NOT_FOUND", `zone: "${text}" is none of this site; it has ${known}`);
   }
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const names = namesOf(zone, sources).filter((name) => page === "" || name > page);
   const shown = names.slice(0, PAGE_NAMES);
   return {

@@ -79,15 +79,15 @@ const sizeOf = (gaps: readonly HistoryGap[] | undefined): number =>
 
 /** Parts of the gap that are still unknown with the answer: what follows on later pages, and gaps of its replica. */
 function restOf(gap: HistoryGap, { index, gaps, nextPage, changes }: Response): readonly HistoryGap[] {
-  if ((index ?? 0) < gap.untilIndex) return [gap];
+  if (index < gap.untilIndex) return [gap];
   /** The answer has all changes after this index, except in gaps. */
-  const after = Math.max(gap.fromIndex, (nextPage ?? "") === "" ? 0 : Number(nextPage) - 1) as LogIndex;
-  const oldestMs = changes?.at(-1)?.atMs ?? gap.untilMs;
+  const after = Math.max(gap.fromIndex, nextPage === "" ? 0 : Number(nextPage) - 1) as LogIndex;
+  const oldestMs = changes.at(-1)?.atMs ?? gap.untilMs;
   const later = after > gap.fromIndex ? [{ ...gap, untilIndex: after, untilMs: oldestMs }] : [];
-  const unknown = (gaps ?? []).flatMap((other): HistoryGap[] => {
-    const fromIndex = Math.max(after, other.fromIndex ?? 0) as LogIndex;
-    const untilIndex = Math.min(gap.untilIndex, other.untilIndex ?? 0) as LogIndex;
-    return fromIndex < untilIndex ? [{ ...gap, fromIndex, untilIndex, untilMs: other.untilMs ?? gap.untilMs }] : [];
+  const unknown = gaps.flatMap((other): HistoryGap[] => {
+    const fromIndex = Math.max(after, other.fromIndex) as LogIndex;
+    const untilIndex = Math.min(gap.untilIndex, other.untilIndex) as LogIndex;
+    return fromIndex < untilIndex ? [{ ...gap, fromIndex, untilIndex, untilMs: other.untilMs }] : [];
   });
   return [...later, ...unknown];
 }
@@ -95,15 +95,15 @@ function restOf(gap: HistoryGap, { index, gaps, nextPage, changes }: Response): 
 const changesIn = (gap: HistoryGap, found: readonly ananta.v1.Change[]): readonly Change[] =>
   found
     .map((change) => ({
-      index: (change.index ?? 0) as LogIndex,
-      position: change.position ?? 0,
-      atMs: change.atMs ?? 0,
-      actor: change.actor ?? "",
-      action: change.action ?? "",
-      kind: change.kind ?? "",
-      tenant: change.tenant ?? "",
-      name: change.name ?? "",
-      generation: change.generation ?? 0,
-      reason: change.reason ?? "",
+      index: change.index as LogIndex,
+      position: change.position,
+      atMs: change.atMs,
+      actor: change.actor,
+      action: change.action,
+      kind: change.kind,
+      tenant: change.tenant,
+      name: change.name,
+      generation: change.generation,
+      reason: change.reason,
     }))
     .filter(({ index }) => index > gap.fromIndex && index <= gap.untilIndex);

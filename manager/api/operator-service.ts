@@ -31,12 +31,12 @@ export async function applyObjects(
   call: CallContext,
 ): Promise<ananta.v1.ApplyResponse.$Properties> {
   const { config, env, state } = replica;
-  const messages = checkCount(request.objects ?? [], "objects");
+  const messages = checkCount(request.objects, "objects");
   const given = unique(objectsFromWire(messages));
   checkVipPrefixes(given, config.vipPrefixes, state);
   checkMirrorTimes(given, state, env.clock.wallMs());
   await checkLevel(replica, given, call);
-  const level = levelOfClient(request.featureLevel ?? 0, given);
+  const level = levelOfClient(request.featureLevel, given);
   const isOlder = level < FEATURE_LEVEL_MAX;
   const tenant = call.identity?.tenant ?? null;
   if (isOlder || tenant !== null) await readPoint(replica, false, budget(call));
@@ -63,7 +63,7 @@ async function write(
   call: CallContext,
 ): Promise<ananta.v1.ApplyResponse.$Properties & { readonly warnings: string[] }> {
   const command: ApplyObjectsCommand = { kind: "apply-objects", objects: wanted };
-  if (request.dryRun === true) {
+  if (request.dryRun) {
     const { index } = await readPoint(replica, false, budget(call));
     const { state } = replica;
     const problem = unreadable({ origin: null, command }, state.featureLevel);
@@ -126,7 +126,7 @@ export async function getObject(
   call: CallContext,
 ): Promise<ananta.v1.GetResponse.$Properties> {
   const ref = refOf(request.ref ?? {}, "ref");
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const object = replica.state.object(ref);
   if (object === null)
     throw new AnantaError("NOT_FOUND", `${ref.kind} "${ref.name}" does not exist in tenant "${ref.tenant}"`);
@@ -139,10 +139,10 @@ export async function listObjects(
   call: CallContext,
 ): Promise<ananta.v1.ListResponse.$Properties> {
   const kind = kindOf(request.kind, "kind");
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
-  const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
+  const tenant = request.tenant === "" ? null : request.tenant;
   const { state, muxSafeIndex } = replica;
-  const { objects, nextPage } = objectPage(state.objects(kind, tenant), request.page ?? "", (object) =>
+  const { objects, nextPage } = objectPage(state.objects(kind, tenant), request.page, (object) =>
     wireObject(object, state, muxSafeIndex.value),
   );
   return { objects: [...objects], nextPage, index, ageMs };
@@ -166,8 +166,8 @@ async function change(
 }
 
 function deletionOf(request: ananta.v1.DeleteRequest): DeleteObjectsCommand {
-  const objects = checkCount(request.refs ?? [], "refs").map((ref, position) => {
-    const generation = ref.generation ?? 0;
+  const objects = checkCount(request.refs, "refs").map((ref, position) => {
+    const generation = ref.generation;
     return { ref: refOf(ref, `refs[${position}]`), expectedGeneration: generation === 0 ? null : generation };
   });
   return { kind: "delete-objects", objects };

@@ -54,13 +54,13 @@ export async function who(
   call: CallContext,
 ): Promise<ananta.v1.SnatWhoResponse.$Properties> {
   const vip = checkAddress(request.vip, "vip");
-  const port = request.port ?? 0;
+  const port = request.port;
   if (!(port >= PORT_MIN && port <= PORT_MAX))
     throw new AnantaError("INVALID_ARGUMENT", `port: ${port} is not a SNAT port; those are ${PORT_MIN} to ${PORT_MAX}`);
   const protocols = request.protocol ? [checkProtocol(request.protocol, "protocol")] : SNAT_PROTOCOLS;
-  const atMs = request.atMs ?? 0;
+  const atMs = request.atMs;
   const history = openHistory(replica);
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const intervals: Interval[] = [];
   for (const protocol of protocols) {
     const space = { vip, protocol };
@@ -85,10 +85,10 @@ export async function usage(
   const { replica } = parts;
   const vip = optionalAddress(request.vip, "vip");
   const dip = optionalAddress(request.dip, "dip");
-  const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
-  const after = spaceOfPage(request.page ?? "");
-  const onlyHere = request.onlyHere === true;
-  const { index, ageMs } = await readPoint(replica, onlyHere || request.stale === true, budget(call));
+  const tenant = request.tenant === "" ? null : request.tenant;
+  const after = spaceOfPage(request.page);
+  const onlyHere = request.onlyHere;
+  const { index, ageMs } = await readPoint(replica, onlyHere || request.stale, budget(call));
   const { shares: found, end } = replica.state.snatShares({ vip, dip, tenant }, after);
   const shares = found.map((share) => ({
     ...useOf(parts, share),
@@ -132,7 +132,7 @@ export async function forecastUsage(
   const windowMs = seconds(request.windowSeconds, "window_seconds", WINDOW_SECONDS) * 1_000;
   const horizonMs = seconds(request.horizonSeconds, "horizon_seconds", HORIZON_SECONDS) * 1_000;
   const history = openHistory(replica);
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const nowMs = replica.env.clock.wallMs();
   const past = stockPoints(await history.stockSince(nowMs - windowMs));
   const forecasts = replica.state

@@ -25,13 +25,13 @@ export async function register(
   call: CallContext,
 ): Promise<ananta.v1.RegisterResponse.$Properties> {
   const name = checkName(request.host, "host");
-  const bootId = request.bootId ?? "";
+  const bootId = request.bootId;
   if (!isHex128(bootId))
     throw new AnantaError(
       "INVALID_ARGUMENT",
       `boot_id: "${bootId}" is not 32 hex digits; choose 128 random bits per start`,
     );
-  const command = registration({ name, bootId }, request.dips ?? [], request.heldRanges ?? []);
+  const command = registration({ name, bootId }, request.dips, request.heldRanges);
   const result = committed(
     await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
     "host-registered",
@@ -68,7 +68,7 @@ export async function release(
   request: ananta.v1.ReleaseRequest,
   call: CallContext,
 ): Promise<ananta.v1.ReleaseResponse.$Properties> {
-  const blocks = releasedBlocks(request.blocks ?? [], "blocks");
+  const blocks = releasedBlocks(request.blocks, "blocks");
   const command: Command = { kind: "release-snat", ...(await ownerOf(replica, request, call)), blocks };
   const result = committed(
     await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
@@ -83,8 +83,8 @@ export async function listPorts(
   call: CallContext,
 ): Promise<ananta.v1.ListSnatResponse.$Properties> {
   const filter = filterShape(request);
-  const after = spaceOfPage(request.page ?? "");
-  const { index, ageMs } = await readPoint(replica, request.stale === true, budget(call));
+  const after = spaceOfPage(request.page);
+  const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const { state } = replica;
   const query: SnatFilter = {
     ...(filter.vip === null ? {} : { vip: filter.vip }),
@@ -150,9 +150,9 @@ function filterShape(request: ananta.v1.ListSnatRequest): {
   readonly tenant: string | null;
   readonly dip: IpAddress | null;
 } {
-  const vip = (request.vip ?? "") === "" ? null : checkAddress(request.vip, "vip");
-  const tenant = (request.tenant ?? "") === "" ? null : checkName(request.tenant, "tenant");
-  const dip = (request.dip ?? "") === "" ? null : checkAddress(request.dip, "dip");
+  const vip = request.vip === "" ? null : checkAddress(request.vip, "vip");
+  const tenant = request.tenant === "" ? null : checkName(request.tenant, "tenant");
+  const dip = request.dip === "" ? null : checkAddress(request.dip, "dip");
   return { vip, tenant, dip };
 }
 

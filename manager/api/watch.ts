@@ -137,8 +137,8 @@ export class Watches {
 
   open(request: ananta.v1.WatchRequest, stream: WatchStream): void {
     const kind = kindOf(request.kind, "kind");
-    const tenant = (request.tenant ?? "") === "" ? null : (request.tenant ?? null);
-    const from = (request.fromIndex ?? 0) as LogIndex;
+    const tenant = request.tenant === "" ? null : request.tenant;
+    const from = request.fromIndex as LogIndex;
     if (from !== 0 && from < this.#after) {
       stream.end(gone(this.#after));
       return;

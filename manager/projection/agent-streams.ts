@@ -322,7 +322,7 @@ class AgentSession {
     else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
     else if (message.answer) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
-      this.#questions.answered(message.answer.id ?? 0, message.answer);
+      this.#questions.answered(message.answer.id, message.answer);
     } else if (message.flowsReset) this.#session.flowsReset(message.flowsReset);
     else if (message.capture) this.#session.captureAnswered(message.capture);
   }
@@ -334,7 +334,7 @@ class AgentSession {
     try {
       const identity = checkIdentity(hello.identity, replica);
       origin = checkOrigin(hello.origin);
-      command = registration(identity, hello.dips ?? [], hello.heldRanges ?? []);
+      command = registration(identity, hello.dips, hello.heldRanges);
     } catch (caught) {
       this.end(AnantaError.from(caught));
       return;
@@ -398,7 +398,7 @@ class AgentSession {
   }
 
   #request(host: RegisteredHost, batch: ananta.v1.SnatRequests): void {
-    const requests = batch.requests ?? [];
+    const requests = batch.requests;
     checkCount(requests, REQUESTS_PER_MESSAGE_MAX, "requests");
     const own = new Set(this.#options.replica.state.host(host.hostId)?.dips);
     for (const request of requests) {

@@ -77,19 +77,19 @@ export function healthCommand(
   host: Reporter,
   report: ananta.v1.HealthReport,
 ): ReportHealthCommand | null {
-  const members = report.members ?? [];
+  const members = report.members;
   if (members.length > MEMBERS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `health.members: ${members.length} given; at most ${MEMBERS_MAX}`);
   const transitions = members.flatMap(({ poolId, dipId, healthy, reason }, at): readonly HealthTransition[] => {
-    const pool = (poolId ?? 0) as PoolId;
-    const dip = (dipId ?? 0) as DipId;
+    const pool = poolId as PoolId;
+    const dip = dipId as DipId;
     if (pool < 1 || dip < 1) throw new AnantaError("INVALID_ARGUMENT", `health.members[${at}]: ids count from 1`);
-    const isHealthy = healthy ?? false;
+    const isHealthy = healthy;
     const known = state.memberHealth(pool, dip);
     // A later reason of a failing probe is not worth a log entry, but that of a host that answers again is.
     const isNews = isHealthy ? known !== null : known === null || isSilentText(known.reason);
     if (!isNews) return [];
-    const why = isHealthy ? "" : (reason ?? "").slice(0, REASON_CHARACTERS_MAX);
+    const why = isHealthy ? "" : reason.slice(0, REASON_CHARACTERS_MAX);
     return [{ poolId: pool, dipId: dip, healthy: isHealthy, reason: why }];
   });
   return transitions.length === 0 ? null : { kind: "report-health", ...host, transitions };

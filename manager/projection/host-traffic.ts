@@ -44,11 +44,9 @@ export class HostTraffics {
 
   /** Stores a report, which came on the stream `source`. Throws INVALID_ARGUMENT if it names too many machines. */
   take(source: object, host: HostId, { readAtMs, cpuMs, machines }: ananta.v1.HostTraffic): void {
-    checkCount(machines ?? [], MACHINES_MAX, "machines");
-    const counted = (machines ?? []).map(
-      ({ dipId, packets, bytes }) => [(dipId ?? 0) as DipId, { packets: packets ?? 0, bytes: bytes ?? 0 }] as const,
-    );
-    this.#known.set(host, { source, readAtMs: readAtMs ?? 0, cpuMs: cpuMs ?? 0, machines: new Map(counted) });
+    checkCount(machines, MACHINES_MAX, "machines");
+    const counted = machines.map(({ dipId, packets, bytes }) => [dipId as DipId, { packets, bytes }] as const);
+    this.#known.set(host, { source, readAtMs, cpuMs, machines: new Map(counted) });
   }
 
   /** Removes the reports of a stream that has ended. */

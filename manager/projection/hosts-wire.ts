@@ -18,21 +18,21 @@ export function hostsFromWire(
   mux: { readonly name: string; readonly bootId: string },
   report: ananta.v1.HostsReport,
 ): HostsReport {
-  const hosts = report.hosts ?? [];
+  const hosts = report.hosts;
   if (hosts.length > HOSTS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `hosts: ${hosts.length} given; use at most ${HOSTS_MAX}`);
   return {
     mux: mux.name,
     bootId: mux.bootId,
-    hearsOthers: report.hearsOthers === true,
+    hearsOthers: report.hearsOthers,
     hosts: hosts.flatMap(({ hostId, verdict, marks, formats }) => {
-      const known = VERDICTS[verdict ?? 0];
+      const known = VERDICTS[verdict];
       if (known === undefined) return []; // value of a later build
       return [
         {
-          hostId: (hostId ?? 0) as HostId,
+          hostId: hostId as HostId,
           verdict: known,
-          marks: (marks ?? []).slice(0, MARKS_MAX),
+          marks: marks.slice(0, MARKS_MAX),
           ...(formats ? { formats } : {}),
         },
       ];

@@ -8,19 +8,19 @@ export function overloadFromWire(
   mux: { readonly name: string; readonly bootId: string },
   overload: ananta.v1.MuxOverload,
 ): OverloadReport {
-  const talkers = overload.topTalkers ?? [];
+  const talkers = overload.topTalkers;
   if (talkers.length > TALKERS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `top_talkers: ${talkers.length} given; use at most ${TALKERS_MAX}`);
   return {
     mux: mux.name,
     bootId: mux.bootId,
-    isOverloaded: overload.isOverloaded === true,
-    packetsPerSecond: overload.packetsPerSecond ?? 0,
-    capacity: overload.capacity ?? 0,
+    isOverloaded: overload.isOverloaded,
+    packetsPerSecond: overload.packetsPerSecond,
+    capacity: overload.capacity,
     topTalkers: talkers.map(({ vipId, packetsPerSecond, share }) => ({
-      vipId: (vipId ?? 0) as VipId,
-      packetsPerSecond: packetsPerSecond ?? 0,
-      share: share ?? 0,
+      vipId: vipId as VipId,
+      packetsPerSecond,
+      share,
     })),
   };
 }

@@ -63,31 +63,31 @@ export class PortReports {
   /** Stores a report. Throws INVALID_ARGUMENT if a field is out of range. */
   take(source: object, host: HostId, report: ananta.v1.PortsInUse): void {
     const { ports, withoutPorts, certificateExpiresAtMs, otherRegion } = report;
-    const lines = ports ?? [];
+    const lines = ports;
     checkCount(lines, LINES_MAX, "ports");
-    checkCount(withoutPorts ?? [], LINES_MAX, "without_ports");
-    checkCount(otherRegion ?? [], LINES_MAX, "other_region");
+    checkCount(withoutPorts, LINES_MAX, "without_ports");
+    checkCount(otherRegion, LINES_MAX, "other_region");
     const parsed = lines.map((line, at) => {
       const where = `ports[${at}]`;
       const vip = checkAddress(line.vip, `${where}.vip`);
       const protocol = checkProtocol(line.protocol, `${where}.protocol`);
-      const inUse = line.inUse ?? 0;
-      const onHold = line.onHold ?? 0;
+      const inUse = line.inUse;
+      const onHold = line.onHold;
       if (!(inUse + onHold <= PORTS_MAX))
         throw new AnantaError("INVALID_ARGUMENT", `${where}: ${inUse + onHold} ports; a VIP has ${PORTS_MAX}`);
-      return [keyOf({ vip, protocol, dipId: (line.dipId ?? 0) as DipId }), { inUse, onHold }] as const;
+      return [keyOf({ vip, protocol, dipId: line.dipId as DipId }), { inUse, onHold }] as const;
     });
     this.#reports.set(host, {
       source,
       atMs: this.#clock.nowMs(),
       lines: new Map(parsed),
-      withoutPorts: (withoutPorts ?? []).map(({ dipId, connections, forMs }) => {
-        return { dipId: (dipId ?? 0) as DipId, connections: connections ?? 0, forMs: forMs ?? 0 };
+      withoutPorts: withoutPorts.map(({ dipId, connections, forMs }) => {
+        return { dipId: dipId as DipId, connections, forMs };
       }),
-      certificateExpiresAtMs: certificateExpiresAtMs ?? 0,
-      problem: (report.problem ?? "").slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " "),
-      certificateLifetimeMs: report.certificateLifetimeMs ?? 0,
-      otherRegion: (otherRegion ?? []).map(({ vipId, bytes }) => ({ vipId: (vipId ?? 0) as VipId, bytes: bytes ?? 0 })),
+      certificateExpiresAtMs,
+      problem: report.problem.slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " "),
+      certificateLifetimeMs: report.certificateLifetimeMs,
+      otherRegion: otherRegion.map(({ vipId, bytes }) => ({ vipId: vipId as VipId, bytes })),
     });
   }
 

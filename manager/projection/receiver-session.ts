@@ -161,7 +161,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
   }
 
   flowsReset({ id, flows }: ananta.v1.FlowResetDone): void {
-    this.#flowResets.answered(id ?? 0, flows ?? 0);
+    this.#flowResets.answered(id, flows);
   }
 
   /** Asks the receiver about its captures. Null: no answer in time, or the stream is over. */
@@ -171,7 +171,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
   }
 
   captureAnswered(answer: ananta.v1.CaptureAnswer): void {
-    this.#captures.answered(answer.id ?? 0, answer);
+    this.#captures.answered(answer.id, answer);
   }
 
   end(error: AnantaError): void {

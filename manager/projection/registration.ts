@@ -28,7 +28,7 @@ export function registration(
     bootId: host.bootId,
     dips: dips.map((dip, position) => {
       const address = checkAddress(dip.address, `dips[${position}].address`);
-      const locator = (dip.locator ?? "") === "" ? address : checkAddress(dip.locator, `dips[${position}].locator`);
+      const locator = dip.locator === "" ? address : checkAddress(dip.locator, `dips[${position}].locator`);
       return { tenant: tenantOf(dip.tenant, `dips[${position}].tenant`), address, locator };
     }),
     heldRanges: held.map((owned, position): HeldRange => {

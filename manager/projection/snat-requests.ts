@@ -13,7 +13,7 @@ export function snatCommand(
   host: { readonly hostId: HostId; readonly incarnation: number },
   request: ananta.v1.SnatRequest,
 ): AllocateSnatCommand | ReleaseSnatCommand {
-  const dipId = (request.dipId ?? 0) as DipId;
+  const dipId = request.dipId as DipId;
   const { hostId, incarnation } = host;
   if (request.allocate) {
     const protocol = checkProtocol(request.allocate.protocol, "allocate.protocol");
@@ -27,7 +27,7 @@ export function snatCommand(
     };
   }
   if (request.release) {
-    const blocks = releasedBlocks(request.release.blocks ?? [], "release.blocks");
+    const blocks = releasedBlocks(request.release.blocks, "release.blocks");
     return { kind: "release-snat", hostId, incarnation, dipId, blocks };
   }
   throw new AnantaError("INVALID_ARGUMENT", "request: neither allocate nor release");

@@ -27,10 +27,10 @@ export async function startCapture(
 ): Promise<Response> {
   const name = checkName(request.name, "name");
   const { filter = "", trigger = "" } = request;
-  parseFilter(filter ?? ""); // throws INVALID_ARGUMENT
+  parseFilter(filter); // throws INVALID_ARGUMENT
   if (trigger !== "" && trigger !== "rst")
-    throw new AnantaError("INVALID_ARGUMENT", `trigger: "${trigger ?? ""}" is not an event; use rst`);
-  const forSeconds = between(request.forSeconds ?? 0, "for_seconds", { min: 1, max: SECONDS_MAX });
+    throw new AnantaError("INVALID_ARGUMENT", `trigger: "${trigger}" is not an event; use rst`);
+  const forSeconds = between(request.forSeconds, "for_seconds", { min: 1, max: SECONDS_MAX });
   const packetBytes = between(request.packetBytes || PACKET_BYTES.max, "packet_bytes", PACKET_BYTES);
   const { subject, scope, ...places } = capturePlan(parts.replica.state, request);
   const start = {
@@ -39,7 +39,7 @@ export async function startCapture(
     filter,
     ...scope,
     forMs: forSeconds * 1_000,
-    ring: request.ring === true || trigger !== "",
+    ring: request.ring || trigger !== "",
     trigger,
     packetBytes,
   };
@@ -87,11 +87,11 @@ export async function readCapture(
   const name = checkName(request.name, "name");
   const place = checkName(request.place, "place");
   if (request.kind !== "mux" && request.kind !== "host")
-    throw new AnantaError("INVALID_ARGUMENT", `kind: "${request.kind ?? ""}" is neither mux nor host`);
+    throw new AnantaError("INVALID_ARGUMENT", `kind: "${request.kind}" is neither mux nor host`);
   await recordReader(parts, name, call);
   const isMux = request.kind === "mux";
   const places = { muxes: isMux ? [place] : [], hosts: isMux ? [] : [place] };
-  const answers = await askPlaces(parts, places, { read: { name, from: request.from ?? 0 } });
+  const answers = await askPlaces(parts, places, { read: { name, from: request.from } });
   const answer = answers.get(isMux ? keyOfMux(place) : keyOfHost(place));
   if (answer === undefined) throw new AnantaError("UNAVAILABLE", `${request.kind} "${place}" does not answer`);
   // The codes are those of an `AnantaError` there.

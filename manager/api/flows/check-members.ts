@@ -76,13 +76,13 @@ async function askHosts(
     const answer = answers.get(check);
     const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
     if (answer === undefined) return { dip, host, answered: false };
-    const connected = answer.connected ?? [];
+    const connected = answer.connected;
     return {
-      ...{ dip, host, answered: true, port: answer.port ?? 0, drop: answer.drop ?? "" },
-      ...{ packetsIn: answer.packetsIn ?? 0, packetsOut: answer.packetsOut ?? 0 },
-      dipPackets: answer.dipPackets ?? 0,
-      probeChanges: answer.probeChanges ?? [],
-      ...{ waiting: answer.waiting ?? 0, queueFull: answer.queueFull ?? 0 },
+      ...{ dip, host, answered: true, port: answer.port, drop: answer.drop },
+      ...{ packetsIn: answer.packetsIn, packetsOut: answer.packetsOut },
+      dipPackets: answer.dipPackets,
+      probeChanges: answer.probeChanges,
+      ...{ waiting: answer.waiting, queueFull: answer.queueFull },
       ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
     };
   });

@@ -19,8 +19,8 @@ export async function dipSockets(
 ): Promise<ananta.v1.DipSocketsResponse.$Properties> {
   const { state } = replica;
   const tenant = request.tenant || "default";
-  const address = parseIpAddress(request.dip ?? "");
-  if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${request.dip ?? ""}" is not an IP address`);
+  const address = parseIpAddress(request.dip);
+  if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${request.dip}" is not an IP address`);
   const place = state.dipAt(tenant, address);
   if (place === null) throw new AnantaError("NOT_FOUND", `DIP ${tenant}/${address} is not known`);
   const served = servedPorts(state, tenant, address).map((port) => ({ ...port }));

@@ -70,14 +70,14 @@ async function askMuxes(
     views.set(mux, {
       mux,
       answered: true,
-      inFlowTable: answer.inFlowTable ?? false,
-      dip: answer.dip ?? "",
-      reason: answer.reason ?? "",
-      packets: answer.packets ?? 0,
-      countsAll: answer.countsAll ?? false,
-      hasReset: answer.hasReset ?? false,
-      resetMsAgo: answer.resetMsAgo ?? 0,
-      vipPackets: answer.vipPackets ?? 0,
+      inFlowTable: answer.inFlowTable,
+      dip: answer.dip,
+      reason: answer.reason,
+      packets: answer.packets,
+      countsAll: answer.countsAll,
+      hasReset: answer.hasReset,
+      resetMsAgo: answer.resetMsAgo,
+      vipPackets: answer.vipPackets,
     });
   return views;
 }

@@ -50,9 +50,9 @@ const RECORDS: Question<typeof operator.findFlows, Found> = {
 
 export async function findFlows(parts: Parts, request: Request): Promise<Response> {
   const { replica, flowSearches: searches } = parts;
-  const limit = checkLimit(request.limit ?? 0);
+  const limit = checkLimit(request.limit);
   const { query, hosts } = queryOf(replica, request, limit);
-  const tenant = request.tenant ?? "";
+  const tenant = request.tenant;
   const own = searches.filter((other) => other === tenant).length;
   if (searches.length >= SEARCHES_MAX || (tenant !== "" && own >= TENANT_SEARCHES_MAX))
     throw new AnantaError("STAGE_OVERLOADED", `${searches.length} searches for flows are in progress; try again`, {
@@ -102,8 +102,8 @@ function queryOf(
 ): { query: ananta.v1.FlowQuery.$Properties; hosts: readonly Host[] } {
   const { state } = replica;
   const { flow, protocol, fromMs, untilMs, state: flowState, failed } = request;
-  const tenant = request.tenant ?? "";
-  if ((fromMs ?? 0) > (untilMs || Infinity))
+  const tenant = request.tenant;
+  if (fromMs > (untilMs || Infinity))
     throw new AnantaError("INVALID_ARGUMENT", "until_ms: the period ends before it begins");
   const dip = address(request.dip, "dip");
   const placed = dip === null ? null : state.dipAt(tenant || "default", dip);
@@ -116,14 +116,14 @@ function queryOf(
     placed !== null ? [placed.dipId] : tenant === "" ? [] : hosts.flatMap(({ dips }) => dips.filter(isOfTenant));
   const query = {
     ...(flow ? { flow: checkFlow(flow) } : {}),
-    protocol: protocol ?? ananta.v1.Protocol.PROTOCOL_UNSPECIFIED,
+    protocol,
     vip: vipAddress(replica, request.vip),
     dipIds,
     remote: address(request.remote, "remote") ?? "",
-    fromMs: fromMs ?? 0,
-    untilMs: untilMs ?? 0,
-    state: flowState ?? ananta.v1.FlowState.FLOW_STATE_UNSPECIFIED,
-    failed: failed ?? false,
+    fromMs,
+    untilMs,
+    state: flowState,
+    failed,
     limit,
   };
   return { query, hosts };

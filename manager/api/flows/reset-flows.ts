@@ -35,7 +35,7 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   const filter = filterOf(replica, request);
   const subject = subjectOf(replica, request); // before the flows end: afterwards the VIP may be gone
   const { state } = replica;
-  const dip = (request.dip ?? "") === "" ? null : dipOf(replica, request);
+  const dip = request.dip === "" ? null : dipOf(replica, request);
   const tenant = call.identity?.tenant ?? null;
   if (tenant !== null) parts.tenantShares.useSession(tenant, Symbol("the record in the audit log"));
   const [here, isPassedOn] = await Promise.all([
@@ -79,7 +79,7 @@ function subjectOf(
   { tenant, dip, vip }: Request,
 ): { kind: string; tenant: string; name: string } {
   if (dip) return { kind: "Dip", tenant: tenant || "default", name: dip };
-  const object = vipOf(replica, vip ?? "");
+  const object = vipOf(replica, vip);
   return { kind: "Vip", tenant: object.ref.tenant, name: object.ref.name };
 }
 
@@ -87,18 +87,18 @@ function filterOf(
   replica: ReplicaView,
   request: Request,
 ): { vipId: number; dipId: number; protocol: ananta.v1.Protocol } {
-  const protocol = request.protocol ?? ananta.v1.Protocol.PROTOCOL_UNSPECIFIED;
-  if ((request.dip ?? "") === "" && (request.vip ?? "") === "")
+  const protocol = request.protocol;
+  if (request.dip === "" && request.vip === "")
     throw new AnantaError("INVALID_ARGUMENT", "name a DIP or a VIP: without either, all flows of the site would end");
-  return { vipId: vipIdOf(replica, request.vip ?? ""), dipId: dipIdOf(replica, request), protocol };
+  return { vipId: vipIdOf(replica, request.vip), dipId: dipIdOf(replica, request), protocol };
 }
 
 function dipIdOf(replica: ReplicaView, request: Request): number {
-  return (request.dip ?? "") === "" ? 0 : dipOf(replica, request).dipId;
+  return request.dip === "" ? 0 : dipOf(replica, request).dipId;
 }
 
 function dipOf(replica: ReplicaView, request: Request): NonNullable<ReturnType<ReplicaView["state"]["dipAt"]>> {
-  const [dip, tenant] = [request.dip ?? "", request.tenant ?? ""];
+  const [dip, tenant] = [request.dip, request.tenant];
   const address = parseIpAddress(dip);
   if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${dip}" is not an IP address`);
   const of = tenant === "" ? "default" : tenant;

@@ -233,24 +233,24 @@ export class RemoteLeader implements Leader {
     if (message.welcome) this.#welcomed();
     else if (message.results) {
       // The index first, so that this replica may show the grants in this message to agents.
-      this.#options.replica.muxSafeIndex.advance((message.results.muxSafeIndex ?? 0) as LogIndex);
-      for (const { id, result } of message.results.results ?? []) {
-        const submission = this.#awaiting.get(id ?? 0);
+      this.#options.replica.muxSafeIndex.advance(message.results.muxSafeIndex as LogIndex);
+      for (const { id, result } of message.results.results) {
+        const submission = this.#awaiting.get(id);
         if (submission === undefined) continue;
-        this.#awaiting.delete(id ?? 0);
+        this.#awaiting.delete(id);
         if (result) submission.reply(decodeResult(result));
       }
     } else if (message.questions) {
       const { hostIds, reportHealth } = message.questions;
-      this.#options.askHosts((hostIds ?? []) as HostId[], reportHealth === true);
+      this.#options.askHosts(hostIds as HostId[], reportHealth);
     } else if (message.beat) {
-      const inOfficeMs = message.beat.inOfficeMs ?? 0;
+      const inOfficeMs = message.beat.inOfficeMs;
       if (inOfficeMs > 0) this.#leading = { ms: inOfficeMs, heardAtMs: this.#options.replica.env.clock.nowMs() };
-      const checking = (message.beat.checkingReplicas ?? []) as NodeId[];
+      const checking = message.beat.checkingReplicas as NodeId[];
       if (checking.length > 0) this.#options.replica.checkShares.follow(checking);
-      for (const { name, bootId, renewal } of message.beat.confirmations ?? [])
-        this.#confirmed.set(`${name ?? ""}/${bootId ?? ""}`, renewal ?? 0);
-      this.#options.replica.muxSafeIndex.advance((message.beat.muxSafeIndex ?? 0) as LogIndex);
+      for (const { name, bootId, renewal } of message.beat.confirmations)
+        this.#confirmed.set(`${name}/${bootId}`, renewal);
+      this.#options.replica.muxSafeIndex.advance(message.beat.muxSafeIndex as LogIndex);
     }
   }
 

@@ -86,7 +86,7 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
     rights: { ...OPERATORS, tenant: "own" },
     own: ({ tenant, dip, vip }, caller) => {
       if (dip) checkTenant(caller, tenant, "end flows of");
-      checkVip(caller, vip ?? "", "end flows of");
+      checkVip(caller, vip, "end flows of");
     },
     read: onNewestState,
     handle: resetFlows,
@@ -115,7 +115,7 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
 });
 
 function ownDeletion({ refs }: ananta.v1.DeleteRequest, caller: Caller): void {
-  for (const { kind, tenant, name } of refs ?? []) {
+  for (const { kind, tenant, name } of refs) {
     if (isKind(kind)) checkKind(caller, kind, name);
     checkTenant(caller, tenant, "delete objects of");
   }

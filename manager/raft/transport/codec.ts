@@ -130,9 +130,9 @@ const snapshotToWire = (snapshot: SnapshotMeta): ananta.raft.v1.SnapshotMeta.$Pr
 function snapshotFromWire(snapshot: ananta.raft.v1.SnapshotMeta | null | undefined): SnapshotMeta {
   if (!snapshot) throw unreadable("a snapshot's description is missing");
   return {
-    index: logIndex(snapshot.index ?? 0),
-    term: term(snapshot.term ?? 0),
-    membership: decodeMembership(snapshot.membership ?? new Uint8Array(0)),
+    index: logIndex(snapshot.index),
+    term: term(snapshot.term),
+    membership: decodeMembership(snapshot.membership),
   };
 }
 
@@ -170,11 +170,11 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "append-request",
       from,
-      term: term(m.term ?? 0),
-      prevIndex: logIndex(m.prevIndex ?? 0),
-      prevTerm: term(m.prevTerm ?? 0),
+      term: term(m.term),
+      prevIndex: logIndex(m.prevIndex),
+      prevTerm: term(m.prevTerm),
       ...(m.prevFingerprint ? { prevFingerprint: m.prevFingerprint } : {}),
-      commitIndex: logIndex(m.commitIndex ?? 0),
+      commitIndex: logIndex(m.commitIndex),
       quorumAgeTicks: ticks(m.quorumAgeTicksPlusOne),
       entries: decodeEntryBlock(copyOf(m.entryBlock)), // (C2)
     };
@@ -184,9 +184,9 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "append-response",
       from,
-      term: term(m.term ?? 0),
-      matchIndex: logIndex(m.matchIndex ?? 0),
-      counts: m.doesNotCount !== true,
+      term: term(m.term),
+      matchIndex: logIndex(m.matchIndex),
+      counts: !m.doesNotCount,
     };
   }
   if (frame.heartbeat) {
@@ -194,9 +194,9 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "heartbeat",
       from,
-      term: term(m.term ?? 0),
-      round: m.round ?? 0,
-      commitIndex: logIndex(m.commitIndex ?? 0),
+      term: term(m.term),
+      round: m.round,
+      commitIndex: logIndex(m.commitIndex),
       quorumAgeTicks: ticks(m.quorumAgeTicksPlusOne),
     };
   }
@@ -205,10 +205,10 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "heartbeat-response",
       from,
-      term: term(m.term ?? 0),
-      round: m.round ?? 0,
-      counts: m.doesNotCount !== true,
-      ...(m.hasLostEntries === true ? { hasLostEntries: true as const } : {}),
+      term: term(m.term),
+      round: m.round,
+      counts: !m.doesNotCount,
+      ...(m.hasLostEntries ? { hasLostEntries: true as const } : {}),
     };
   }
   return rareMessageFromWire(frame, from);
@@ -220,11 +220,11 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "append-rejection",
       from,
-      term: term(m.term ?? 0),
-      rejectedIndex: logIndex(m.rejectedIndex ?? 0),
-      hintIndex: logIndex(m.hintIndex ?? 0),
-      hintTerm: term(m.hintTerm ?? 0),
-      counts: m.doesNotCount !== true,
+      term: term(m.term),
+      rejectedIndex: logIndex(m.rejectedIndex),
+      hintIndex: logIndex(m.hintIndex),
+      hintTerm: term(m.hintTerm),
+      counts: !m.doesNotCount,
     };
   }
   if (frame.preVoteRequest) {
@@ -232,9 +232,9 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "pre-vote-request",
       from,
-      term: term(m.term ?? 0),
-      lastIndex: logIndex(m.lastIndex ?? 0),
-      lastTerm: term(m.lastTerm ?? 0),
+      term: term(m.term),
+      lastIndex: logIndex(m.lastIndex),
+      lastTerm: term(m.lastTerm),
     };
   }
   if (frame.preVoteResponse) {
@@ -242,9 +242,9 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "pre-vote-response",
       from,
-      term: term(m.term ?? 0),
-      granted: m.granted === true,
-      ...(m.isDoubtful === true ? { isDoubtful: true as const } : {}),
+      term: term(m.term),
+      granted: m.granted,
+      ...(m.isDoubtful ? { isDoubtful: true as const } : {}),
     };
   }
   if (frame.voteRequest) {
@@ -252,10 +252,10 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "vote-request",
       from,
-      term: term(m.term ?? 0),
-      lastIndex: logIndex(m.lastIndex ?? 0),
-      lastTerm: term(m.lastTerm ?? 0),
-      force: m.force === true,
+      term: term(m.term),
+      lastIndex: logIndex(m.lastIndex),
+      lastTerm: term(m.lastTerm),
+      force: m.force,
     };
   }
   if (frame.voteResponse) {
@@ -263,21 +263,21 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "vote-response",
       from,
-      term: term(m.term ?? 0),
-      granted: m.granted === true,
-      ...(m.isDoubtful === true ? { isDoubtful: true as const } : {}),
+      term: term(m.term),
+      granted: m.granted,
+      ...(m.isDoubtful ? { isDoubtful: true as const } : {}),
     };
   }
   if (frame.readRequest)
-    return { kind: "read-request", from, term: term(frame.readRequest.term ?? 0), id: readId(frame.readRequest) };
+    return { kind: "read-request", from, term: term(frame.readRequest.term), id: readId(frame.readRequest) };
   if (frame.readResponse) {
     const m = frame.readResponse;
-    return { kind: "read-response", from, term: term(m.term ?? 0), id: readId(m), index: logIndex(m.index ?? 0) };
+    return { kind: "read-response", from, term: term(m.term), id: readId(m), index: logIndex(m.index) };
   }
-  if (frame.timeoutNow) return { kind: "timeout-now", from, term: term(frame.timeoutNow.term ?? 0) };
+  if (frame.timeoutNow) return { kind: "timeout-now", from, term: term(frame.timeoutNow.term) };
   if (frame.installSnapshot) {
     const m = frame.installSnapshot;
-    return { kind: "install-snapshot", from, term: term(m.term ?? 0), snapshot: snapshotFromWire(m.snapshot) };
+    return { kind: "install-snapshot", from, term: term(m.term), snapshot: snapshotFromWire(m.snapshot) };
   }
   if (frame.snapshotOffer) {
     const m = frame.snapshotOffer;
@@ -285,11 +285,11 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
     return {
       kind: "snapshot-offer",
       from,
-      term: term(m.term ?? 0),
+      term: term(m.term),
       snapshot: {
         meta: snapshotFromWire(m.snapshot),
         chunkCount: m.chunkCount,
-        byteCount: m.byteCount ?? 0,
+        byteCount: m.byteCount,
         digest: digestFromWire(m.digest),
       },
     };
@@ -297,19 +297,19 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   if (frame.snapshotChunk) {
     const m = frame.snapshotChunk;
     const data = copyOf(m.data); // (C2)
-    if (crc32(data) !== (m.crc ?? 0)) throw unreadable("a snapshot chunk was damaged on its way");
+    if (crc32(data) !== m.crc) throw unreadable("a snapshot chunk was damaged on its way");
     const digest = digestFromWire(m.digest);
-    return { kind: "snapshot-chunk", from, term: term(m.term ?? 0), digest, number: m.number ?? 0, data };
+    return { kind: "snapshot-chunk", from, term: term(m.term), digest, number: m.number, data };
   }
   if (frame.snapshotChunkAck) {
     const m = frame.snapshotChunkAck;
     return {
       kind: "snapshot-chunk-ack",
       from,
-      term: term(m.term ?? 0),
+      term: term(m.term),
       digest: digestFromWire(m.digest),
-      next: m.next ?? 0,
-      rewind: m.rewind === true,
+      next: m.next,
+      rewind: m.rewind,
     };
   }
   throw unreadable("it holds no message known here");

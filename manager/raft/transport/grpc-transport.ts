@@ -451,10 +451,10 @@ export class GrpcTransport implements RaftTransport {
     const { id, clusterId, clusterEpoch } = this.#options;
     const hello = frame.frame.hello;
     if (!hello) throw new AnantaError("FAILED_PRECONDITION", "The first frame of a raft stream is a Hello.");
-    if (hello.clusterId !== clusterId || (hello.clusterEpoch ?? 0) !== clusterEpoch) {
+    if (hello.clusterId !== clusterId || hello.clusterEpoch !== clusterEpoch) {
       throw new AnantaError("WRONG_CLUSTER", `This is cluster ${clusterId}, epoch ${clusterEpoch}.`);
     }
-    const from = hello.from ?? 0;
+    const from = hello.from;
     if (hello.to !== id || from < 1 || from > 65_535 || from === id) {
       throw new AnantaError("PERMISSION_DENIED", `Node ${from} does not mean this node, ${id}.`);
     }
@@ -464,9 +464,9 @@ export class GrpcTransport implements RaftTransport {
     const featureLevel = hello.featureLevel || FEATURE_LEVEL_FIRST;
     const problem = this.#tooOld(from, featureLevel);
     if (problem !== null) throw problem;
-    const peer = this.#peers.get(nodeId(from)) ?? this.#addVisitor(nodeId(from), hello.address ?? "");
-    if ((hello.version ?? 0) < 1) throw new AnantaError("FAILED_PRECONDITION", "The Hello names no protocol version.");
-    const bootId = hex(hello.bootId ?? new Uint8Array(0));
+    const peer = this.#peers.get(nodeId(from)) ?? this.#addVisitor(nodeId(from), hello.address);
+    if (hello.version < 1) throw new AnantaError("FAILED_PRECONDITION", "The Hello names no protocol version.");
+    const bootId = hex(hello.bootId);
     this.#learnBootId(peer, bootId);
     peer.featureLevel = featureLevel;
     peer.refused = false;
