@@ -25,62 +25,64 @@ import { rangeName, type HeldRange } from "./held-range.js";
 type RangeName = Pick<HeldRange, "vip" | "protocol" | "range">;
 
 export class HostView {
-  private readonly dips = new Map<DipId, HostDipItem>();
+  readonly #dips = new Map<DipId, HostDipItem>();
   /** Number of changes of the DIPs. */
   dipsVersion = 0;
   /** Keys of the items of live MUXes. */
-  private readonly muxes = new Set<string>();
-  private readonly vipIds = new Map<IpAddress, VipId>();
+  readonly #muxes = new Set<string>();
+  readonly #vipIds = new Map<IpAddress, VipId>();
   /** Ranges in the tables, by item key. */
-  private readonly ranges = new Map<string, HostRangeItem>();
+  readonly #ranges = new Map<string, HostRangeItem>();
   /** Item keys by address, protocol and range, since ids mean nothing outside the view. */
-  private readonly keys = new Map<string, string>();
-  private readonly early = new Map<string, { readonly item: HostRangeItem; readonly position: Position }>();
+  readonly #keys = new Map<string, string>();
+  readonly #early = new Map<string, { readonly item: HostRangeItem; readonly position: Position }>();
 
   get rangeCount(): number {
-    return this.ranges.size;
+    return this.#ranges.size;
   }
 
   /** True if a MUX is live. */
   get hasMux(): boolean {
-    return this.muxes.size > 0;
+    return this.#muxes.size > 0;
   }
 
   dip(dipId: DipId): HostDipItem | null {
-    return this.dips.get(dipId) ?? null;
+    return this.#dips.get(dipId) ?? null;
   }
 
   allDips(): Iterable<HostDipItem> {
-    return this.dips.values();
+    return this.#dips.values();
   }
 
   /** Null while the view shows no outbound rule with this VIP. */
   vipId(vip: IpAddress): VipId | null {
-    return this.vipIds.get(vip) ?? null;
+    return this.#vipIds.get(vip) ?? null;
   }
 
   /** True if the range is in the tables. */
   hasRange(range: RangeName): boolean {
-    return this.keys.has(rangeName(range));
+    return this.#keys.has(rangeName(range));
   }
 
   /** DIP that owns the range according to the tables, or null. */
   ownerOf(range: RangeName): HostDipItem | null {
-    const item = this.ranges.get(this.keys.get(rangeName(range)) ?? "");
+    const item = this.#ranges.get(this.#keys.get(rangeName(range)) ?? "");
     return item === undefined ? null : this.dip(item.dipId);
   }
 
   keyOfRange(range: RangeName): string | null {
-    return this.keys.get(rangeName(range)) ?? null;
+    return this.#keys.get(rangeName(range)) ?? null;
   }
 
   /** Converts an update of the view into an update of the tables (V1). */
   tableDelta({ delta, position }: ReceivedDelta<HostItem>): TableDelta<HostItem, HostChange> {
-    if (this.early.size === 0) return delta;
-    const stays = [...this.early.values()].filter((early) => isAfter(early.position, position)).map(({ item }) => item);
+    if (this.#early.size === 0) return delta;
+    const stays = [...this.#early.values()]
+      .filter((early) => isAfter(early.position, position))
+      .map(({ item }) => item);
     // of one key the last counts
     if (delta.kind === "snapshot") return { kind: "snapshot", items: [...stays, ...delta.items] };
-    const due = [...this.early].filter(([, early]) => !isAfter(early.position, position));
+    const due = [...this.#early].filter(([, early]) => !isAfter(early.position, position));
     const gone = due.map(([key]): HostChange => ({ op: "remove", key }));
     return { kind: "changes", changes: [...gone, ...delta.changes] };
   }
@@ -90,70 +92,70 @@ export class HostView {
     const { position } = received;
     const applied = this.tableDelta(received);
     if (applied.kind === "snapshot") {
-      this.dips.clear();
-      this.muxes.clear();
-      this.vipIds.clear();
-      this.ranges.clear();
-      this.keys.clear();
-      for (const item of applied.items) this.put(item);
+      this.#dips.clear();
+      this.#muxes.clear();
+      this.#vipIds.clear();
+      this.#ranges.clear();
+      this.#keys.clear();
+      for (const item of applied.items) this.#put(item);
     } else {
       for (const change of applied.changes) {
-        if (change.op === "upsert") this.put(change.item);
-        else this.remove(change.key);
+        if (change.op === "upsert") this.#put(change.item);
+        else this.#remove(change.key);
       }
     }
     const shown = received.delta.kind === "snapshot" ? received.delta.items : upserts(received.delta.changes);
-    for (const item of shown) if (item.kind === "range") this.early.delete(hostItemKey(item));
-    for (const [key, early] of this.early) if (!isAfter(early.position, position)) this.early.delete(key);
+    for (const item of shown) if (item.kind === "range") this.#early.delete(hostItemKey(item));
+    for (const [key, early] of this.#early) if (!isAfter(early.position, position)) this.#early.delete(key);
   }
 
   /** Adds ranges that are in the tables before the view shows them at `position`. */
   putEarly(items: readonly HostRangeItem[], position: Position): void {
     for (const item of items) {
       const key = hostItemKey(item);
-      this.put(item);
-      this.early.set(key, { item, position });
+      this.#put(item);
+      this.#early.set(key, { item, position });
     }
   }
 
   /** Removes ranges that were removed from the tables, whatever the view shows. */
   removeRanges(keys: readonly string[]): void {
     for (const key of keys) {
-      this.remove(key);
-      this.early.delete(key);
+      this.#remove(key);
+      this.#early.delete(key);
     }
   }
 
   /** Digest of the view, from the digest of the tables, which have the early ranges, too. */
   viewDigest(tables: string): string {
     let digest: Digest = EMPTY_DIGEST;
-    for (const [key, { item }] of this.early) digest = xorDigests(digest, digestOf(key, item));
+    for (const [key, { item }] of this.#early) digest = xorDigests(digest, digestOf(key, item));
     const ofTables = { high: parseInt(tables.slice(0, 8), 16), low: parseInt(tables.slice(8), 16) };
     return formatDigest(xorDigests(ofTables, digest));
   }
 
-  private put(item: HostItem): void {
+  #put(item: HostItem): void {
     if (item.kind === "dip") {
-      this.dips.set(item.dipId, item);
+      this.#dips.set(item.dipId, item);
       this.dipsVersion++;
     }
-    if (item.kind === "mux") this.muxes.add(hostItemKey(item));
-    else if (item.kind === "outbound") this.vipIds.set(item.vip, item.vipId);
+    if (item.kind === "mux") this.#muxes.add(hostItemKey(item));
+    else if (item.kind === "outbound") this.#vipIds.set(item.vip, item.vipId);
     else if (item.kind === "range") {
       const key = hostItemKey(item);
-      this.ranges.set(key, item);
-      this.keys.set(rangeName(item), key);
+      this.#ranges.set(key, item);
+      this.#keys.set(rangeName(item), key);
     }
   }
 
-  private remove(key: string): void {
-    const range = this.ranges.get(key);
+  #remove(key: string): void {
+    const range = this.#ranges.get(key);
     if (range !== undefined) {
-      this.ranges.delete(key);
-      this.keys.delete(rangeName(range));
+      this.#ranges.delete(key);
+      this.#keys.delete(rangeName(range));
     }
-    this.muxes.delete(key);
-    if (key.startsWith("dip/")) this.dips.delete(Number(key.slice("dip/".length)) as DipId);
+    this.#muxes.delete(key);
+    if (key.startsWith("dip/")) this.#dips.delete(Number(key.slice("dip/".length)) as DipId);
     // The id of a VIP stays known: the address keeps it for ever, and only grants use it.
   }
 }

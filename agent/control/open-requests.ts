@@ -46,28 +46,28 @@ export interface OpenRequest {
 type Waiting = Pick<OpenRequest, "dipId" | "protocol" | "body">;
 
 export class OpenRequests {
-  private readonly unansweredMs: number;
-  private readonly newSession: () => string;
-  private readonly waiting: Waiting[] = [];
-  private readonly open = new Map<number, OpenRequest>();
-  private session: string;
-  private nextSequence = 1;
-  private usedAtMs = Number.NEGATIVE_INFINITY;
+  readonly #unansweredMs: number;
+  readonly #newSession: () => string;
+  readonly #waiting: Waiting[] = [];
+  readonly #open = new Map<number, OpenRequest>();
+  #session: string;
+  #nextSequence = 1;
+  #usedAtMs = Number.NEGATIVE_INFINITY;
   /** Second stream that copies were sent on. */
-  private copiedTo: object | null = null;
+  #copiedTo: object | null = null;
 
   constructor(unansweredMs: number, newSession: () => string) {
-    this.unansweredMs = unansweredMs;
-    this.newSession = newSession;
-    this.session = newSession();
+    this.#unansweredMs = unansweredMs;
+    this.#newSession = newSession;
+    this.#session = newSession();
   }
 
   get size(): number {
-    return this.open.size + this.waiting.length;
+    return this.#open.size + this.#waiting.length;
   }
 
   add(request: Waiting): void {
-    this.waiting.push(request);
+    this.#waiting.push(request);
   }
 
   /**
@@ -78,92 +78,92 @@ export class OpenRequests {
     nowMs: number,
     second: object | null,
   ): { readonly onFirst: readonly OpenRequest[]; readonly onSecond: readonly OpenRequest[] } {
-    this.number(nowMs);
-    if (second !== null && second !== this.copiedTo) {
-      this.copiedTo = second;
-      for (const request of this.open.values())
-        if (request.copiedAtMs !== null) this.update(request, { copiedAtMs: null });
+    this.#number(nowMs);
+    if (second !== null && second !== this.#copiedTo) {
+      this.#copiedTo = second;
+      for (const request of this.#open.values())
+        if (request.copiedAtMs !== null) this.#update(request, { copiedAtMs: null });
     }
     const onFirst: OpenRequest[] = [];
     const onSecond: OpenRequest[] = [];
-    for (const request of this.open.values()) {
+    for (const request of this.#open.values()) {
       if (request.sentAtMs === null && nowMs >= request.sendAtMs) {
-        onFirst.push(this.update(request, { sentAtMs: nowMs, attempts: request.attempts + 1 }));
+        onFirst.push(this.#update(request, { sentAtMs: nowMs, attempts: request.attempts + 1 }));
       } else if (
         second !== null &&
         request.sentAtMs !== null &&
         request.copiedAtMs === null &&
-        nowMs - request.sentAtMs >= this.unansweredMs
+        nowMs - request.sentAtMs >= this.#unansweredMs
       ) {
-        onSecond.push(this.update(request, { copiedAtMs: nowMs, attempts: request.attempts + 1 }));
+        onSecond.push(this.#update(request, { copiedAtMs: nowMs, attempts: request.attempts + 1 }));
       }
     }
-    if (onFirst.length + onSecond.length > 0) this.usedAtMs = nowMs;
+    if (onFirst.length + onSecond.length > 0) this.#usedAtMs = nowMs;
     return { onFirst, onSecond };
   }
 
   find(sequence: number): OpenRequest | null {
-    return this.open.get(sequence) ?? null;
+    return this.#open.get(sequence) ?? null;
   }
 
   /** Removes a request that has its final answer. */
   settle(sequence: number): void {
-    this.open.delete(sequence);
+    this.#open.delete(sequence);
   }
 
   /** Schedules the same request to be sent again, not before `atMs`. */
   again(sequence: number, atMs: number): void {
-    const request = this.open.get(sequence);
-    if (request !== undefined) this.update(request, { sentAtMs: null, copiedAtMs: null, sendAtMs: atMs });
+    const request = this.#open.get(sequence);
+    if (request !== undefined) this.#update(request, { sentAtMs: null, copiedAtMs: null, sendAtMs: atMs });
   }
 
   /** Schedules all requests to be sent again with the same origins, because another stream is now the first one. */
   firstChanged(): void {
-    for (const request of this.open.values()) this.update(request, { sentAtMs: null, copiedAtMs: null });
+    for (const request of this.#open.values()) this.#update(request, { sentAtMs: null, copiedAtMs: null });
   }
 
   /** Begins a new session after the old one has expired (Q3). Returns the open requests, whose outcome is unknown. */
   expire(): readonly OpenRequest[] {
-    const unknown = [...this.open.values()];
-    this.open.clear();
-    this.begin();
+    const unknown = [...this.#open.values()];
+    this.#open.clear();
+    this.#begin();
     return unknown;
   }
 
   /** Longest time in ms for which a request has been without an answer after both replicas received it. */
   longestOpenMs(nowMs: number): number {
     let longest = 0;
-    for (const { copiedAtMs } of this.open.values())
+    for (const { copiedAtMs } of this.#open.values())
       if (copiedAtMs !== null) longest = Math.max(longest, nowMs - copiedAtMs);
     return longest;
   }
 
   /** Assigns sequence numbers to waiting requests, as far as the window allows (Q2). */
-  private number(nowMs: number): void {
-    if (this.waiting.length === 0) return;
-    if (this.open.size === 0 && this.nextSequence > 1 && nowMs - this.usedAtMs >= SESSION_REST_MS) this.begin();
-    const [oldest] = this.open.keys(); // the map is in order of sequence numbers
+  #number(nowMs: number): void {
+    if (this.#waiting.length === 0) return;
+    if (this.#open.size === 0 && this.#nextSequence > 1 && nowMs - this.#usedAtMs >= SESSION_REST_MS) this.#begin();
+    const [oldest] = this.#open.keys(); // the map is in order of sequence numbers
     while (
-      this.waiting.length > 0 &&
-      this.nextSequence < (oldest ?? this.nextSequence) + SESSION_WINDOW &&
-      this.open.size < SESSION_WINDOW
+      this.#waiting.length > 0 &&
+      this.#nextSequence < (oldest ?? this.#nextSequence) + SESSION_WINDOW &&
+      this.#open.size < SESSION_WINDOW
     ) {
-      const request = this.waiting.shift()!; // not empty
-      const { session } = this;
-      const sequence = this.nextSequence++;
+      const request = this.#waiting.shift()!; // not empty
+      const session = this.#session;
+      const sequence = this.#nextSequence++;
       const unsent = { sentAtMs: null, copiedAtMs: null, sendAtMs: nowMs, attempts: 0 };
-      this.open.set(sequence, { ...request, session, sequence, ...unsent });
+      this.#open.set(sequence, { ...request, session, sequence, ...unsent });
     }
   }
 
-  private update(request: OpenRequest, change: Partial<OpenRequest>): OpenRequest {
+  #update(request: OpenRequest, change: Partial<OpenRequest>): OpenRequest {
     const updated = { ...request, ...change };
-    this.open.set(request.sequence, updated);
+    this.#open.set(request.sequence, updated);
     return updated;
   }
 
-  private begin(): void {
-    this.session = this.newSession();
-    this.nextSequence = 1;
+  #begin(): void {
+    this.#session = this.#newSession();
+    this.#nextSequence = 1;
   }
 }

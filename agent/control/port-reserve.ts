@@ -91,18 +91,18 @@ interface Account {
 }
 
 export class PortReserve {
-  private readonly policy: ReservePolicy;
-  private readonly random: Random;
-  private readonly accounts = new Map<string, Account>();
+  readonly #policy: ReservePolicy;
+  readonly #random: Random;
+  readonly #accounts = new Map<string, Account>();
 
   constructor(policy: ReservePolicy, random: Random) {
-    this.policy = policy;
-    this.random = random;
+    this.#policy = policy;
+    this.#random = random;
   }
 
   /** Number of ports that should be free for the DIP. */
   need(demand: PortDemand): number {
-    const { basePorts, aheadMs, burstPortsMax } = this.policy;
+    const { basePorts, aheadMs, burstPortsMax } = this.#policy;
     const ahead = Math.ceil((demand.newFlowsPerSecond * aheadMs) / 1_000);
     const burst = Math.min(burstPortsMax, Math.ceil((demand.portsOwned - demand.portsFree) / 2));
     return Math.max(basePorts, ahead, burst);
@@ -119,12 +119,12 @@ export class PortReserve {
     nowMs: number,
     recalled: readonly Range[] = [],
   ): readonly ReserveAction<Range>[] {
-    const actions: ReserveAction<Range>[] = [...this.returnRecalled(recalled, nowMs)];
+    const actions: ReserveAction<Range>[] = [...this.#returnRecalled(recalled, nowMs)];
     for (const demand of demands) {
-      const account = this.account(demand.dipId, demand.protocol);
+      const account = this.#account(demand.dipId, demand.protocol);
       if (account.open) continue; // (R1)
       const action: ReserveAction<Range> | null =
-        this.request<Range>(demand, account, nowMs) ?? this.release(demand, idle, account, nowMs);
+        this.#request<Range>(demand, account, nowMs) ?? this.#release(demand, idle, account, nowMs);
       if (action === null) continue;
       account.open = true;
       actions.push(action);
@@ -134,7 +134,7 @@ export class PortReserve {
 
   /** Notes that a request or release has succeeded. */
   granted(dipId: DipId, protocol: PortProtocol, kind: RequestKind): void {
-    const account = this.account(dipId, protocol);
+    const account = this.#account(dipId, protocol);
     account.open = false;
     account.resumes = 0;
     account.pauses[kind].untilMs = 0;
@@ -148,12 +148,12 @@ export class PortReserve {
     kind: RequestKind,
     { retryAfterMs, nowMs }: { readonly retryAfterMs: number; readonly nowMs: number },
   ): void {
-    const account = this.account(dipId, protocol);
+    const account = this.#account(dipId, protocol);
     account.open = false;
     const pause = account.pauses[kind];
     pause.refusals++;
-    const ownMs = backoffMs(BACKOFF.portRequest, pause.refusals, () => this.random.nextFloat());
-    const hintMs = retryAfterMs * (1 + JITTER * this.random.nextFloat());
+    const ownMs = backoffMs(BACKOFF.portRequest, pause.refusals, () => this.#random.nextFloat());
+    const hintMs = retryAfterMs * (1 + JITTER * this.#random.nextFloat());
     pause.untilMs = nowMs + (retryAfterMs > 0 && kind === "allocate" ? hintMs : Math.max(retryAfterMs, ownMs));
   }
 
@@ -162,31 +162,28 @@ export class PortReserve {
    * later each time that they were wrong.
    */
   resume(dipId: DipId, protocol: PortProtocol, nowMs: number): void {
-    const account = this.account(dipId, protocol);
+    const account = this.#account(dipId, protocol);
     const pause = account.pauses.allocate;
     const withinMs = BACKOFF.portRequest.minMs * Math.min(++account.resumes, RESUME_SLOWEST);
     pause.refusals = 0;
-    pause.untilMs = Math.min(pause.untilMs, nowMs + withinMs * this.random.nextFloat());
+    pause.untilMs = Math.min(pause.untilMs, nowMs + withinMs * this.#random.nextFloat());
   }
 
   /** Notes that the outcome of a request is unknown. The next step decides by what the projection shows. */
   abandoned(dipId: DipId, protocol: PortProtocol): void {
-    this.account(dipId, protocol).open = false;
+    this.#account(dipId, protocol).open = false;
   }
 
   get openCount(): number {
     let open = 0;
-    for (const account of this.accounts.values()) if (account.open) open++;
+    for (const account of this.#accounts.values()) if (account.open) open++;
     return open;
   }
 
   /** Releases recalled ranges (R4). */
-  private *returnRecalled<Range extends IdleRange>(
-    recalled: readonly Range[],
-    nowMs: number,
-  ): Iterable<ReserveAction<Range>> {
+  *#returnRecalled<Range extends IdleRange>(recalled: readonly Range[], nowMs: number): Iterable<ReserveAction<Range>> {
     for (const { dipId, protocol } of recalled) {
-      const account = this.account(dipId, protocol);
+      const account = this.#account(dipId, protocol);
       if (account.open || nowMs < account.pauses.release.untilMs) continue; // (R1)
       account.open = true;
       const ranges = recalled.filter((range) => range.dipId === dipId && range.protocol === protocol);
@@ -194,12 +191,8 @@ export class PortReserve {
     }
   }
 
-  private request<Range extends IdleRange>(
-    demand: PortDemand,
-    account: Account,
-    nowMs: number,
-  ): ReserveAction<Range> | null {
-    const { portsPerRange, askMax } = this.policy;
+  #request<Range extends IdleRange>(demand: PortDemand, account: Account, nowMs: number): ReserveAction<Range> | null {
+    const { portsPerRange, askMax } = this.#policy;
     const { dipId, protocol, portsFree, waiting } = demand;
     const need = this.need(demand) + waiting;
     if (portsFree >= need || nowMs < account.pauses.allocate.untilMs) return null; // (R3): at first no port is free
@@ -207,14 +200,14 @@ export class PortReserve {
     return { kind: "allocate", dipId, protocol, ports };
   }
 
-  private release<Range extends IdleRange>(
+  #release<Range extends IdleRange>(
     demand: PortDemand,
     idle: readonly Range[],
     account: Account,
     nowMs: number,
   ): ReserveAction<Range> | null {
     if (nowMs < account.pauses.release.untilMs) return null;
-    const { portsPerRange } = this.policy;
+    const { portsPerRange } = this.#policy;
     const { dipId, protocol, portsFree } = demand;
     const spare = Math.floor((portsFree - 2 * this.need(demand)) / portsPerRange);
     if (spare < 1) return null;
@@ -224,16 +217,16 @@ export class PortReserve {
     return ranges.length === 0 ? null : { kind: "release", dipId, protocol, ranges };
   }
 
-  private account(dipId: DipId, protocol: PortProtocol): Account {
+  #account(dipId: DipId, protocol: PortProtocol): Account {
     const key = name(dipId, protocol);
-    let account = this.accounts.get(key);
+    let account = this.#accounts.get(key);
     if (account === undefined) {
       account = {
         open: false,
         resumes: 0,
         pauses: { allocate: { untilMs: 0, refusals: 0 }, release: { untilMs: 0, refusals: 0 } },
       };
-      this.accounts.set(key, account);
+      this.#accounts.set(key, account);
     }
     return account;
   }

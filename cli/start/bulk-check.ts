@@ -9,12 +9,12 @@ const BULK_BYTES = 10_000_000;
 
 export class BulkCheck {
   readonly vips: readonly IpAddress[] = [BULK_VIP, BULK_IPV6_VIP];
-  private readonly results = new Map<IpAddress, BulkResult>();
+  readonly #results = new Map<IpAddress, BulkResult>();
 
   /** Checks one VIP after the other. Returns what went wrong, or null. */
   async run(site: EmbeddedSite, say: (text: string) => void): Promise<string | null> {
     for (const vip of this.vips) {
-      const failure = await this.send(site, vip, say);
+      const failure = await this.#send(site, vip, say);
       if (failure !== null) return `${vip}: ${failure}`;
     }
     return null;
@@ -23,7 +23,7 @@ export class BulkCheck {
   /** Rows (name, value) for the table of results. */
   rows(): readonly (readonly [string, string])[] {
     return this.vips.map((vip) => {
-      const result = this.results.get(vip);
+      const result = this.#results.get(vip);
       const value = result === undefined ? "not measured" : `${result.bytes}, ${result.isWhole ? "yes" : "NO"}`;
       return [`bytes through ${vip}, hashes equal`, value];
     });
@@ -31,7 +31,7 @@ export class BulkCheck {
 
   measures(): Record<string, number | boolean | null> {
     const of = (vip: IpAddress, name: string): Record<string, number | boolean | null> => {
-      const result = this.results.get(vip);
+      const result = this.#results.get(vip);
       return {
         [`${name}Bytes`]: result?.bytes ?? null,
         [`${name}HashesEqual`]: result?.isWhole ?? false,
@@ -41,7 +41,7 @@ export class BulkCheck {
     return { ...of(BULK_VIP, "bulk"), ...of(BULK_IPV6_VIP, "bulkIpv6") };
   }
 
-  private async send(site: EmbeddedSite, vip: IpAddress, say: (text: string) => void): Promise<string | null> {
+  async #send(site: EmbeddedSite, vip: IpAddress, say: (text: string) => void): Promise<string | null> {
     const { fabric, env } = site;
     const [source] = familyOf(vip) === "ipv6" ? fabric.clientsIpv6 : fabric.clients;
     if (source === undefined) return "the site has no client of its family";
@@ -53,7 +53,7 @@ export class BulkCheck {
     );
     const { result } = transfer;
     if (result === null) return transfer.failure;
-    this.results.set(vip, result);
+    this.#results.set(vip, result);
     const { bytes, sentHash, receivedHash, elapsedMs, isWhole } = result;
     say(`${bytes} bytes arrived at a VM behind ${vip} in ${Math.round(elapsedMs)} ms`);
     say(`SHA-256 sent      ${sentHash}`);

@@ -16,27 +16,27 @@ import { line, LineReader } from "./endpoints/identity-server.js";
 
 /** Server that hashes the bytes of a connection and answers when the client has closed its side. */
 export class HashServer implements TcpApplication {
-  private readonly connections = new Map<TcpHandle, { readonly hash: Hash; bytes: number }>();
+  readonly #connections = new Map<TcpHandle, { readonly hash: Hash; bytes: number }>();
 
   received(connection: TcpHandle, payload: Uint8Array): void {
-    const state = this.stateOf(connection);
+    const state = this.#stateOf(connection);
     state.hash.update(payload);
     state.bytes += payload.length;
   }
 
   peerClosed(connection: TcpHandle): void {
-    const { hash, bytes } = this.stateOf(connection);
+    const { hash, bytes } = this.#stateOf(connection);
     connection.send(line(`${hash.digest("hex")} ${bytes}`));
     connection.close();
   }
 
   ended(connection: TcpHandle): void {
-    this.connections.delete(connection);
+    this.#connections.delete(connection);
   }
 
-  private stateOf(connection: TcpHandle): { readonly hash: Hash; bytes: number } {
-    let state = this.connections.get(connection);
-    if (state === undefined) this.connections.set(connection, (state = { hash: createHash("sha256"), bytes: 0 }));
+  #stateOf(connection: TcpHandle): { readonly hash: Hash; bytes: number } {
+    let state = this.#connections.get(connection);
+    if (state === undefined) this.#connections.set(connection, (state = { hash: createHash("sha256"), bytes: 0 }));
     return state;
   }
 }
@@ -62,13 +62,13 @@ export interface BulkPlan {
 export class BulkTransfer {
   result: BulkResult | null = null;
   failure: string | null = null;
-  private readonly sentHash: string;
-  private readonly sentBytes: number;
+  readonly #sentHash: string;
+  readonly #sentBytes: number;
 
   constructor(plan: BulkPlan, random: Random, nowMs: () => number) {
     const bytes = randomBytes(plan.bytes, random);
-    this.sentBytes = bytes.length;
-    this.sentHash = createHash("sha256").update(bytes).digest("hex");
+    this.#sentBytes = bytes.length;
+    this.#sentHash = createHash("sha256").update(bytes).digest("hex");
     const startedMs = nowMs();
     const reader = new LineReader();
     const { address, port } = plan.destination;
@@ -81,7 +81,7 @@ export class BulkTransfer {
           connection.close(); // closes this side only: the answer follows our last byte
         },
         received: (_, payload) => {
-          for (const text of reader.push(payload) ?? []) this.answered(text, nowMs() - startedMs);
+          for (const text of reader.push(payload) ?? []) this.#answered(text, nowMs() - startedMs);
         },
         ended: (_, how) => {
           if (this.result === null) this.failure ??= how === "closed" ? "closed without an answer" : how;
@@ -91,16 +91,16 @@ export class BulkTransfer {
     );
   }
 
-  private answered(text: string, elapsedMs: number): void {
+  #answered(text: string, elapsedMs: number): void {
     const match = /^([0-9a-f]{64}) (\d+)$/.exec(text);
     if (match === null) {
       this.failure ??= `answered "${text}"`;
       return;
     }
     const [, receivedHash = ""] = match;
-    const { sentHash } = this;
+    const sentHash = this.#sentHash;
     const bytes = Number(match[2]);
-    const isWhole = bytes === this.sentBytes && receivedHash === sentHash;
+    const isWhole = bytes === this.#sentBytes && receivedHash === sentHash;
     this.result = { bytes, sentHash, receivedHash, isWhole, elapsedMs };
   }
 }

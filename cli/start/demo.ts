@@ -60,26 +60,26 @@ const LEADER_WATCH_MS = 4_000;
 const MUX_WATCH_MS = 4_000;
 
 export class Demo {
-  private readonly site: EmbeddedSite;
-  private readonly options: DemoOptions;
-  private readonly requestIntervalMs: number;
-  private readonly inbound: FlowGenerator;
-  private readonly outbound: FlowGenerator;
-  private readonly udp: UdpProber;
-  private readonly grants: GrantWorkload;
-  private readonly stalls: { readonly step: string; readonly inboundMs: number; readonly outboundMs: number }[] = [];
-  private leaderKillGapMs = Number.NaN;
-  private electionMs = Number.NaN;
-  private catchUpMs = Number.NaN;
-  private muxKillGapMs = Number.NaN;
-  private failedAfterHostDeath = Number.NaN;
-  private readonly bulk = new BulkCheck();
-  private ownedBefore: readonly OwnedPorts[] = [];
+  readonly #site: EmbeddedSite;
+  readonly #options: DemoOptions;
+  readonly #requestIntervalMs: number;
+  readonly #inbound: FlowGenerator;
+  readonly #outbound: FlowGenerator;
+  readonly #udp: UdpProber;
+  readonly #grants: GrantWorkload;
+  readonly #stalls: { readonly step: string; readonly inboundMs: number; readonly outboundMs: number }[] = [];
+  #leaderKillGapMs = Number.NaN;
+  #electionMs = Number.NaN;
+  #catchUpMs = Number.NaN;
+  #muxKillGapMs = Number.NaN;
+  #failedAfterHostDeath = Number.NaN;
+  readonly #bulk = new BulkCheck();
+  #ownedBefore: readonly OwnedPorts[] = [];
 
   constructor(site: EmbeddedSite, options: DemoOptions) {
-    this.site = site;
-    this.options = options;
-    this.requestIntervalMs = Math.max(REQUEST_INTERVAL_MIN_MS, (2_000 * options.flows) / REQUESTS_PER_SECOND);
+    this.#site = site;
+    this.#options = options;
+    this.#requestIntervalMs = Math.max(REQUEST_INTERVAL_MIN_MS, (2_000 * options.flows) / REQUESTS_PER_SECOND);
     const { fabric, env } = site;
     const clients = [...fabric.clients, ...fabric.clientsIpv6];
     const common = {
@@ -87,10 +87,10 @@ export class Demo {
       opensMax: options.flows,
       opensPerSecond: OPENS_PER_SECOND,
       openingMax: OPENING_MAX,
-      requestIntervalMs: this.requestIntervalMs,
+      requestIntervalMs: this.#requestIntervalMs,
       lifetimeMs: null,
     };
-    this.inbound = new FlowGenerator(
+    this.#inbound = new FlowGenerator(
       {
         ...common,
         direction: "inbound",
@@ -99,7 +99,7 @@ export class Demo {
       },
       env.random.fork(),
     );
-    this.outbound = new FlowGenerator(
+    this.#outbound = new FlowGenerator(
       {
         ...common,
         direction: "outbound",
@@ -108,13 +108,13 @@ export class Demo {
       },
       env.random.fork(),
     );
-    this.udp = new UdpProber({
+    this.#udp = new UdpProber({
       sources: clients,
       destinations: DEMO_VIPS.map((address) => ({ address, port: DNS })),
       flows: clients.length,
       intervalMs: 1_000,
     });
-    this.grants = new GrantWorkload(env, site.api, {
+    this.#grants = new GrantWorkload(env, site.api, {
       host: GRANT_HOST,
       dips: GRANT_DIPS,
       periodMs: 320,
@@ -126,85 +126,85 @@ export class Demo {
   async play(): Promise<DemoResult> {
     let failure: string | null = null;
     try {
-      await this.run("start", () => this.start());
-      await this.run("apply the VIPs", () => this.apply());
-      await this.run(`open ${this.options.flows} + ${this.options.flows} flows`, () => this.openFlows());
-      await this.run("send 10 MB through two VIPs", () => this.sendBulk());
-      await this.run("grant ports all the time", () => this.startGrants());
-      const killed = await this.run("kill the leader", () => this.killLeader());
-      await this.run("start the replica again", () => this.restartReplica(killed));
-      const mux = await this.run("kill a MUX", () => this.killMux());
-      await this.run("start the MUX again", () => this.restartMux(mux));
-      await this.run("end all flows", () => this.endFlows());
-      await this.run("kill a host, and open connections 4 s later", () => this.killHost());
+      await this.#run("start", () => this.#start());
+      await this.#run("apply the VIPs", () => this.#apply());
+      await this.#run(`open ${this.#options.flows} + ${this.#options.flows} flows`, () => this.#openFlows());
+      await this.#run("send 10 MB through two VIPs", () => this.#sendBulk());
+      await this.#run("grant ports all the time", () => this.#startGrants());
+      const killed = await this.#run("kill the leader", () => this.#killLeader());
+      await this.#run("start the replica again", () => this.#restartReplica(killed));
+      const mux = await this.#run("kill a MUX", () => this.#killMux());
+      await this.#run("start the MUX again", () => this.#restartMux(mux));
+      await this.#run("end all flows", () => this.#endFlows());
+      await this.#run("kill a host, and open connections 4 s later", () => this.#killHost());
     } catch (caught) {
       failure = caught instanceof Error ? caught.message : String(caught);
     }
-    return this.judge(failure);
+    return this.#judge(failure);
   }
 
-  private async run<T>(step: string, body: () => Promise<T>): Promise<T> {
-    this.inbound.step = step;
-    this.outbound.step = step;
-    this.options.print(`${this.clock()}  ${step}`);
+  async #run<T>(step: string, body: () => Promise<T>): Promise<T> {
+    this.#inbound.step = step;
+    this.#outbound.step = step;
+    this.#options.print(`${this.#clock()}  ${step}`);
     try {
       return await body();
     } catch (caught) {
       throw new StepFailed(`${step}: ${caught instanceof Error ? caught.message : String(caught)}`, { cause: caught });
     } finally {
-      this.stalls.push({
+      this.#stalls.push({
         step,
-        inboundMs: this.inbound.takeLongestStallMs(),
-        outboundMs: this.outbound.takeLongestStallMs(),
+        inboundMs: this.#inbound.takeLongestStallMs(),
+        outboundMs: this.#outbound.takeLongestStallMs(),
       });
     }
   }
 
-  private say(text: string): void {
-    this.options.print(`${this.clock()}      ${text}`);
+  #say(text: string): void {
+    this.#options.print(`${this.#clock()}      ${text}`);
   }
 
-  private clock(): string {
-    return `[${clockText(this.options.elapsedMs())}]`;
+  #clock(): string {
+    return `[${clockText(this.#options.elapsedMs())}]`;
   }
 
-  private async start(): Promise<void> {
-    const { site } = this;
+  async #start(): Promise<void> {
+    const site = this.#site;
     await site.whenReady(60_000);
     const { status } = site.watch;
     const leader = leaderOf(status);
-    this.say(
+    this.#say(
       `${status.replicas.length} Managers, leader ${leader?.nodeId ?? 0} in term ${leader?.term ?? 0}; ${site.plan.muxes.length} MUXes live; ${site.plan.hosts.length} hosts connected`,
     );
   }
 
-  private async apply(): Promise<void> {
-    const { changes, inForce } = await this.site.apply([
-      ...exampleObjects(this.site.plan),
+  async #apply(): Promise<void> {
+    const { changes, inForce } = await this.#site.apply([
+      ...exampleObjects(this.#site.plan),
       ...grantObjects(),
       ...bulkObjects(),
     ]);
-    for (const change of changes) this.say(change);
+    for (const change of changes) this.#say(change);
     if (!inForce) throw new StepFailed("the VIPs are not in force on all MUXes");
-    const { fabric, plan, env } = this.site;
-    await this.site.until("all MUXes to announce the VIP", 10_000, () => {
+    const { fabric, plan, env } = this.#site;
+    await this.#site.until("all MUXes to announce the VIP", 10_000, () => {
       const announcing = fabric.router
         .routes(env.clock.nowMs())
-        .filter((route) => [...DEMO_VIPS, ...this.bulk.vips].every((vip) => route.vips.includes(vip))).length;
+        .filter((route) => [...DEMO_VIPS, ...this.#bulk.vips].every((vip) => route.vips.includes(vip))).length;
       return announcing === plan.muxes.length ? null : `${announcing} of ${plan.muxes.length} announce all of them`;
     });
-    this.say(`${DEMO_VIPS.join(" and ")} are in force and announced by ${plan.muxes.length} MUXes`);
+    this.#say(`${DEMO_VIPS.join(" and ")} are in force and announced by ${plan.muxes.length} MUXes`);
   }
 
-  private async openFlows(): Promise<void> {
-    const { fabric } = this.site;
-    fabric.add(this.inbound);
-    fabric.add(this.outbound);
-    fabric.add(this.udp);
-    const { flows } = this.options;
-    await this.site.until("all flows to be answered", 60_000, () => {
-      const [inbound, outbound] = [this.inbound.statistics(), this.outbound.statistics()];
-      this.throwIfBroken();
+  async #openFlows(): Promise<void> {
+    const { fabric } = this.#site;
+    fabric.add(this.#inbound);
+    fabric.add(this.#outbound);
+    fabric.add(this.#udp);
+    const { flows } = this.#options;
+    await this.#site.until("all flows to be answered", 60_000, () => {
+      const [inbound, outbound] = [this.#inbound.statistics(), this.#outbound.statistics()];
+      this.#throwIfBroken();
       return inbound.answeredOnce === flows && outbound.answeredOnce === flows
         ? null
         : `inbound ${inbound.answeredOnce} of ${flows}, outbound ${outbound.answeredOnce} of ${flows} answered`;
@@ -214,63 +214,63 @@ export class Demo {
         .sort()
         .map(([name, answers]) => `${name} ${answers}`)
         .join(", ");
-    this.say(`answers of each DIP: ${spread(this.inbound.statistics())}`);
-    this.say(`answers to each VIP: ${spread(this.outbound.statistics())}`);
+    this.#say(`answers of each DIP: ${spread(this.#inbound.statistics())}`);
+    this.#say(`answers to each VIP: ${spread(this.#outbound.statistics())}`);
   }
 
-  private async sendBulk(): Promise<void> {
-    const failure = await this.bulk.run(this.site, (text) => this.say(text));
+  async #sendBulk(): Promise<void> {
+    const failure = await this.#bulk.run(this.#site, (text) => this.#say(text));
     if (failure !== null) throw new StepFailed(failure);
   }
 
-  private async startGrants(): Promise<void> {
-    await this.grants.start();
-    await this.site.pause(2_000);
-    const { length } = this.grants.answeredMs;
-    if (length === 0) throw new StepFailed(`no grant in 2 s (${this.refusals()})`);
-    this.say(
-      `${GRANT_DIPS.length} requesters of a third-party client, ${length} grants in 2 s, through all ${this.site.api.endpoints.length} replicas`,
+  async #startGrants(): Promise<void> {
+    await this.#grants.start();
+    await this.#site.pause(2_000);
+    const { length } = this.#grants.answeredMs;
+    if (length === 0) throw new StepFailed(`no grant in 2 s (${this.#refusals()})`);
+    this.#say(
+      `${GRANT_DIPS.length} requesters of a third-party client, ${length} grants in 2 s, through all ${this.#site.api.endpoints.length} replicas`,
     );
-    this.ownedBefore = (await this.site.api.snatList({ endpoint: null, stale: false })).blocks;
+    this.#ownedBefore = (await this.#site.api.snatList({ endpoint: null, stale: false })).blocks;
   }
 
-  private async killLeader(): Promise<ReplicaView> {
-    const { site } = this;
+  async #killLeader(): Promise<ReplicaView> {
+    const site = this.#site;
     const { clock } = site.env;
-    const leader = await this.leader();
+    const leader = await this.#leader();
     const name = site.supervisor.nameOf(leader.pid);
     if (name === null) throw new StepFailed(`pid ${leader.pid} of the leader is not a child of ours`);
     const killedMs = clock.nowMs();
     site.supervisor.killAndHold(name);
-    this.say(`${name}, pid ${leader.pid}, gets SIGKILL`);
+    this.#say(`${name}, pid ${leader.pid}, gets SIGKILL`);
     await site.until("a new leader", 15_000, async () => {
       const next = leaderOf(await site.watch.refresh(false));
       return next !== null && next.term > leader.term ? null : "none is elected";
     });
-    this.electionMs = clock.nowMs() - killedMs;
+    this.#electionMs = clock.nowMs() - killedMs;
     const next = leaderOf(site.watch.status);
     await site.pause(Math.max(0, LEADER_WATCH_MS - (clock.nowMs() - killedMs)));
-    this.leaderKillGapMs = longestGapMs(this.grants.answeredMs, killedMs - 100, clock.nowMs());
-    this.say(
-      `manager-${next?.nodeId ?? 0} leads in term ${next?.term ?? 0}; longest time without a grant ${ms(this.leaderKillGapMs)}`,
+    this.#leaderKillGapMs = longestGapMs(this.#grants.answeredMs, killedMs - 100, clock.nowMs());
+    this.#say(
+      `manager-${next?.nodeId ?? 0} leads in term ${next?.term ?? 0}; longest time without a grant ${ms(this.#leaderKillGapMs)}`,
     );
-    const since = this.grants.answeredMs.filter((time) => time > killedMs).length;
-    if (since === 0) throw new StepFailed(`no grant since the leader's death (${this.refusals()})`);
+    const since = this.#grants.answeredMs.filter((time) => time > killedMs).length;
+    if (since === 0) throw new StepFailed(`no grant since the leader's death (${this.#refusals()})`);
     return leader;
   }
 
   /** Waits for a leader: there is none for a moment if a busy machine has delayed its heartbeats. */
-  private async leader(): Promise<ReplicaView> {
+  async #leader(): Promise<ReplicaView> {
     let leader: ReplicaView | null = null;
-    await this.site.until("a leader", 15_000, async () => {
-      leader = leaderOf(await this.site.watch.refresh(false));
+    await this.#site.until("a leader", 15_000, async () => {
+      leader = leaderOf(await this.#site.watch.refresh(false));
       return leader === null ? "none is elected" : null;
     });
     return leader!; // `until` has found it
   }
 
-  private async restartReplica(killed: ReplicaView): Promise<void> {
-    const { site } = this;
+  async #restartReplica(killed: ReplicaView): Promise<void> {
+    const site = this.#site;
     const { clock } = site.env;
     const startedMs = clock.nowMs();
     const manager = site.plan.managers.find(({ nodeId }) => nodeId === killed.nodeId);
@@ -284,34 +284,35 @@ export class Demo {
       if (back.pid === killed.pid) return "the old process answers";
       return back.appliedIndex >= target ? null : `applied ${back.appliedIndex} of ${target}`;
     });
-    this.catchUpMs = clock.nowMs() - startedMs;
-    this.say(`${manager.name} is back and has caught up to index ${target} after ${ms(this.catchUpMs)}`);
+    this.#catchUpMs = clock.nowMs() - startedMs;
+    this.#say(`${manager.name} is back and has caught up to index ${target} after ${ms(this.#catchUpMs)}`);
   }
 
-  private async killMux(): Promise<string> {
-    const { site } = this;
+  async #killMux(): Promise<string> {
+    const site = this.#site;
     const { clock } = site.env;
     const victim = site.plan.muxes[0]!; // the plan has two
     const killedMs = clock.nowMs();
     site.supervisor.killAndHold(victim.name);
-    this.say(`${victim.name} gets SIGKILL`);
+    this.#say(`${victim.name} gets SIGKILL`);
     await site.until("the router to notice", 10_000, () =>
       site.fabric.router.routes(clock.nowMs()).some((route) => route.mux === victim.name) ? "its routes stand" : null,
     );
-    this.say(`the router took its routes away after ${ms(clock.nowMs() - killedMs)}`);
+    this.#say(`the router took its routes away after ${ms(clock.nowMs() - killedMs)}`);
     await site.until("grants to go on", 20_000, () => {
-      const { answeredMs } = this.grants;
-      return answeredMs.length > 0 && answeredMs.at(-1)! > killedMs + 500 ? null : `no grant (${this.refusals()})`; // not empty
+      const { answeredMs } = this.#grants;
+      // not empty
+      return answeredMs.length > 0 && answeredMs.at(-1)! > killedMs + 500 ? null : `no grant (${this.#refusals()})`;
     });
     await site.pause(Math.max(500, MUX_WATCH_MS - (clock.nowMs() - killedMs)));
-    this.muxKillGapMs = longestGapMs(this.grants.answeredMs, killedMs - 100, clock.nowMs());
-    this.say(`longest time without a grant ${ms(this.muxKillGapMs)}`);
-    await this.everyFlowTalks();
+    this.#muxKillGapMs = longestGapMs(this.#grants.answeredMs, killedMs - 100, clock.nowMs());
+    this.#say(`longest time without a grant ${ms(this.#muxKillGapMs)}`);
+    await this.#everyFlowTalks();
     return victim.name;
   }
 
-  private async restartMux(name: string): Promise<void> {
-    const { site } = this;
+  async #restartMux(name: string): Promise<void> {
+    const site = this.#site;
     const { clock } = site.env;
     const startedMs = clock.nowMs();
     site.supervisor.start(name);
@@ -322,61 +323,62 @@ export class Demo {
         ? null
         : "it announces nothing";
     });
-    this.say(`${name} is live and announces again after ${ms(clock.nowMs() - startedMs)}`);
-    await this.everyFlowTalks();
+    this.#say(`${name} is live and announces again after ${ms(clock.nowMs() - startedMs)}`);
+    await this.#everyFlowTalks();
   }
 
   /** Waits until every open flow was answered again, after the routes of the killed MUX are gone. */
-  private async everyFlowTalks(): Promise<void> {
-    const before = [this.inbound.statistics().answers, this.outbound.statistics().answers];
-    await this.site.pause(this.requestIntervalMs * 1.3);
-    this.throwIfBroken();
-    const after = [this.inbound.statistics().answers, this.outbound.statistics().answers];
-    this.say(
+  async #everyFlowTalks(): Promise<void> {
+    const before = [this.#inbound.statistics().answers, this.#outbound.statistics().answers];
+    await this.#site.pause(this.#requestIntervalMs * 1.3);
+    this.#throwIfBroken();
+    const after = [this.#inbound.statistics().answers, this.#outbound.statistics().answers];
+    this.#say(
       `all flows go on: ${after[0]! - before[0]!} inbound and ${after[1]! - before[1]!} outbound answers meanwhile`,
     );
   }
 
-  private async endFlows(): Promise<void> {
-    await this.grants.stop();
-    const spreadMs = this.requestIntervalMs / 2;
-    for (const flows of [this.inbound, this.outbound]) flows.finish(spreadMs);
-    await this.site.until("all flows to end", spreadMs + 45_000, () => {
-      const open = this.inbound.statistics().open + this.outbound.statistics().open;
+  async #endFlows(): Promise<void> {
+    await this.#grants.stop();
+    const spreadMs = this.#requestIntervalMs / 2;
+    for (const flows of [this.#inbound, this.#outbound]) flows.finish(spreadMs);
+    await this.#site.until("all flows to end", spreadMs + 45_000, () => {
+      const open = this.#inbound.statistics().open + this.#outbound.statistics().open;
       return open === 0 ? null : `${open} are open`;
     });
-    this.throwIfBroken();
+    this.#throwIfBroken();
   }
 
-  private async killHost(): Promise<void> {
-    this.site.fabric.remove(this.udp); // its flows move to other DIPs
+  async #killHost(): Promise<void> {
+    this.#site.fabric.remove(this.#udp); // its flows move to other DIPs
     const destinations = DEMO_VIPS.map((address) => ({ address, port: HTTP }));
-    this.failedAfterHostDeath = await hostDies(this.site, destinations, (text) => this.say(text));
-    if (this.failedAfterHostDeath > 0) throw new StepFailed(`${this.failedAfterHostDeath} connections failed`);
+    this.#failedAfterHostDeath = await hostDies(this.#site, destinations, (text) => this.#say(text));
+    if (this.#failedAfterHostDeath > 0) throw new StepFailed(`${this.#failedAfterHostDeath} connections failed`);
   }
 
-  private throwIfBroken(): void {
-    const [first] = [...this.inbound.statistics().broken, ...this.outbound.statistics().broken];
+  #throwIfBroken(): void {
+    const [first] = [...this.#inbound.statistics().broken, ...this.#outbound.statistics().broken];
     if (first !== undefined) throw new StepFailed(`${first.flow} is broken: ${first.because}`);
   }
 
-  private refusals(): string {
-    const { refusals } = this.grants;
+  #refusals(): string {
+    const { refusals } = this.#grants;
     return refusals.size === 0
       ? "requests are unanswered"
       : [...refusals].map(([code, times]) => `${code} ${times}`).join(", ");
   }
 
-  private async judge(storyFailure: string | null): Promise<DemoResult> {
-    const { site, options } = this;
+  async #judge(storyFailure: string | null): Promise<DemoResult> {
+    const site = this.#site;
+    const options = this.#options;
     const failures = storyFailure === null ? [] : [storyFailure];
-    await this.grants.stop();
-    const { ledger } = this.grants;
-    const ownedByHosts = this.ownedBefore.filter((block) => block.host !== GRANT_HOST);
+    await this.#grants.stop();
+    const { ledger } = this.#grants;
+    const ownedByHosts = this.#ownedBefore.filter((block) => block.host !== GRANT_HOST);
     const { lost, doubled, failure } = await finalOwnership(site, ledger, ownedByHosts);
     if (failure !== null) failures.push(`check: ${failure}`);
-    const inbound = this.inbound.statistics();
-    const outbound = this.outbound.statistics();
+    const inbound = this.#inbound.statistics();
+    const outbound = this.#outbound.statistics();
     const counters = site.fabric.counters();
     const badPackets = [...counters.badPackets.values()].reduce((sum, count) => sum + count, 0) + counters.misdelivered;
     const broken = [...inbound.broken, ...outbound.broken];
@@ -387,7 +389,7 @@ export class Demo {
         `${badPackets} packets reached an endpoint damaged or at the wrong address: ${describe(counters.badPackets)}`,
       );
     if (broken.length > 0 && storyFailure === null) failures.push(`${broken.length} flows broken`);
-    if (this.udp.moved > 0) failures.push(`${this.udp.moved} UDP answers came from another DIP`);
+    if (this.#udp.moved > 0) failures.push(`${this.#udp.moved} UDP answers came from another DIP`);
 
     const { dataPaths } = await site.watch.refresh(true);
     const row = (name: string, value: string): void => options.print(`  ${name.padEnd(44)} ${value}`);
@@ -404,20 +406,20 @@ export class Demo {
     for (const [step, count] of countBy(broken, (flow) => `${flow.step}: ${flow.because}`))
       row(`    ${step}`, String(count));
     row("requests answered", `${inbound.answers + outbound.answers} of ${inbound.requests + outbound.requests}`);
-    row("UDP datagrams answered", `${this.udp.answered} of ${this.udp.asked}`);
+    row("UDP datagrams answered", `${this.#udp.answered} of ${this.#udp.asked}`);
     row("grants given to the third-party client", String(ledger.grants));
     row("ranges owned by the hosts' own VMs", String(ownedByHosts.reduce((sum, block) => sum + block.count, 0)));
     row("grants lost", String(lost.length));
     row("ranges with two owners", String(doubled.length));
-    row("longest time without a grant, leader killed", ms(this.leaderKillGapMs));
-    row("longest time without a grant, MUX killed", ms(this.muxKillGapMs));
-    row("killed replica caught up after", ms(this.catchUpMs));
-    for (const { step, inboundMs, outboundMs } of this.stalls) {
+    row("longest time without a grant, leader killed", ms(this.#leaderKillGapMs));
+    row("longest time without a grant, MUX killed", ms(this.#muxKillGapMs));
+    row("killed replica caught up after", ms(this.#catchUpMs));
+    for (const { step, inboundMs, outboundMs } of this.#stalls) {
       if (inboundMs + outboundMs > 0) row(`longest stall: ${step}`, `${ms(inboundMs)} in, ${ms(outboundMs)} out`);
     }
     row("packets that reached an endpoint damaged", String(badPackets));
     row("packets dropped by the router", describe(site.fabric.router.drops));
-    for (const [name, value] of this.bulk.rows()) row(name, value);
+    for (const [name, value] of this.#bulk.rows()) row(name, value);
     for (const [name, { counts, drops }] of dataPaths) {
       row(`data path of ${name}`, countsText(counts));
       row("    dropped", countsText(drops));
@@ -426,7 +428,7 @@ export class Demo {
     for (const failure of failures) options.print(`FAILED  ${failure}`);
     if (failures.length === 0) options.print("PASSED");
     const stall = (pick: "inboundMs" | "outboundMs"): number =>
-      Math.round(Math.max(0, ...this.stalls.map((entry) => entry[pick])));
+      Math.round(Math.max(0, ...this.#stalls.map((entry) => entry[pick])));
     return {
       passed: failures.length === 0,
       flowsOpened: inbound.opened + outbound.opened,
@@ -435,19 +437,19 @@ export class Demo {
       flowsBroken: inbound.brokenCount + outbound.brokenCount,
       grants: ledger.grants,
       releases: ledger.releases,
-      failedAfterHostDeath: rounded(this.failedAfterHostDeath),
+      failedAfterHostDeath: rounded(this.#failedAfterHostDeath),
       grantsLost: lost.length,
       doublyOwnedRanges: doubled.length,
-      leaderKillGapMs: rounded(this.leaderKillGapMs),
-      electionMs: rounded(this.electionMs),
-      replicaCatchUpMs: rounded(this.catchUpMs),
-      muxKillGapMs: rounded(this.muxKillGapMs),
+      leaderKillGapMs: rounded(this.#leaderKillGapMs),
+      electionMs: rounded(this.#electionMs),
+      replicaCatchUpMs: rounded(this.#catchUpMs),
+      muxKillGapMs: rounded(this.#muxKillGapMs),
       inboundStallMs: stall("inboundMs"),
       outboundStallMs: stall("outboundMs"),
       damagedPackets: badPackets,
-      udpAsked: this.udp.asked,
-      udpAnswered: this.udp.answered,
-      ...this.bulk.measures(),
+      udpAsked: this.#udp.asked,
+      udpAnswered: this.#udp.answered,
+      ...this.#bulk.measures(),
       elapsedMs: Math.round(options.elapsedMs()),
     };
   }

@@ -59,13 +59,13 @@ export class EmbeddedSite {
   readonly api: ManagerApi;
   readonly watch: SiteWatch;
   readonly folder: DataFolder;
-  private site: Site;
-  private readonly childPlans: typeof childPlans;
-  private readonly dnsZone: string | null;
+  #site: Site;
+  readonly #childPlans: typeof childPlans;
+  readonly #dnsZone: string | null;
   /** Reason why the start failed, as reported by a child. */
-  private failure: LauncherError | null = null;
-  private starting = true;
-  private stopping = false;
+  #failure: LauncherError | null = null;
+  #starting = true;
+  #stopping = false;
 
   private constructor(
     env: Env,
@@ -74,7 +74,7 @@ export class EmbeddedSite {
   ) {
     this.env = env;
     this.folder = parts.folder;
-    this.site = parts.site;
+    this.#site = parts.site;
     this.plan = parts.plan;
     this.fabric = parts.fabric;
     this.api = new ManagerApi(
@@ -86,11 +86,11 @@ export class EmbeddedSite {
       this.api,
       [...this.plan.muxes, ...this.plan.hosts].map(({ name, ops }) => ({ name, address: ops })),
     );
-    this.childPlans = options.children?.plans ?? childPlans;
-    this.dnsZone = options.dnsZone ?? null;
+    this.#childPlans = options.children?.plans ?? childPlans;
+    this.#dnsZone = options.dnsZone ?? null;
     const build = options.children?.build ?? fileURLToPath(new URL("../..", import.meta.url));
     this.supervisor = new Supervisor(
-      this.writeConfigs().map(({ name, role, program, configFile }) => ({
+      this.#writeConfigs().map(({ name, role, program, configFile }) => ({
         name,
         role,
         program: join(build, program),
@@ -101,10 +101,10 @@ export class EmbeddedSite {
     );
     this.fabric.onRouterEvent = (event) => options.onEvent(routerEventText(event));
     this.watch.onLeader = ({ nodeId, term }) => options.onEvent(`manager-${nodeId} leads, term ${term}`);
-    this.supervisor.onEvent = (event) => this.report(event, options.onEvent);
+    this.supervisor.onEvent = (event) => this.#report(event, options.onEvent);
     this.supervisor.onStartFailed = (name, reason) => {
       const text = `${name} did not start: ${reason}`;
-      if (this.starting) this.failure ??= new LauncherError(`${text} (log: ${this.folder.logPath(name)})`);
+      if (this.#starting) this.#failure ??= new LauncherError(`${text} (log: ${this.folder.logPath(name)})`);
       else options.onEvent(text);
     };
   }
@@ -131,7 +131,7 @@ export class EmbeddedSite {
 
   /** True when the cluster was formed by an earlier start and has its VIPs. */
   get formed(): boolean {
-    return this.site.formed;
+    return this.#site.formed;
   }
 
   /**
@@ -149,7 +149,7 @@ export class EmbeddedSite {
         : `${hosts.size} of ${this.plan.hosts.length} hosts connected`;
     };
     await this.until("the site to be ready", timeoutMs, async () => missing(await this.watch.refresh(false)));
-    this.starting = false;
+    this.#starting = false;
   }
 
   /** Applies objects through the public API. The cluster then counts as formed. */
@@ -157,10 +157,10 @@ export class EmbeddedSite {
     objects: readonly ApiObject[],
   ): Promise<{ readonly changes: readonly string[]; readonly inForce: boolean }> {
     const result = await this.api.apply(this.api.newSession(), objects, APPLY_LIMITS);
-    if (!this.site.formed) {
-      this.site = { ...this.site, formed: true };
-      this.folder.writeSite(this.site);
-      this.writeConfigs(); // from now on an empty folder of a replica is a loss
+    if (!this.#site.formed) {
+      this.#site = { ...this.#site, formed: true };
+      this.folder.writeSite(this.#site);
+      this.#writeConfigs(); // from now on an empty folder of a replica is a loss
     }
     return result;
   }
@@ -179,8 +179,8 @@ export class EmbeddedSite {
     const { clock } = this.env;
     const endMs = clock.nowMs() + timeoutMs;
     for (;;) {
-      if (this.failure !== null && this.starting) throw this.failure;
-      if (this.stopping) return new Promise(() => undefined); // the site stops: nothing may continue
+      if (this.#failure !== null && this.#starting) throw this.#failure;
+      if (this.#stopping) return new Promise(() => undefined); // the site stops: nothing may continue
       const still = await missing();
       if (still === null) return;
       if (clock.nowMs() >= endMs)
@@ -198,25 +198,25 @@ export class EmbeddedSite {
   }
 
   async stop(): Promise<void> {
-    this.stopping = true;
+    this.#stopping = true;
     this.watch.stop();
     await this.supervisor.stop();
     this.api.close();
     this.fabric.stop();
   }
 
-  private writeConfigs(): readonly {
+  #writeConfigs(): readonly {
     name: string;
     role: "manager" | "mux" | "agent";
     program: string;
     configFile: string;
   }[] {
-    const { clusterId, formed } = this.site;
+    const { clusterId, formed } = this.#site;
     const dataFolder = this.folder.path;
     // Commands without certificates reach the site, too.
     const tls = { mode: "both", folder: join(dataFolder, CERTIFICATES) } as const;
-    const dns = this.dnsZone === null ? {} : { dnsZone: this.dnsZone };
-    return this.childPlans(this.plan, { clusterId, dataFolder, bootstrap: !formed, tls, ...dns }).map((child) => ({
+    const dns = this.#dnsZone === null ? {} : { dnsZone: this.#dnsZone };
+    return this.#childPlans(this.plan, { clusterId, dataFolder, bootstrap: !formed, tls, ...dns }).map((child) => ({
       name: child.name,
       role: child.role,
       program: child.program,
@@ -224,12 +224,12 @@ export class EmbeddedSite {
     }));
   }
 
-  private report(event: ChildEvent, say: (text: string) => void): void {
+  #report(event: ChildEvent, say: (text: string) => void): void {
     if (event.kind === "started") {
       say(`${event.name} started, pid ${event.pid}`);
       return;
     }
-    if (this.failure !== null) return; // reported as the reason of the failed start
+    if (this.#failure !== null) return; // reported as the reason of the failed start
     const stays = event.next === "stays-down";
     const next = stays ? "it stays down; this starts it again:" : "starting it again in 2 s";
     say(`${event.name} (pid ${event.pid}) ended: ${event.reason}; ${next}`);

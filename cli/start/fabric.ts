@@ -49,20 +49,20 @@ export class Fabric {
   readonly serversIpv6: readonly Endpoint[];
   readonly vms: readonly Endpoint[];
   onRouterEvent: (event: RouterEvent) => void = () => undefined;
-  private readonly env: Env;
-  private readonly rtoMinMs: number | undefined;
-  private readonly framer = new PacketFramer();
-  private readonly routerSocket: DatagramSocket;
-  private readonly nics: readonly DatagramSocket[];
-  private readonly locals = new Map<string, Endpoint>();
-  private readonly generators = new Set<Ticking>();
+  readonly #env: Env;
+  readonly #rtoMinMs: number | undefined;
+  readonly #framer = new PacketFramer();
+  readonly #routerSocket: DatagramSocket;
+  readonly #nics: readonly DatagramSocket[];
+  readonly #locals = new Map<string, Endpoint>();
+  readonly #generators = new Set<Ticking>();
   /**
    * Packets between endpoints and router, in order. They wait here because an endpoint answers from within `receive`.
    */
-  private readonly queue: Uint8Array[] = [];
-  private draining = false;
-  private timer: Timer | null = null;
-  private stopped = false;
+  readonly #queue: Uint8Array[] = [];
+  #draining = false;
+  #timer: Timer | null = null;
+  #stopped = false;
 
   private constructor(
     env: Env,
@@ -71,10 +71,10 @@ export class Fabric {
     { ecmp, rtoMinMs }: FabricOptions,
   ) {
     const random = env.random.fork();
-    this.env = env;
-    this.rtoMinMs = rtoMinMs;
-    this.routerSocket = sockets.router;
-    this.nics = sockets.nics;
+    this.#env = env;
+    this.#rtoMinMs = rtoMinMs;
+    this.#routerSocket = sockets.router;
+    this.#nics = sockets.nics;
     const routes = new Map<IpAddress, RouterPort>();
     for (const host of plan.hosts) {
       const port: RouterPort = { kind: "host", name: host.name, address: host.wire };
@@ -95,15 +95,15 @@ export class Fabric {
       holdTimeMs: HOLD_TIME_MS,
       routes,
     });
-    this.clients = plan.clients.map((address) => this.local(address, random));
-    this.servers = plan.servers.map((address) => this.local(address, random));
+    this.clients = plan.clients.map((address) => this.#local(address, random));
+    this.servers = plan.servers.map((address) => this.#local(address, random));
     const vmPlans = plan.hosts.flatMap((host) => host.vms.map((vm) => ({ ...vm, gateway: host.vmListen })));
     // one socket per VM
-    this.vms = vmPlans.map((vm, index) => this.machine(vm.dip, random, this.nics[index]!, vm.gateway));
-    this.clientsIpv6 = plan.clientsIpv6.map((address) => this.local(address, random));
-    this.serversIpv6 = plan.serversIpv6.map((address) => this.local(address, random));
+    this.vms = vmPlans.map((vm, index) => this.#machine(vm.dip, random, this.#nics[index]!, vm.gateway));
+    this.clientsIpv6 = plan.clientsIpv6.map((address) => this.#local(address, random));
+    this.serversIpv6 = plan.serversIpv6.map((address) => this.#local(address, random));
     for (const server of [...this.servers, ...this.serversIpv6]) server.listen(SERVER_PORT, new IdentityServer());
-    this.routerSocket.listen((bytes, from) => this.fromWire(bytes, from));
+    this.#routerSocket.listen((bytes, from) => this.#fromWire(bytes, from));
   }
 
   /** Binds the router's and the VMs' sockets. Rejects with FAILED_PRECONDITION when a port is taken. */
@@ -119,7 +119,7 @@ export class Fabric {
       const nics: DatagramSocket[] = [];
       for (const host of plan.hosts) for (const vm of host.vms) nics.push(await bind(vm.nic));
       const fabric = new Fabric(env, plan, { router, nics }, options);
-      fabric.schedule();
+      fabric.#schedule();
       return fabric;
     } catch (caught) {
       for (const socket of bound) socket.close();
@@ -129,11 +129,11 @@ export class Fabric {
 
   /** Adds a generator, which is ticked until `remove`. */
   add(generator: FlowGenerator | Ticking): void {
-    this.generators.add(generator);
+    this.#generators.add(generator);
   }
 
   remove(generator: FlowGenerator | Ticking): void {
-    this.generators.delete(generator);
+    this.#generators.delete(generator);
   }
 
   counters(): FabricCounters {
@@ -141,7 +141,7 @@ export class Fabric {
     let misdelivered = 0;
     let retransmissions = 0;
     let packets = 0;
-    for (const { counters } of this.endpoints) {
+    for (const { counters } of this.#endpoints) {
       for (const [reason, count] of counters.bad) badPackets.set(reason, (badPackets.get(reason) ?? 0) + count);
       misdelivered += counters.misdelivered;
       retransmissions += counters.retransmissions;
@@ -151,64 +151,64 @@ export class Fabric {
   }
 
   stop(): void {
-    this.stopped = true;
-    this.timer?.cancel();
-    this.routerSocket.close();
-    for (const nic of this.nics) nic.close();
+    this.#stopped = true;
+    this.#timer?.cancel();
+    this.#routerSocket.close();
+    for (const nic of this.#nics) nic.close();
   }
 
-  private schedule(): void {
-    this.timer = this.env.clock.setTimer(TICK_MS, () => {
-      const nowMs = this.env.clock.nowMs();
+  #schedule(): void {
+    this.#timer = this.#env.clock.setTimer(TICK_MS, () => {
+      const nowMs = this.#env.clock.nowMs();
       for (const event of this.router.tick(nowMs)) this.onRouterEvent(event);
-      for (const endpoint of this.endpoints) endpoint.tick(nowMs);
-      for (const generator of this.generators) generator.tick(nowMs);
-      if (!this.stopped) this.schedule();
+      for (const endpoint of this.#endpoints) endpoint.tick(nowMs);
+      for (const generator of this.#generators) generator.tick(nowMs);
+      if (!this.#stopped) this.#schedule();
     });
   }
 
-  private get endpoints(): readonly Endpoint[] {
-    return [...this.locals.values(), ...this.vms];
+  get #endpoints(): readonly Endpoint[] {
+    return [...this.#locals.values(), ...this.vms];
   }
 
-  private local(address: IpAddress, random: Random): Endpoint {
-    const endpoint = new Endpoint(address, random.fork(), (packet) => this.route(packet), this.rtoMinMs);
-    this.locals.set(address, endpoint);
+  #local(address: IpAddress, random: Random): Endpoint {
+    const endpoint = new Endpoint(address, random.fork(), (packet) => this.#route(packet), this.#rtoMinMs);
+    this.#locals.set(address, endpoint);
     return endpoint;
   }
 
-  private machine(dip: IpAddress, random: Random, nic: DatagramSocket, gateway: string): Endpoint {
-    const transmit = (packet: Uint8Array): void => nic.send(this.framer.frame(packet), gateway);
-    const vm = new Endpoint(dip, random.fork(), transmit, this.rtoMinMs);
+  #machine(dip: IpAddress, random: Random, nic: DatagramSocket, gateway: string): Endpoint {
+    const transmit = (packet: Uint8Array): void => nic.send(this.#framer.frame(packet), gateway);
+    const vm = new Endpoint(dip, random.fork(), transmit, this.#rtoMinMs);
     vm.listen(BACKEND_PORT, new IdentityServer());
     vm.listen(BULK_PORT, new HashServer());
     vm.listenUdp(BACKEND_UDP_PORT, identityEcho);
     nic.listen((bytes) => {
       const frame = decodeFrame(bytes);
-      if (frame?.kind === "packet") vm.receive(frame.packet, this.env.clock.nowMs());
+      if (frame?.kind === "packet") vm.receive(frame.packet, this.#env.clock.nowMs());
     });
     return vm;
   }
 
-  private fromWire(bytes: Uint8Array, from: string): void {
+  #fromWire(bytes: Uint8Array, from: string): void {
     const frame = decodeFrame(bytes);
     if (frame === null) return;
-    if (frame.kind === "packet") this.route(frame.packet);
+    if (frame.kind === "packet") this.#route(frame.packet);
     else
-      for (const event of this.router.announce(frame.announcement, from, this.env.clock.nowMs()))
+      for (const event of this.router.announce(frame.announcement, from, this.#env.clock.nowMs()))
         this.onRouterEvent(event);
   }
 
-  private route(packet: Uint8Array): void {
-    this.queue.push(packet);
-    if (this.draining) return;
-    this.draining = true;
-    for (let next = this.queue.shift(); next !== undefined; next = this.queue.shift()) {
+  #route(packet: Uint8Array): void {
+    this.#queue.push(packet);
+    if (this.#draining) return;
+    this.#draining = true;
+    for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
       const port = this.router.forward(next);
       if (port === null) continue;
-      if (port.kind !== "local") this.routerSocket.send(this.framer.frame(next), port.address);
-      else this.locals.get(port.name)?.receive(next, this.env.clock.nowMs());
+      if (port.kind !== "local") this.#routerSocket.send(this.#framer.frame(next), port.address);
+      else this.#locals.get(port.name)?.receive(next, this.#env.clock.nowMs());
     }
-    this.draining = false;
+    this.#draining = false;
   }
 }

@@ -100,28 +100,28 @@ const BROKEN_KEPT = 1_000;
 export class FlowGenerator {
   /** Name of the demo's present step. Broken flows are attributed to it. */
   step = "";
-  private readonly plan: FlowPlan;
-  private readonly random: Random;
-  private readonly flows = new Set<Flow>();
-  private readonly broken: BrokenFlow[] = [];
-  private brokenCount = 0;
-  private readonly spread = new Map<string, number>();
-  private opened = 0;
-  private answeredOnce = 0;
-  private completed = 0;
-  private openedIpv6 = 0;
-  private completedIpv6 = 0;
-  private requests = 0;
-  private answers = 0;
-  private longestStallMs = 0;
-  private budget = 0;
-  private lastTickMs: number | null = null;
-  private nowMs = 0;
-  private finishing = false;
+  readonly #plan: FlowPlan;
+  readonly #random: Random;
+  readonly #flows = new Set<Flow>();
+  readonly #broken: BrokenFlow[] = [];
+  #brokenCount = 0;
+  readonly #spread = new Map<string, number>();
+  #opened = 0;
+  #answeredOnce = 0;
+  #completed = 0;
+  #openedIpv6 = 0;
+  #completedIpv6 = 0;
+  #requests = 0;
+  #answers = 0;
+  #longestStallMs = 0;
+  #budget = 0;
+  #lastTickMs: number | null = null;
+  #nowMs = 0;
+  #finishing = false;
 
   constructor(plan: FlowPlan, random: Random) {
-    this.plan = plan;
-    this.random = random;
+    this.#plan = plan;
+    this.#random = random;
   }
 
   /**
@@ -129,20 +129,20 @@ export class FlowGenerator {
    * endpoints' `tick`.
    */
   tick(nowMs: number): void {
-    this.nowMs = nowMs;
-    const elapsedMs = this.lastTickMs === null ? 0 : nowMs - this.lastTickMs;
-    this.lastTickMs = nowMs;
+    this.#nowMs = nowMs;
+    const elapsedMs = this.#lastTickMs === null ? 0 : nowMs - this.#lastTickMs;
+    this.#lastTickMs = nowMs;
     // At most 200 ms are made up for: a stall of this process must not become a burst.
-    this.budget += (Math.min(elapsedMs, 200) * this.plan.opensPerSecond) / 1_000;
-    const opensMax = this.plan.opensMax ?? Number.POSITIVE_INFINITY;
-    const openingMax = this.plan.openingMax ?? OPENING_MAX;
-    while (this.budget >= 1 && !this.finishing && this.flows.size < this.plan.flows && this.opened < opensMax) {
-      if (this.opened - this.answeredOnce - this.brokenCount >= openingMax) break;
-      this.budget--;
-      this.open();
+    this.#budget += (Math.min(elapsedMs, 200) * this.#plan.opensPerSecond) / 1_000;
+    const opensMax = this.#plan.opensMax ?? Number.POSITIVE_INFINITY;
+    const openingMax = this.#plan.openingMax ?? OPENING_MAX;
+    while (this.#budget >= 1 && !this.#finishing && this.#flows.size < this.#plan.flows && this.#opened < opensMax) {
+      if (this.#opened - this.#answeredOnce - this.#brokenCount >= openingMax) break;
+      this.#budget--;
+      this.#open();
     }
-    this.budget = Math.min(this.budget, 1);
-    for (const flow of this.flows) this.advance(flow);
+    this.#budget = Math.min(this.#budget, 1);
+    for (const flow of this.#flows) this.#advance(flow);
   }
 
   /**
@@ -150,162 +150,162 @@ export class FlowGenerator {
    * `open` is 0.
    */
   finish(spreadMs = 1_000): void {
-    this.finishing = true;
-    for (const flow of this.flows) {
+    this.#finishing = true;
+    for (const flow of this.#flows) {
       flow.ending = true;
-      flow.nextRequestMs = this.nowMs + this.random.below(spreadMs);
+      flow.nextRequestMs = this.#nowMs + this.#random.below(spreadMs);
     }
   }
 
   statistics(): FlowStatistics {
-    let longestStallMs = this.longestStallMs;
-    for (const flow of this.flows) {
-      if (flow.waitingSinceMs !== null) longestStallMs = Math.max(longestStallMs, this.nowMs - flow.waitingSinceMs);
+    let longestStallMs = this.#longestStallMs;
+    for (const flow of this.#flows) {
+      if (flow.waitingSinceMs !== null) longestStallMs = Math.max(longestStallMs, this.#nowMs - flow.waitingSinceMs);
     }
     return {
-      opened: this.opened,
-      answeredOnce: this.answeredOnce,
-      open: this.flows.size,
-      completed: this.completed,
-      openedIpv6: this.openedIpv6,
-      completedIpv6: this.completedIpv6,
-      requests: this.requests,
-      answers: this.answers,
-      brokenCount: this.brokenCount,
-      broken: this.broken,
+      opened: this.#opened,
+      answeredOnce: this.#answeredOnce,
+      open: this.#flows.size,
+      completed: this.#completed,
+      openedIpv6: this.#openedIpv6,
+      completedIpv6: this.#completedIpv6,
+      requests: this.#requests,
+      answers: this.#answers,
+      brokenCount: this.#brokenCount,
+      broken: this.#broken,
       longestStallMs,
-      spread: this.spread,
+      spread: this.#spread,
     };
   }
 
   /** Returns the longest wait since the last call, for a table by steps. */
   takeLongestStallMs(): number {
     const { longestStallMs } = this.statistics();
-    this.longestStallMs = 0;
+    this.#longestStallMs = 0;
     return longestStallMs;
   }
 
-  private open(): void {
-    const id = ++this.opened;
-    const source = this.plan.sources[id % this.plan.sources.length]!; // in range by the modulus
+  #open(): void {
+    const id = ++this.#opened;
+    const source = this.#plan.sources[id % this.#plan.sources.length]!; // in range by the modulus
     const isIpv6 = familyOf(source.address) === "ipv6";
-    const destinations = this.plan.destinations.filter(({ address }) => (familyOf(address) === "ipv6") === isIpv6);
+    const destinations = this.#plan.destinations.filter(({ address }) => (familyOf(address) === "ipv6") === isIpv6);
     const destination = destinations[id % destinations.length];
     assert(destination !== undefined, `there is a destination for ${source.address}`);
-    if (isIpv6) this.openedIpv6++;
+    if (isIpv6) this.#openedIpv6++;
     const flow: Flow = {
       id,
       isIpv6,
-      openedMs: this.nowMs,
+      openedMs: this.#nowMs,
       reader: new LineReader(),
       handle: null,
-      waitingSinceMs: this.nowMs,
+      waitingSinceMs: this.#nowMs,
       sequence: 0,
-      nextRequestMs: this.nowMs,
+      nextRequestMs: this.#nowMs,
       by: null,
       saw: null,
       ending: false,
     };
-    this.flows.add(flow);
+    this.#flows.add(flow);
     flow.handle = source.connect(
       destination.address,
       destination.port,
       {
-        connected: () => this.ask(flow),
-        received: (_, payload) => this.receive(flow, payload),
+        connected: () => this.#ask(flow),
+        received: (_, payload) => this.#receive(flow, payload),
         peerClosed: () => {
-          if (!flow.ending) this.breakOff(flow, "closed by its peer");
+          if (!flow.ending) this.#breakOff(flow, "closed by its peer");
         },
         ended: (_, how) => {
-          if (how === "closed") this.end(flow);
-          else this.breakOff(flow, how === "reset" ? "reset" : "without progress");
+          if (how === "closed") this.#end(flow);
+          else this.#breakOff(flow, how === "reset" ? "reset" : "without progress");
         },
       },
-      this.nowMs,
+      this.#nowMs,
     );
   }
 
-  private advance(flow: Flow): void {
+  #advance(flow: Flow): void {
     if (flow.waitingSinceMs !== null) {
-      if (this.nowMs - flow.waitingSinceMs >= GIVE_UP_MS) this.breakOff(flow, "without progress");
+      if (this.#nowMs - flow.waitingSinceMs >= GIVE_UP_MS) this.#breakOff(flow, "without progress");
       return;
     }
-    if (this.nowMs < flow.nextRequestMs) return;
-    const { lifetimeMs } = this.plan;
-    if (lifetimeMs !== null && this.nowMs - flow.openedMs >= lifetimeMs) flow.ending = true;
-    this.ask(flow);
+    if (this.#nowMs < flow.nextRequestMs) return;
+    const { lifetimeMs } = this.#plan;
+    if (lifetimeMs !== null && this.#nowMs - flow.openedMs >= lifetimeMs) flow.ending = true;
+    this.#ask(flow);
   }
 
-  private ask(flow: Flow): void {
+  #ask(flow: Flow): void {
     if (flow.handle === null) return;
     flow.sequence++;
-    flow.waitingSinceMs = this.nowMs;
+    flow.waitingSinceMs = this.#nowMs;
     flow.nextRequestMs = Number.POSITIVE_INFINITY;
-    this.requests++;
-    flow.handle.send(line(`${this.plan.direction}-${flow.id} ${flow.sequence}`));
+    this.#requests++;
+    flow.handle.send(line(`${this.#plan.direction}-${flow.id} ${flow.sequence}`));
   }
 
-  private receive(flow: Flow, payload: Uint8Array): void {
-    if (!this.flows.has(flow) || flow.handle === null) return;
+  #receive(flow: Flow, payload: Uint8Array): void {
+    if (!this.#flows.has(flow) || flow.handle === null) return;
     for (const text of flow.reader.push(payload) ?? []) {
       const answer = parseAnswer(text);
-      if (answer?.request !== `${this.plan.direction}-${flow.id} ${flow.sequence}`) {
-        this.breakOff(flow, "answered by another DIP");
+      if (answer?.request !== `${this.#plan.direction}-${flow.id} ${flow.sequence}`) {
+        this.#breakOff(flow, "answered by another DIP");
         return;
       }
       flow.by ??= answer.by;
       flow.saw ??= answer.saw;
       const { source, sourcePort } = flow.handle.tuple;
       const ownName = endpointText(source, sourcePort);
-      if (answer.by !== flow.by) this.breakOff(flow, "answered by another DIP");
-      else if (answer.saw !== flow.saw || (answer.saw === ownName) !== (this.plan.direction === "inbound")) {
-        this.breakOff(flow, "seen as another source");
-      } else this.count(flow, answer.by, answer.saw);
+      if (answer.by !== flow.by) this.#breakOff(flow, "answered by another DIP");
+      else if (answer.saw !== flow.saw || (answer.saw === ownName) !== (this.#plan.direction === "inbound")) {
+        this.#breakOff(flow, "seen as another source");
+      } else this.#count(flow, answer.by, answer.saw);
     }
   }
 
-  private count(flow: Flow, by: string, saw: string): void {
-    this.answers++;
-    if (flow.sequence === 1) this.answeredOnce++;
-    const key = this.plan.direction === "inbound" ? by : saw.slice(0, saw.lastIndexOf(":"));
-    this.spread.set(key, (this.spread.get(key) ?? 0) + 1);
-    this.longestStallMs = Math.max(this.longestStallMs, this.nowMs - (flow.waitingSinceMs ?? this.nowMs));
+  #count(flow: Flow, by: string, saw: string): void {
+    this.#answers++;
+    if (flow.sequence === 1) this.#answeredOnce++;
+    const key = this.#plan.direction === "inbound" ? by : saw.slice(0, saw.lastIndexOf(":"));
+    this.#spread.set(key, (this.#spread.get(key) ?? 0) + 1);
+    this.#longestStallMs = Math.max(this.#longestStallMs, this.#nowMs - (flow.waitingSinceMs ?? this.#nowMs));
     flow.waitingSinceMs = null;
     if (flow.ending) {
-      flow.waitingSinceMs = this.nowMs; // the FIN is outstanding
+      flow.waitingSinceMs = this.#nowMs; // the FIN is outstanding
       flow.handle?.close();
       return;
     }
     // The interval varies by a quarter, so that flows do not send in step.
-    flow.nextRequestMs = this.nowMs + this.plan.requestIntervalMs * (0.75 + this.random.nextFloat() / 2);
+    flow.nextRequestMs = this.#nowMs + this.#plan.requestIntervalMs * (0.75 + this.#random.nextFloat() / 2);
   }
 
-  private end(flow: Flow): void {
-    if (!this.flows.delete(flow)) return;
+  #end(flow: Flow): void {
+    if (!this.#flows.delete(flow)) return;
     if (flow.by === null) return;
-    this.completed++;
-    if (flow.isIpv6) this.completedIpv6++;
+    this.#completed++;
+    if (flow.isIpv6) this.#completedIpv6++;
   }
 
-  private breakOff(flow: Flow, because: BrokenBecause): void {
-    if (!this.flows.delete(flow)) return;
+  #breakOff(flow: Flow, because: BrokenBecause): void {
+    if (!this.#flows.delete(flow)) return;
     if (flow.waitingSinceMs !== null)
-      this.longestStallMs = Math.max(this.longestStallMs, this.nowMs - flow.waitingSinceMs);
+      this.#longestStallMs = Math.max(this.#longestStallMs, this.#nowMs - flow.waitingSinceMs);
     const tuple = flow.handle?.tuple;
     const name =
       tuple === undefined
-        ? `${this.plan.direction}-${flow.id}`
+        ? `${this.#plan.direction}-${flow.id}`
         : `tcp ${endpointText(tuple.source, tuple.sourcePort)} ${endpointText(tuple.destination, tuple.destinationPort)}`;
-    this.brokenCount++;
-    if (this.broken.length < BROKEN_KEPT) {
-      this.broken.push({
+    this.#brokenCount++;
+    if (this.#broken.length < BROKEN_KEPT) {
+      this.#broken.push({
         flow: name,
         because,
         step: this.step,
         openedMs: flow.openedMs,
-        atMs: this.nowMs,
+        atMs: this.#nowMs,
         saw: flow.saw,
-        dip: this.plan.direction === "inbound" ? flow.by : (tuple?.source ?? null),
+        dip: this.#plan.direction === "inbound" ? flow.by : (tuple?.source ?? null),
       });
     }
     flow.handle?.abort();

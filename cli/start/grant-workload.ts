@@ -42,73 +42,76 @@ export class GrantWorkload {
   readonly answeredMs: number[] = [];
   /** Number of refused requests by code. */
   readonly refusals = new Map<string, number>();
-  private readonly env: Env;
-  private readonly api: ManagerApi;
-  private readonly plan: GrantPlan;
-  private incarnation = 0;
-  private running: readonly Promise<void>[] = [];
-  private stopping = false;
+  readonly #env: Env;
+  readonly #api: ManagerApi;
+  readonly #plan: GrantPlan;
+  #incarnation = 0;
+  #running: readonly Promise<void>[] = [];
+  #stopping = false;
   /** Smoothed time in ms for an answer. */
-  private usualMs = 0;
+  #usualMs = 0;
 
   constructor(env: Env, api: ManagerApi, plan: GrantPlan) {
-    this.env = env;
-    this.api = api;
-    this.plan = plan;
+    this.#env = env;
+    this.#api = api;
+    this.#plan = plan;
   }
 
   async start(): Promise<void> {
-    this.incarnation = await this.api.registerHost(this.api.newSession(), {
-      name: this.plan.host,
-      bootId: hex(this.env.entropy(16)),
-      dips: this.plan.dips,
+    this.#incarnation = await this.#api.registerHost(this.#api.newSession(), {
+      name: this.#plan.host,
+      bootId: hex(this.#env.entropy(16)),
+      dips: this.#plan.dips,
     });
-    this.running = this.plan.dips.map((dip, index) => this.request(dip, index));
+    this.#running = this.#plan.dips.map((dip, index) => this.#request(dip, index));
   }
 
   /** Resolves when no request is open. */
   async stop(): Promise<void> {
-    this.stopping = true;
-    await Promise.all(this.running);
+    this.#stopping = true;
+    await Promise.all(this.#running);
   }
 
-  private async request(dip: string, index: number): Promise<void> {
-    const session = this.api.newSession();
-    const { clock } = this.env;
+  async #request(dip: string, index: number): Promise<void> {
+    const session = this.#api.newSession();
+    const { clock } = this.#env;
     const held: PortBlock[] = [];
-    const first = index % this.api.endpoints.length;
-    const owner = { host: this.plan.host, incarnation: this.incarnation, dip };
-    const turns = new Turns(clock.nowMs() + (this.plan.periodMs * index) / this.plan.dips.length, this.plan.periodMs);
-    await this.pause(turns.untilNextMs(clock.nowMs()));
-    for (let round = index; !this.stopping; round++) {
+    const first = index % this.#api.endpoints.length;
+    const owner = { host: this.#plan.host, incarnation: this.#incarnation, dip };
+    const turns = new Turns(
+      clock.nowMs() + (this.#plan.periodMs * index) / this.#plan.dips.length,
+      this.#plan.periodMs,
+    );
+    await this.#pause(turns.untilNextMs(clock.nowMs()));
+    for (let round = index; !this.#stopping; round++) {
       const protocol: TransportProtocol = round % 2 === 0 ? "tcp" : "udp";
-      const limits = { deadlineMs: DEADLINE_MS, hedgeMs: Math.max(HEDGE_MIN_MS, HEDGE_FACTOR * this.usualMs), first };
+      const limits = { deadlineMs: DEADLINE_MS, hedgeMs: Math.max(HEDGE_MIN_MS, HEDGE_FACTOR * this.#usualMs), first };
       const askedMs = clock.nowMs();
       try {
-        const blocks = await this.api.allocate(session, { ...owner, protocol, ports: PORTS_PER_GRANT }, limits);
+        const blocks = await this.#api.allocate(session, { ...owner, protocol, ports: PORTS_PER_GRANT }, limits);
         this.answeredMs.push(clock.nowMs());
-        this.usualMs += (clock.nowMs() - askedMs - this.usualMs) / 16;
+        this.#usualMs += (clock.nowMs() - askedMs - this.#usualMs) / 16;
         this.ledger.granted(dip, blocks, clock.nowMs());
         held.push(...blocks);
-        if (held.length > this.plan.blocksKept) {
+        if (held.length > this.#plan.blocksKept) {
           const returned = held.splice(0, 1);
           const sentMs = clock.nowMs();
           this.ledger.releasing(returned);
-          await this.api.release(session, { ...owner, blocks: returned }, limits);
+          await this.#api.release(session, { ...owner, blocks: returned }, limits);
           this.ledger.released(dip, returned, sentMs);
         }
       } catch (caught) {
         const { code, message } = AnantaError.from(caught);
         this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1);
-        this.env.log.warn("grant refused", { dip, code, message });
+        this.#env.log.warn("grant refused", { dip, code, message });
       }
-      await this.pause(turns.untilNextMs(clock.nowMs()));
+      await this.#pause(turns.untilNextMs(clock.nowMs()));
     }
   }
 
-  private pause(delayMs: number): Promise<void> {
+  #pause(delayMs: number): Promise<void> {
     return new Promise((resolve) => {
-      this.env.clock.setTimer(delayMs, resolve);
+      this.#env.clock.setTimer(delayMs, resolve);
     });
   }
 }

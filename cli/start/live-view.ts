@@ -265,25 +265,25 @@ export interface Output {
 
 /** Terminal that is redrawn from its top-left corner. It restores the earlier content at the end. */
 export class Screen {
-  private readonly output: Output;
-  private open = false;
+  readonly #output: Output;
+  #open = false;
 
   constructor(output: Output) {
-    this.output = output;
+    this.#output = output;
   }
 
   draw(lines: readonly string[]): void {
-    const enter = this.open ? "" : "\u001b[?1049h\u001b[?25l";
-    this.open = true;
+    const enter = this.#open ? "" : "\u001b[?1049h\u001b[?25l";
+    this.#open = true;
     // Each line clears its rest, and the last one the lines below. This avoids flicker, and leftovers when the window
     // shrinks.
-    this.output.write(`${enter}\u001b[H${lines.map((line) => `${line}\u001b[K`).join("\r\n")}\u001b[J`);
+    this.#output.write(`${enter}\u001b[H${lines.map((line) => `${line}\u001b[K`).join("\r\n")}\u001b[J`);
   }
 
   close(): void {
-    if (!this.open) return;
-    this.open = false;
-    this.output.write("\u001b[?25h\u001b[?1049l");
+    if (!this.#open) return;
+    this.#open = false;
+    this.#output.write("\u001b[?25h\u001b[?1049l");
   }
 }
 
@@ -292,19 +292,19 @@ const SUMMARY_MS = 5_000;
 
 /** Draws `view()` twice a second on a terminal. Elsewhere it prints events at once and a summary every 5 s. */
 export class LiveView {
-  private readonly clock: Clock;
-  private readonly output: Output;
-  private readonly view: () => ViewModel;
-  private readonly screen: Screen | null;
-  private readonly colour: boolean;
-  private timer: Timer | null = null;
+  readonly #clock: Clock;
+  readonly #output: Output;
+  readonly #view: () => ViewModel;
+  readonly #screen: Screen | null;
+  readonly #colour: boolean;
+  #timer: Timer | null = null;
 
   constructor(clock: Clock, output: Output, options: { readonly colour: boolean; readonly view: () => ViewModel }) {
-    this.clock = clock;
-    this.output = output;
-    this.view = options.view;
-    this.colour = options.colour;
-    this.screen = output.isTTY === true ? new Screen(output) : null;
+    this.#clock = clock;
+    this.#output = output;
+    this.#view = options.view;
+    this.#colour = options.colour;
+    this.#screen = output.isTTY === true ? new Screen(output) : null;
   }
 
   start(): void {
@@ -313,25 +313,25 @@ export class LiveView {
 
   /** Redraws at once, as after a change of the terminal's size. */
   redraw(): void {
-    this.timer?.cancel();
-    const view = this.view();
-    if (this.screen !== null) {
-      this.screen.draw(
-        renderView(view, { columns: this.output.columns || 80, rows: this.output.rows || 24, colour: this.colour }),
+    this.#timer?.cancel();
+    const view = this.#view();
+    if (this.#screen !== null) {
+      this.#screen.draw(
+        renderView(view, { columns: this.#output.columns || 80, rows: this.#output.rows || 24, colour: this.#colour }),
       );
     } else {
-      this.output.write(`${clockText(view.elapsedMs)}  ${summaryLine(view)}\n`);
+      this.#output.write(`${clockText(view.elapsedMs)}  ${summaryLine(view)}\n`);
     }
-    this.timer = this.clock.setTimer(this.screen === null ? SUMMARY_MS : REDRAW_MS, () => this.redraw());
+    this.#timer = this.#clock.setTimer(this.#screen === null ? SUMMARY_MS : REDRAW_MS, () => this.redraw());
   }
 
   event(event: SiteEvent): void {
-    if (this.screen === null) this.output.write(`${clockText(event.atMs)}  ${event.text}\n`);
+    if (this.#screen === null) this.#output.write(`${clockText(event.atMs)}  ${event.text}\n`);
   }
 
   stop(): void {
-    this.timer?.cancel();
-    this.screen?.close();
+    this.#timer?.cancel();
+    this.#screen?.close();
   }
 }
 

@@ -57,13 +57,13 @@ export class GrantLedger {
   releases = 0;
   /** Grants of ranges that had another owner or had to rest. */
   readonly conflicts: string[] = [];
-  private readonly held = new Map<string, string>();
-  private readonly rests = new Map<string, { readonly dip: string; readonly sinceMs: number }>();
-  private readonly unsure = new Set<string>();
-  private readonly quarantineMs: number;
+  readonly #held = new Map<string, string>();
+  readonly #rests = new Map<string, { readonly dip: string; readonly sinceMs: number }>();
+  readonly #unsure = new Set<string>();
+  readonly #quarantineMs: number;
 
   constructor(quarantineMs: number) {
-    this.quarantineMs = quarantineMs;
+    this.#quarantineMs = quarantineMs;
   }
 
   granted(dip: string, blocks: readonly PortBlock[], nowMs: number): void {
@@ -71,17 +71,17 @@ export class GrantLedger {
     for (const block of blocks) {
       for (const range of rangesOf(block)) {
         const key = rangeKey(block, range);
-        const holder = this.held.get(key);
-        const rest = this.rests.get(key);
+        const holder = this.#held.get(key);
+        const rest = this.#rests.get(key);
         if (holder !== undefined) this.conflicts.push(`${key}: granted to ${dip}, held by ${holder}`);
-        if (rest !== undefined && rest.dip !== dip && nowMs - rest.sinceMs < this.quarantineMs) {
+        if (rest !== undefined && rest.dip !== dip && nowMs - rest.sinceMs < this.#quarantineMs) {
           this.conflicts.push(
             `${key}: granted to ${dip} ${Math.round(nowMs - rest.sinceMs)} ms after ${rest.dip} released it`,
           );
         }
-        this.rests.delete(key);
-        this.unsure.delete(key);
-        this.held.set(key, dip);
+        this.#rests.delete(key);
+        this.#unsure.delete(key);
+        this.#held.set(key, dip);
       }
     }
   }
@@ -89,8 +89,8 @@ export class GrantLedger {
   /** Notes a release before it is sent: from then on the range may get another owner after its rest. */
   releasing(blocks: readonly PortBlock[]): void {
     for (const key of keysOf(blocks)) {
-      this.held.delete(key);
-      this.unsure.add(key);
+      this.#held.delete(key);
+      this.#unsure.add(key);
     }
   }
 
@@ -98,8 +98,8 @@ export class GrantLedger {
   released(dip: string, blocks: readonly PortBlock[], sentMs: number): void {
     this.releases++;
     for (const key of keysOf(blocks)) {
-      this.unsure.delete(key);
-      this.rests.set(key, { dip, sinceMs: sentMs });
+      this.#unsure.delete(key);
+      this.#rests.set(key, { dip, sinceMs: sentMs });
     }
   }
 
@@ -107,7 +107,7 @@ export class GrantLedger {
   lost(listing: readonly OwnedPorts[]): readonly string[] {
     const now = index(listing);
     const lost: string[] = [];
-    for (const [key, dip] of this.held) {
+    for (const [key, dip] of this.#held) {
       const found = now.get(key);
       if (found?.state !== "owned" || found.dip !== dip) {
         lost.push(

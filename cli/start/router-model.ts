@@ -99,26 +99,26 @@ export class RouterModel {
   readonly drops = new Map<RouterDropReason, number>();
   /** Number of forwarded packets by kind of port. */
   readonly forwarded: Record<RouterPort["kind"], number> = { host: 0, mux: 0, local: 0 };
-  private readonly config: RouterConfig;
-  private readonly fixedRoutes: ReadonlyMap<RouteKey, RouterPort>;
-  private readonly peers = new Map<string, Peer>();
+  readonly #config: RouterConfig;
+  readonly #fixedRoutes: ReadonlyMap<RouteKey, RouterPort>;
+  readonly #peers = new Map<string, Peer>();
   /** Next hops of each VIP, sorted by name and rebuilt when routes change. */
-  private readonly nextHops = new Map<RouteKey, EcmpGroup>();
+  readonly #nextHops = new Map<RouteKey, EcmpGroup>();
   /** VIPs that were announced before. Their drops are "withdrawn" instead of "no route". */
-  private readonly known = new Set<RouteKey>();
-  private lastTickMs: number | null = null;
+  readonly #known = new Set<RouteKey>();
+  #lastTickMs: number | null = null;
   /** Time in ms during which this router ran. Hold timers use it. */
-  private ranMs = 0;
+  #ranMs = 0;
 
   constructor(config: RouterConfig) {
-    this.config = config;
-    this.fixedRoutes = new Map([...config.routes].map(([address, port]) => [keyOfAddress(address), port]));
+    this.#config = config;
+    this.#fixedRoutes = new Map([...config.routes].map(([address, port]) => [keyOfAddress(address), port]));
   }
 
   /** Processes an announcement. `wire` is its sender, which receives the packets for the MUX. */
   announce(announcement: FrameAnnouncement, wire: string, nowMs: number): readonly RouterEvent[] {
     const { mux, address } = announcement;
-    const known = this.peers.get(mux);
+    const known = this.#peers.get(mux);
     // A newer announcement has overtaken this one. After a silence it is a new start of the MUX, which counts from 1
     // again.
     if (known !== undefined && announcement.sequence < known.sequence && nowMs - known.heardMs < OVERTAKEN_MS)
@@ -139,28 +139,28 @@ export class RouterModel {
     if (peer.port.address !== wire) peer.port = { kind: "mux", name: mux, address: wire };
     peer.vips = new Set(announcement.vips);
     peer.heardMs = nowMs;
-    peer.heardRanMs = this.ranMs;
-    peer.holdTimeMs = Math.min(announcement.holdTimeMs, this.config.holdTimeMs);
+    peer.heardRanMs = this.#ranMs;
+    peer.holdTimeMs = Math.min(announcement.holdTimeMs, this.#config.holdTimeMs);
     peer.sequence = announcement.sequence;
-    if (peer.vips.size > 0) this.peers.set(mux, peer);
-    else this.peers.delete(mux);
+    if (peer.vips.size > 0) this.#peers.set(mux, peer);
+    else this.#peers.delete(mux);
     const events: RouterEvent[] = [];
     for (const vip of before) if (!peer.vips.has(vip)) events.push({ kind: "route-withdrawn", mux, vip });
     for (const vip of peer.vips) if (!before.has(vip)) events.push({ kind: "route-added", mux, vip });
-    for (const event of events) if (event.kind !== "hold-expired") this.rebuild(event.vip);
+    for (const event of events) if (event.kind !== "hold-expired") this.#rebuild(event.vip);
     return events;
   }
 
   /** Expires silent MUXes (R1). Must be called several times per hold time. */
   tick(nowMs: number): readonly RouterEvent[] {
-    this.ranMs += Math.min(TICK_COUNTS_MAX_MS, this.lastTickMs === null ? 0 : nowMs - this.lastTickMs);
-    this.lastTickMs = nowMs;
+    this.#ranMs += Math.min(TICK_COUNTS_MAX_MS, this.#lastTickMs === null ? 0 : nowMs - this.#lastTickMs);
+    this.#lastTickMs = nowMs;
     const events: RouterEvent[] = [];
-    for (const peer of this.peers.values()) {
-      if (this.ranMs - peer.heardRanMs < peer.holdTimeMs) continue;
-      this.peers.delete(peer.mux);
+    for (const peer of this.#peers.values()) {
+      if (this.#ranMs - peer.heardRanMs < peer.holdTimeMs) continue;
+      this.#peers.delete(peer.mux);
       events.push({ kind: "hold-expired", mux: peer.mux, routes: peer.vips.size });
-      for (const vip of peer.vips) this.rebuild(vip);
+      for (const vip of peer.vips) this.#rebuild(vip);
     }
     return events;
   }
@@ -171,19 +171,19 @@ export class RouterModel {
    */
   forward(packet: Uint8Array): RouterPort | null {
     const fault = isIpv6(packet) ? ipv6Fault(packet) : ipv4Fault(packet);
-    if (fault !== null) return this.drop(fault);
+    if (fault !== null) return this.#drop(fault);
     const destination = keyOfDestination(packet);
-    const fixed = this.fixedRoutes.get(destination);
-    const group = fixed === undefined ? this.nextHops.get(destination) : undefined;
+    const fixed = this.#fixedRoutes.get(destination);
+    const group = fixed === undefined ? this.#nextHops.get(destination) : undefined;
     if (fixed === undefined && group === undefined)
-      return this.drop(this.known.has(destination) ? "vip_withdrawn" : "no_route");
+      return this.#drop(this.#known.has(destination) ? "vip_withdrawn" : "no_route");
     if (isIpv6(packet)) packet[7]!--;
     else decrementTtl(packet);
     if (group === undefined) {
       this.forwarded[fixed!.kind]++; // one of the two is defined
       return fixed!;
     }
-    const peer = group.pick(flowHash(packet, this.config.hashSeed));
+    const peer = group.pick(flowHash(packet, this.#config.hashSeed));
     peer.packets++;
     this.forwarded.mux++;
     return peer.port;
@@ -191,12 +191,12 @@ export class RouterModel {
 
   /** Returns the MUX that a packet would take, without sending it. */
   nextHopOf(packet: Uint8Array): string | null {
-    const group = this.nextHops.get(keyOfDestination(packet));
-    return group === undefined ? null : group.pick(flowHash(packet, this.config.hashSeed)).mux;
+    const group = this.#nextHops.get(keyOfDestination(packet));
+    return group === undefined ? null : group.pick(flowHash(packet, this.#config.hashSeed)).mux;
   }
 
   routes(nowMs: number): readonly NextHop[] {
-    return [...this.peers.values()]
+    return [...this.#peers.values()]
       .map((peer) => ({
         mux: peer.mux,
         address: peer.address,
@@ -208,25 +208,25 @@ export class RouterModel {
       .sort((a, b) => (a.mux < b.mux ? -1 : 1));
   }
 
-  private drop(reason: RouterDropReason): null {
+  #drop(reason: RouterDropReason): null {
     this.drops.set(reason, (this.drops.get(reason) ?? 0) + 1);
     return null;
   }
 
-  private rebuild(vip: IpAddress): void {
+  #rebuild(vip: IpAddress): void {
     const key = keyOfAddress(vip);
-    const members = [...this.peers.values()]
+    const members = [...this.#peers.values()]
       .filter((peer) => peer.vips.has(vip))
       .sort((a, b) => (a.mux < b.mux ? -1 : 1));
-    this.known.add(key);
+    this.#known.add(key);
     if (members.length === 0) {
-      this.nextHops.delete(key);
+      this.#nextHops.delete(key);
       return;
     }
-    const before = this.nextHops.get(key);
-    this.nextHops.set(
+    const before = this.#nextHops.get(key);
+    this.#nextHops.set(
       key,
-      this.config.ecmp === "plain" ? new PlainGroup(members) : new ResilientGroup(members, before),
+      this.#config.ecmp === "plain" ? new PlainGroup(members) : new ResilientGroup(members, before),
     );
   }
 }
@@ -236,25 +236,25 @@ interface EcmpGroup {
 }
 
 class PlainGroup implements EcmpGroup {
-  private readonly members: readonly Peer[];
+  readonly #members: readonly Peer[];
 
   /** `members` must not be empty. */
   constructor(members: readonly Peer[]) {
-    this.members = members;
+    this.#members = members;
   }
 
   pick(hash: number): Peer {
-    return this.members[hash % this.members.length]!; // in range by the modulus
+    return this.#members[hash % this.#members.length]!; // in range by the modulus
   }
 }
 
 /** Fixed number of buckets that each name a member. A change of members moves as few buckets as possible (R4). */
 class ResilientGroup implements EcmpGroup {
-  private readonly buckets: Peer[];
+  readonly #buckets: Peer[];
 
   constructor(members: readonly Peer[], before: EcmpGroup | undefined) {
     const byName = new Map(members.map((peer) => [peer.mux, peer]));
-    const old = before instanceof ResilientGroup ? before.buckets : [];
+    const old = before instanceof ResilientGroup ? before.#buckets : [];
     const counts = new Map(members.map((peer) => [peer.mux, 0]));
     const quota = Math.ceil(RESILIENT_BUCKETS / members.length);
     const buckets: (Peer | undefined)[] = [];
@@ -276,11 +276,11 @@ class ResilientGroup implements EcmpGroup {
       buckets[i] = least;
       counts.set(least.mux, counts.get(least.mux)! + 1);
     }
-    this.buckets = buckets as Peer[];
+    this.#buckets = buckets as Peer[];
   }
 
   pick(hash: number): Peer {
-    return this.buckets[hash % RESILIENT_BUCKETS]!; // every bucket was filled above
+    return this.#buckets[hash % RESILIENT_BUCKETS]!; // every bucket was filled above
   }
 }
 

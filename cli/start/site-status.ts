@@ -23,18 +23,18 @@ export class SiteWatch {
   status: SiteStatus;
   /** Called when another replica leads, or the same one in a newer term. */
   onLeader: (leader: ReplicaView) => void = () => undefined;
-  private readonly env: Env;
-  private readonly api: ManagerApi;
-  private readonly pages: readonly MetricsPage[];
-  private timer: Timer | null = null;
-  private rounds = 0;
-  private leaderTerm = 0;
-  private stopped = false;
+  readonly #env: Env;
+  readonly #api: ManagerApi;
+  readonly #pages: readonly MetricsPage[];
+  #timer: Timer | null = null;
+  #rounds = 0;
+  #leaderTerm = 0;
+  #stopped = false;
 
   constructor(env: Env, api: ManagerApi, pages: readonly MetricsPage[]) {
-    this.env = env;
-    this.api = api;
-    this.pages = pages;
+    this.#env = env;
+    this.#api = api;
+    this.#pages = pages;
     this.status = { replicas: api.endpoints.map(() => null), vips: [], snat: [], dataPaths: new Map() };
   }
 
@@ -43,26 +43,26 @@ export class SiteWatch {
    * round.
    */
   start(intervalMs: number): void {
-    void this.refresh(this.rounds++ % 4 === 0).then(() => {
-      if (!this.stopped) this.timer = this.env.clock.setTimer(intervalMs, () => this.start(intervalMs));
+    void this.refresh(this.#rounds++ % 4 === 0).then(() => {
+      if (!this.#stopped) this.#timer = this.#env.clock.setTimer(intervalMs, () => this.start(intervalMs));
     });
   }
 
   stop(): void {
-    this.stopped = true;
-    this.timer?.cancel();
+    this.#stopped = true;
+    this.#timer?.cancel();
   }
 
   async refresh(withObjects: boolean): Promise<SiteStatus> {
     const replicas = await Promise.all(
-      this.api.endpoints.map((_, endpoint) => this.api.status(endpoint, STATUS_DEADLINE_MS).catch(() => null)),
+      this.#api.endpoints.map((_, endpoint) => this.#api.status(endpoint, STATUS_DEADLINE_MS).catch(() => null)),
     );
     let { vips, snat, dataPaths } = this.status;
-    if (withObjects) dataPaths = await scrapeDataPaths(this.pages);
+    if (withObjects) dataPaths = await scrapeDataPaths(this.#pages);
     if (withObjects && replicas.some((replica) => replica !== null)) {
       [vips, snat] = await Promise.all([
-        this.api.vips().catch(() => vips),
-        this.api.snatList({ endpoint: null, stale: true }).then(
+        this.#api.vips().catch(() => vips),
+        this.#api.snatList({ endpoint: null, stale: true }).then(
           (listing) => listing.blocks,
           () => snat,
         ),
@@ -70,8 +70,8 @@ export class SiteWatch {
     }
     this.status = { replicas, vips, snat, dataPaths };
     const leader = leaderOf(this.status);
-    if (leader !== null && leader.term > this.leaderTerm) {
-      this.leaderTerm = leader.term;
+    if (leader !== null && leader.term > this.#leaderTerm) {
+      this.#leaderTerm = leader.term;
       this.onLeader(leader);
     }
     return this.status;

@@ -30,42 +30,42 @@ export class UdpProber {
   answered = 0;
   /** Number of answers from another DIP than the flow's first one. */
   moved = 0;
-  private readonly plan: UdpPlan;
-  private readonly probes: Probe[] = [];
-  private readonly decoder = new TextDecoder();
+  readonly #plan: UdpPlan;
+  readonly #probes: Probe[] = [];
+  readonly #decoder = new TextDecoder();
 
   constructor(plan: UdpPlan) {
-    this.plan = plan;
+    this.#plan = plan;
   }
 
   tick(nowMs: number): void {
-    if (this.probes.length === 0) for (let n = 0; n < this.plan.flows; n++) this.add(n, nowMs);
-    for (const probe of this.probes) {
+    if (this.#probes.length === 0) for (let n = 0; n < this.#plan.flows; n++) this.#add(n, nowMs);
+    for (const probe of this.#probes) {
       if (nowMs < probe.nextMs) continue;
-      probe.nextMs = nowMs + this.plan.intervalMs;
+      probe.nextMs = nowMs + this.#plan.intervalMs;
       probe.sequence++;
       this.asked++;
       probe.source.sendUdp(probe.tuple, line(`udp ${probe.sequence}`));
     }
   }
 
-  private add(n: number, nowMs: number): void {
-    const source = this.plan.sources[n % this.plan.sources.length]!; // in range by the modulus
+  #add(n: number, nowMs: number): void {
+    const source = this.#plan.sources[n % this.#plan.sources.length]!; // in range by the modulus
     const sourcePort = source.freeUdpPort();
     const family = familyOf(source.address);
-    const destination = this.plan.destinations.find((one) => familyOf(one.address) === family);
+    const destination = this.#plan.destinations.find((one) => familyOf(one.address) === family);
     assert(destination !== undefined, `there is a destination for ${source.address}`);
     const { address, port } = destination;
     const probe: Probe = {
       source,
       tuple: { source: source.address, sourcePort, destination: address, destinationPort: port },
-      nextMs: nowMs + (this.plan.intervalMs * n) / this.plan.flows,
+      nextMs: nowMs + (this.#plan.intervalMs * n) / this.#plan.flows,
       sequence: 0,
       by: null,
     };
-    this.probes.push(probe);
+    this.#probes.push(probe);
     source.listenUdp(sourcePort, (payload) => {
-      const answer = parseAnswer(this.decoder.decode(payload).trimEnd());
+      const answer = parseAnswer(this.#decoder.decode(payload).trimEnd());
       if (answer === null) return;
       this.answered++;
       probe.by ??= answer.by;

@@ -44,15 +44,15 @@ export type Frame =
 
 /** Puts packets into frames, in one buffer that is reused. A frame is valid until the next one is created. */
 export class PacketFramer {
-  private readonly buffer = new Uint8Array(1 + PACKET_BYTES_MAX);
+  readonly #buffer = new Uint8Array(1 + PACKET_BYTES_MAX);
 
   constructor() {
-    this.buffer[0] = KIND_PACKET;
+    this.#buffer[0] = KIND_PACKET;
   }
 
   frame(packet: Uint8Array): Uint8Array {
-    this.buffer.set(packet, 1);
-    return this.buffer.subarray(0, 1 + packet.length);
+    this.#buffer.set(packet, 1);
+    return this.#buffer.subarray(0, 1 + packet.length);
   }
 }
 

@@ -68,29 +68,29 @@ export const tableIndexOf = (position: Position): LogIndex =>
 
 export class ProjectionReceiver<Item> {
   /** Latest position that the caller has reported as in force. */
-  private position: Position = NOTHING_IN_FORCE;
+  #position: Position = NOTHING_IN_FORCE;
   /** Latest position returned by `receive`; ahead of `position` while the caller is putting deltas in force. */
-  private handedOut: Position = NOTHING_IN_FORCE;
+  #handedOut: Position = NOTHING_IN_FORCE;
   /** View that is still arriving (P2). */
-  private view: { readonly position: Position; readonly items: Item[] } | null = null;
+  #view: { readonly position: Position; readonly items: Item[] } | null = null;
 
   get inForcePosition(): Position {
-    return this.position;
+    return this.#position;
   }
 
   receive(step: ProjectionStep<Item>): Received<Item> {
     const position: Position = { clusterEpoch: step.clusterEpoch, index: step.index };
-    return step.snapshot ? this.receiveView(step, position) : this.receiveChanges(step, position);
+    return step.snapshot ? this.#receiveView(step, position) : this.#receiveChanges(step, position);
   }
 
   /** (P5) */
   inForce(position: Position): void {
-    if (comparePositions(position, this.position) > 0) this.position = position;
+    if (comparePositions(position, this.#position) > 0) this.#position = position;
   }
 
   /** Continues the projection on another stream, after the latest delta that `receive` has returned (P4). */
   streamChanged(): void {
-    this.view = null;
+    this.#view = null;
   }
 
   /**
@@ -98,34 +98,35 @@ export class ProjectionReceiver<Item> {
    * the digests differ. The tables keep their content meanwhile.
    */
   expectView(): void {
-    this.view = null;
-    this.handedOut = NOTHING_IN_FORCE;
+    this.#view = null;
+    this.#handedOut = NOTHING_IN_FORCE;
   }
 
   /** Position from which the next stream should continue. */
   get continueFrom(): Position {
-    return this.handedOut;
+    return this.#handedOut;
   }
 
-  private receiveView(step: ProjectionStep<Item>, position: Position): Received<Item> {
-    if (comparePositions(position, this.position) < 0) return { kind: "older" }; // (P1)
-    if (comparePositions(position, this.handedOut) < 0) return { kind: "older" };
-    if (this.view === null || comparePositions(this.view.position, position) !== 0) this.view = { position, items: [] };
-    const { items } = this.view;
+  #receiveView(step: ProjectionStep<Item>, position: Position): Received<Item> {
+    if (comparePositions(position, this.#position) < 0) return { kind: "older" }; // (P1)
+    if (comparePositions(position, this.#handedOut) < 0) return { kind: "older" };
+    if (this.#view === null || comparePositions(this.#view.position, position) !== 0)
+      this.#view = { position, items: [] };
+    const { items } = this.#view;
     for (const item of step.upserts) items.push(item);
     if (!step.last) return { kind: "part", items };
-    this.view = null;
-    this.handedOut = position;
+    this.#view = null;
+    this.#handedOut = position;
     return { kind: "delta", delta: { kind: "snapshot", items }, position, digest: step.digest };
   }
 
-  private receiveChanges(step: ProjectionStep<Item>, position: Position): Received<Item> {
+  #receiveChanges(step: ProjectionStep<Item>, position: Position): Received<Item> {
     // (P3)
-    if (this.handedOut.index === 0) return { kind: "out-of-step" };
-    if (position.clusterEpoch < this.handedOut.clusterEpoch) return { kind: "older" };
-    if (position.clusterEpoch > this.handedOut.clusterEpoch) return { kind: "out-of-step" };
-    if (position.index <= this.handedOut.index) return { kind: "older" }; // (P1)
-    this.handedOut = position;
+    if (this.#handedOut.index === 0) return { kind: "out-of-step" };
+    if (position.clusterEpoch < this.#handedOut.clusterEpoch) return { kind: "older" };
+    if (position.clusterEpoch > this.#handedOut.clusterEpoch) return { kind: "out-of-step" };
+    if (position.index <= this.#handedOut.index) return { kind: "older" }; // (P1)
+    this.#handedOut = position;
     const changes: ItemChange<Item>[] = [];
     for (const key of step.removedKeys) changes.push({ op: "remove", key });
     for (const item of step.upserts) changes.push({ op: "upsert", item });

@@ -19,28 +19,28 @@ const GROWTH = 1 / 8;
 const CUT_MAX = 1 / 2;
 
 export class BatchPace {
-  private readonly sizeMax: number;
-  private size: number;
+  readonly #sizeMax: number;
+  #size: number;
 
   constructor(sizeMax: number) {
-    this.sizeMax = sizeMax;
-    this.size = sizeMax;
+    this.#sizeMax = sizeMax;
+    this.#size = sizeMax;
   }
 
   /** Maximum number of events in the next batch. */
   get limit(): number {
-    return this.size;
+    return this.#size;
   }
 
   /** Records that a batch of `events` completed `tookMs` after it was started. */
   took(events: number, tookMs: number): void {
     // A small batch says nothing about the duration of large ones: if it is slow, the cause is the disk or other load.
-    if (tookMs > TARGET_MS && events * 2 >= this.size)
-      this.size = Math.max(
-        Math.min(SIZE_MIN, this.sizeMax),
-        Math.floor(this.size * Math.max(CUT_MAX, TARGET_MS / tookMs)),
+    if (tookMs > TARGET_MS && events * 2 >= this.#size)
+      this.#size = Math.max(
+        Math.min(SIZE_MIN, this.#sizeMax),
+        Math.floor(this.#size * Math.max(CUT_MAX, TARGET_MS / tookMs)),
       );
-    else if (tookMs <= TARGET_MS && events >= this.size)
-      this.size = Math.min(this.sizeMax, Math.ceil(this.size * (1 + GROWTH)));
+    else if (tookMs <= TARGET_MS && events >= this.#size)
+      this.#size = Math.min(this.#sizeMax, Math.ceil(this.#size * (1 + GROWTH)));
   }
 }

@@ -13,18 +13,18 @@ interface Served {
 
 export class IdleKeys {
   /** The two keys without a backlog that were served last. One of them differs from any given key. */
-  private newest: Served | null = null;
-  private second: Served | null = null;
+  #newest: Served | null = null;
+  #second: Served | null = null;
 
   /** Call it when all waiting events of the key were taken. */
   emptied(key: string, nowMs: number): void {
-    if (this.newest !== null && this.newest.key !== key) this.second = this.newest;
-    this.newest = { key, atMs: nowMs };
+    if (this.#newest !== null && this.#newest.key !== key) this.#second = this.#newest;
+    this.#newest = { key, atMs: nowMs };
   }
 
   /** True if another key than `key` was served recently and had no backlog. */
   hasOther(key: string, nowMs: number): boolean {
-    return [this.newest, this.second].some(
+    return [this.#newest, this.#second].some(
       (served) => served !== null && served.key !== key && nowMs - served.atMs < RECENT_MS,
     );
   }

@@ -43,30 +43,30 @@ interface Account {
 }
 
 export class QueueShares {
-  private readonly policy: SharePolicy;
-  private readonly accounts = new Map<string, Account>();
+  readonly #policy: SharePolicy;
+  readonly #accounts = new Map<string, Account>();
 
   constructor(policy: SharePolicy) {
-    this.policy = policy;
+    this.#policy = policy;
   }
 
   /** Maximum number of waiting events of this key. */
   lengthMax(key: string): number {
-    const rate = this.accounts.get(key)?.ratePerSecond ?? RATE_FIRST;
-    return Math.max(this.policy.lengthMin, Math.floor((rate * this.policy.waitTargetMs) / 1_000));
+    const rate = this.#accounts.get(key)?.ratePerSecond ?? RATE_FIRST;
+    return Math.max(this.#policy.lengthMin, Math.floor((rate * this.#policy.waitTargetMs) / 1_000));
   }
 
   /** Records that `count` events of this key were taken and `left` still wait. */
   served(key: string, count: number, { left, nowMs }: { readonly left: number; readonly nowMs: number }): void {
-    const account = this.accounts.get(key);
+    const account = this.#accounts.get(key);
     if (account === undefined) {
-      if (left > 0) this.accounts.set(key, { ...fresh(), backlogSinceMs: nowMs });
+      if (left > 0) this.#accounts.set(key, { ...fresh(), backlogSinceMs: nowMs });
       return;
     }
     const { backlogSinceMs } = account;
     if (backlogSinceMs === null) {
       if (left > 0) [account.backlogSinceMs, account.servedSince] = [nowMs, 0];
-      else if (account.nextRetryMs <= nowMs) this.accounts.delete(key);
+      else if (account.nextRetryMs <= nowMs) this.#accounts.delete(key);
       return;
     }
     account.servedSince += count;
@@ -87,12 +87,12 @@ export class QueueShares {
     key: string,
     { length, leastMs, nowMs }: { readonly length: number; readonly leastMs: number; readonly nowMs: number },
   ): number {
-    let account = this.accounts.get(key);
-    if (account === undefined) this.accounts.set(key, (account = fresh()));
+    let account = this.#accounts.get(key);
+    if (account === undefined) this.#accounts.set(key, (account = fresh()));
     const { ratePerSecond } = account;
     const servedInMs = (length * 1_000) / ratePerSecond;
     const retryMs = Math.max(nowMs + leastMs, nowMs + servedInMs / 2, account.nextRetryMs);
-    const { retryAfterMaxMs } = this.policy;
+    const { retryAfterMaxMs } = this.#policy;
     if (retryMs - nowMs > retryAfterMaxMs) {
       const share = (account.beyondMax++ * SPREAD) % 1;
       return Math.ceil(retryAfterMaxMs * (0.5 + share / 2));
@@ -103,7 +103,7 @@ export class QueueShares {
 
   /** Number of keys that have, or recently had, a backlog. */
   get size(): number {
-    return this.accounts.size;
+    return this.#accounts.size;
   }
 }
 

@@ -52,19 +52,19 @@ interface Bucket {
 }
 
 export class RequestBuckets {
-  private readonly rates: RequestRates;
-  private readonly dips = new Map<DipId, Bucket>();
-  private readonly tenants = new Map<string, Bucket>();
+  readonly #rates: RequestRates;
+  readonly #dips = new Map<DipId, Bucket>();
+  readonly #tenants = new Map<string, Bucket>();
 
   constructor(rates: RequestRates) {
-    this.rates = rates;
+    this.#rates = rates;
   }
 
   /** Takes one token of each bucket and returns null. If one is empty, takes none and returns the reason. */
   take({ dipId, tenant, weight }: Requester, nowMs: number): RateExceeded | null {
-    const dip = filled(this.dips, dipId, this.rates.dip, nowMs);
-    const { perSecond, burst } = this.rates.tenant;
-    const ofTenant = filled(this.tenants, tenant, { perSecond: perSecond * weight, burst: burst * weight }, nowMs);
+    const dip = filled(this.#dips, dipId, this.#rates.dip, nowMs);
+    const { perSecond, burst } = this.#rates.tenant;
+    const ofTenant = filled(this.#tenants, tenant, { perSecond: perSecond * weight, burst: burst * weight }, nowMs);
     if (dip !== null && dip.tokens < 1) return exceeded("dip", dip);
     if (ofTenant !== null && ofTenant.tokens < 1) return exceeded("tenant", ofTenant);
     if (dip !== null) dip.tokens -= 1;
@@ -74,7 +74,7 @@ export class RequestBuckets {
 
   /** Removes full buckets, which have no effect. */
   sweep(nowMs: number): void {
-    for (const buckets of [this.dips, this.tenants] as readonly Map<unknown, Bucket>[]) {
+    for (const buckets of [this.#dips, this.#tenants] as readonly Map<unknown, Bucket>[]) {
       for (const [key, bucket] of buckets) {
         fill(bucket, nowMs);
         if (bucket.tokens >= bucket.rate.burst) buckets.delete(key);
@@ -83,12 +83,12 @@ export class RequestBuckets {
   }
 
   get size(): number {
-    return this.dips.size + this.tenants.size;
+    return this.#dips.size + this.#tenants.size;
   }
 
   clear(): void {
-    this.dips.clear();
-    this.tenants.clear();
+    this.#dips.clear();
+    this.#tenants.clear();
   }
 }
 

@@ -25,50 +25,50 @@ export interface UnsettledEpoch {
 }
 
 export class ClusterEpoch {
-  private began: { readonly atMs: number; readonly index: LogIndex } | null = null;
-  private readonly missing = new Set<HostId>();
+  #began: { readonly atMs: number; readonly index: LogIndex } | null = null;
+  readonly #missing = new Set<HostId>();
 
   begin(atMs: number, index: LogIndex, hosts: readonly HostId[]): void {
-    this.began = { atMs, index };
-    this.missing.clear();
-    for (const host of hosts) this.missing.add(host);
+    this.#began = { atMs, index };
+    this.#missing.clear();
+    for (const host of hosts) this.#missing.add(host);
   }
 
   /** True while the first hello of `host` may still change the ownership of ranges. */
   hears(host: HostId | null): boolean {
-    return this.began !== null && (host === null || this.missing.has(host));
+    return this.#began !== null && (host === null || this.#missing.has(host));
   }
 
   mustStillDeclare(host: HostId): boolean {
-    return this.missing.has(host);
+    return this.#missing.has(host);
   }
 
   /** Records that the host has declared its ranges or is fenced. */
   settle(host: HostId): void {
-    this.missing.delete(host);
+    this.#missing.delete(host);
   }
 
   /** Called once per entry: the epoch may have become settled. */
   advance(nowMs: number): void {
-    if (this.began !== null && this.missing.size === 0 && nowMs >= this.began.atMs + EPOCH_SETTLES_MS)
-      this.began = null;
+    if (this.#began !== null && this.#missing.size === 0 && nowMs >= this.#began.atMs + EPOCH_SETTLES_MS)
+      this.#began = null;
   }
 
   get isSettled(): boolean {
-    return this.began === null;
+    return this.#began === null;
   }
 
   unsettled(clusterEpoch: number): UnsettledEpoch | null {
-    if (this.began === null) return null;
+    if (this.#began === null) return null;
     return {
       clusterEpoch,
-      missing: [...this.missing].sort(byNumber),
-      notBeforeMs: this.began.atMs + EPOCH_SETTLES_MS,
+      missing: [...this.#missing].sort(byNumber),
+      notBeforeMs: this.#began.atMs + EPOCH_SETTLES_MS,
     };
   }
 
   /** Content for snapshots. */
   record(): { readonly atMs: number; readonly index: LogIndex; readonly missing: readonly HostId[] } | null {
-    return this.began === null ? null : { ...this.began, missing: [...this.missing].sort(byNumber) };
+    return this.#began === null ? null : { ...this.#began, missing: [...this.#missing].sort(byNumber) };
   }
 }

@@ -6,14 +6,14 @@
 import { assert } from "../../lib/core/assert.js";
 
 export class ClusterTime {
-  private ms = 0;
+  #ms = 0;
 
   get nowMs(): number {
-    return this.ms;
+    return this.#ms;
   }
 
   advanceTo(ms: number): void {
     assert(ms >= 0 && ms <= Number.MAX_SAFE_INTEGER, "cluster time is a number of milliseconds since bootstrap");
-    this.ms = Math.max(this.ms, Math.floor(ms));
+    this.#ms = Math.max(this.#ms, Math.floor(ms));
   }
 }

@@ -30,107 +30,107 @@ interface MemberRecords {
 }
 
 export class DipTable {
-  private readonly records = new IdTable<DipId, DipRecord>();
-  private readonly byIdentity = new Map<string, DipRecord>();
-  private readonly byAddress = new Map<IpAddress, DipRecord[]>();
-  private readonly byLocator = new Map<IpAddress, DipRecord>();
+  readonly #records = new IdTable<DipId, DipRecord>();
+  readonly #byIdentity = new Map<string, DipRecord>();
+  readonly #byAddress = new Map<IpAddress, DipRecord[]>();
+  readonly #byLocator = new Map<IpAddress, DipRecord>();
   /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
-  private ofMembers = new WeakMap<readonly Member[], MemberRecords>();
-  private readonly images: BeforeImages;
+  #ofMembers = new WeakMap<readonly Member[], MemberRecords>();
+  readonly #images: BeforeImages;
 
   constructor(images = new BeforeImages()) {
-    this.images = images;
+    this.#images = images;
   }
 
   get size(): number {
-    return this.records.size;
+    return this.#records.size;
   }
 
   get nextId(): DipId {
-    return this.records.nextId;
+    return this.#records.nextId;
   }
 
   set nextId(id: DipId) {
-    this.records.nextId = id;
+    this.#records.nextId = id;
   }
 
   get(id: DipId): DipRecord | null {
-    return this.records.get(id);
+    return this.#records.get(id);
   }
 
   /** Record of an id that this table has assigned. */
   must(id: DipId): DipRecord {
-    const record = this.records.get(id);
+    const record = this.#records.get(id);
     assert(record !== null, "a DIP id that is stored anywhere is known");
     return record;
   }
 
   find(tenant: string, address: IpAddress): DipRecord | null {
-    return this.byIdentity.get(identity(tenant, address)) ?? null;
+    return this.#byIdentity.get(identity(tenant, address)) ?? null;
   }
 
   /** Returns the record of (tenant, address), and creates it if necessary. */
   getOrCreate(tenant: string, address: IpAddress): DipRecord {
-    const existing = this.byIdentity.get(identity(tenant, address));
+    const existing = this.#byIdentity.get(identity(tenant, address));
     if (existing !== undefined) return existing;
     const dipId = this.nextId;
     const record: DipRecord = { dipId, tenant, address, hostId: null, locator: null, pools: new Set() };
-    this.records.put(dipId, record);
-    this.byIdentity.set(identity(tenant, address), record);
-    const namesakes = this.byAddress.get(address);
-    if (namesakes === undefined) this.byAddress.set(address, [record]);
+    this.#records.put(dipId, record);
+    this.#byIdentity.set(identity(tenant, address), record);
+    const namesakes = this.#byAddress.get(address);
+    if (namesakes === undefined) this.#byAddress.set(address, [record]);
     else namesakes.push(record);
     return record;
   }
 
   /** Returns the records of a pool's members, in their order, and creates missing ones. */
   getOrCreateAll(tenant: string, members: readonly Member[]): readonly DipRecord[] {
-    const known = this.ofMembers.get(members);
+    const known = this.#ofMembers.get(members);
     if (known?.tenant === tenant) return known.records;
     const records = members.map(({ dip }) => this.getOrCreate(tenant, dip));
-    this.ofMembers.set(members, { tenant, records });
+    this.#ofMembers.set(members, { tenant, records });
     return records;
   }
 
   /** Like `getOrCreateAll`, for members whose records all exist. */
   mustAll(tenant: string, members: readonly Member[]): readonly DipRecord[] {
-    const known = this.ofMembers.get(members);
+    const known = this.#ofMembers.get(members);
     if (known?.tenant === tenant) return known.records;
-    const isKnown = members.every(({ dip }) => this.byIdentity.has(identity(tenant, dip)));
+    const isKnown = members.every(({ dip }) => this.#byIdentity.has(identity(tenant, dip)));
     assert(isKnown, "members of a stored pool are known");
     return this.getOrCreateAll(tenant, members);
   }
 
   /** DIPs with this address, of all tenants, in order of id. */
   withAddress(address: IpAddress): readonly DipRecord[] {
-    return this.byAddress.get(address) ?? [];
+    return this.#byAddress.get(address) ?? [];
   }
 
   /** DIP that is reached at this outer address, or null. */
   atLocator(locator: IpAddress): DipRecord | null {
-    return this.byLocator.get(locator) ?? null;
+    return this.#byLocator.get(locator) ?? null;
   }
 
   /** Sets host and locator of the DIP, or removes both. The locator must be free. */
   place(record: DipRecord, place: { readonly hostId: HostId; readonly locator: IpAddress } | null): void {
-    this.images.keep(record, (before) => ({ ...before }));
-    if (record.locator !== null) this.byLocator.delete(record.locator);
+    this.#images.keep(record, (before) => ({ ...before }));
+    if (record.locator !== null) this.#byLocator.delete(record.locator);
     record.hostId = place?.hostId ?? null;
     record.locator = place?.locator ?? null;
     if (record.locator === null) return;
-    assert(!this.byLocator.has(record.locator), "a locator reaches one DIP");
-    this.byLocator.set(record.locator, record);
+    assert(!this.#byLocator.has(record.locator), "a locator reaches one DIP");
+    this.#byLocator.set(record.locator, record);
   }
 
   /** Removes a DIP that nothing refers to. */
   remove(record: DipRecord): void {
     const { dipId, tenant, address } = record;
-    this.records.delete(dipId);
-    this.byIdentity.delete(identity(tenant, address));
+    this.#records.delete(dipId);
+    this.#byIdentity.delete(identity(tenant, address));
     const namesakes = this.withAddress(address).filter((other) => other !== record);
-    if (namesakes.length === 0) this.byAddress.delete(address);
-    else this.byAddress.set(address, namesakes);
-    this.ofMembers = new WeakMap();
+    if (namesakes.length === 0) this.#byAddress.delete(address);
+    else this.#byAddress.set(address, namesakes);
+    this.#ofMembers = new WeakMap();
   }
 
   /** Any DIP with an IPv6 locator, or null. */
@@ -140,7 +140,7 @@ export class DipTable {
 
   /** All DIPs in order of id. */
   all(): readonly DipRecord[] {
-    return this.records.all();
+    return this.#records.all();
   }
 }
 

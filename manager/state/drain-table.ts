@@ -30,63 +30,63 @@ export interface Drain {
 }
 
 export class DrainTable {
-  private readonly byPool = new Map<PoolId, Map<DipId, Drain>>();
+  readonly #byPool = new Map<PoolId, Map<DipId, Drain>>();
   /** Pools that the DIP has left and in which it still drains. */
-  private readonly leftBy = new Map<DipId, Set<PoolId>>();
-  private left = 0;
+  readonly #leftBy = new Map<DipId, Set<PoolId>>();
+  #left = 0;
   /** Undefined: not yet computed; null: nothing is due. */
-  private nextMs: number | null | undefined = null;
+  #nextMs: number | null | undefined = null;
 
   get(pool: PoolId, dip: DipId): Drain | null {
-    return this.byPool.get(pool)?.get(dip) ?? null;
+    return this.#byPool.get(pool)?.get(dip) ?? null;
   }
 
   /** Drains of a pool, in order of DIP. */
   ofPool(pool: PoolId): readonly Drain[] {
-    return [...(this.byPool.get(pool)?.values() ?? [])].sort((a, b) => a.dipId - b.dipId);
+    return [...(this.#byPool.get(pool)?.values() ?? [])].sort((a, b) => a.dipId - b.dipId);
   }
 
   /** Drains of members that have left the pool, in order of DIP. */
   leftOf(pool: PoolId): readonly Drain[] {
-    return this.byPool.has(pool) ? this.ofPool(pool).filter(({ leftPort }) => leftPort !== null) : [];
+    return this.#byPool.has(pool) ? this.ofPool(pool).filter(({ leftPort }) => leftPort !== null) : [];
   }
 
   /** Pools that the DIP has left and in which it still drains. */
   poolsLeftBy(dip: DipId): Iterable<PoolId> {
-    return this.leftBy.get(dip) ?? [];
+    return this.#leftBy.get(dip) ?? [];
   }
 
   /** Number of drains of former members, which MUXes hold in addition to the members. */
   get leftCount(): number {
-    return this.left;
+    return this.#left;
   }
 
   put(drain: Drain): void {
     const { poolId, dipId } = drain;
     this.remove(poolId, dipId);
-    const pool = this.byPool.get(poolId) ?? new Map<DipId, Drain>();
-    this.byPool.set(poolId, pool);
+    const pool = this.#byPool.get(poolId) ?? new Map<DipId, Drain>();
+    this.#byPool.set(poolId, pool);
     pool.set(dipId, drain);
     if (drain.leftPort !== null) {
-      this.left += 1;
-      this.leftBy.set(dipId, (this.leftBy.get(dipId) ?? new Set()).add(poolId));
+      this.#left += 1;
+      this.#leftBy.set(dipId, (this.#leftBy.get(dipId) ?? new Set()).add(poolId));
     }
-    this.nextMs = undefined;
+    this.#nextMs = undefined;
   }
 
   remove(poolId: PoolId, dipId: DipId): boolean {
-    const pool = this.byPool.get(poolId);
+    const pool = this.#byPool.get(poolId);
     const drain = pool?.get(dipId);
     if (pool === undefined || drain === undefined) return false;
     pool.delete(dipId);
-    if (pool.size === 0) this.byPool.delete(poolId);
+    if (pool.size === 0) this.#byPool.delete(poolId);
     if (drain.leftPort !== null) {
-      this.left -= 1;
-      const pools = this.leftBy.get(dipId);
+      this.#left -= 1;
+      const pools = this.#leftBy.get(dipId);
       pools?.delete(poolId);
-      if (pools?.size === 0) this.leftBy.delete(dipId);
+      if (pools?.size === 0) this.#leftBy.delete(dipId);
     }
-    this.nextMs = undefined;
+    this.#nextMs = undefined;
     return true;
   }
 
@@ -97,17 +97,17 @@ export class DrainTable {
   }
 
   nextDueMs(): number | null {
-    if (this.nextMs === undefined) {
+    if (this.#nextMs === undefined) {
       let next = Infinity;
-      for (const pool of this.byPool.values()) for (const drain of pool.values()) next = Math.min(next, dueMs(drain));
-      this.nextMs = next === Infinity ? null : next;
+      for (const pool of this.#byPool.values()) for (const drain of pool.values()) next = Math.min(next, dueMs(drain));
+      this.#nextMs = next === Infinity ? null : next;
     }
-    return this.nextMs;
+    return this.#nextMs;
   }
 
   /** All drains in order of pool and DIP. */
   all(): readonly Drain[] {
-    return [...this.byPool.keys()].sort(byNumber).flatMap((pool) => this.ofPool(pool));
+    return [...this.#byPool.keys()].sort(byNumber).flatMap((pool) => this.ofPool(pool));
   }
 }
 

@@ -17,33 +17,33 @@ export interface DownMember {
 const DIP_IDS = 2 ** 27;
 
 export class HealthTable {
-  private readonly down = new Map<number, DownMember>();
+  readonly #down = new Map<number, DownMember>();
   /** Cluster time in ms at which members that are up came back. For display only, and not part of a snapshot. */
-  private readonly upSince = new Map<number, number>();
+  readonly #upSince = new Map<number, number>();
 
   isDown(pool: PoolId, dip: DipId): boolean {
-    return this.down.has(key(pool, dip));
+    return this.#down.has(key(pool, dip));
   }
 
   get(pool: PoolId, dip: DipId): DownMember | null {
-    return this.down.get(key(pool, dip)) ?? null;
+    return this.#down.get(key(pool, dip)) ?? null;
   }
 
   put(member: DownMember): void {
     const known = key(member.poolId, member.dipId);
-    this.down.set(known, member);
-    this.upSince.delete(known);
+    this.#down.set(known, member);
+    this.#upSince.delete(known);
   }
 
   /** Removes the record of a member that has left, or that is no longer probed. */
   remove(pool: PoolId, dip: DipId): void {
-    this.down.delete(key(pool, dip));
-    this.upSince.delete(key(pool, dip));
+    this.#down.delete(key(pool, dip));
+    this.#upSince.delete(key(pool, dip));
   }
 
   /** Records that the probes of a member pass again. */
   recover(pool: PoolId, dip: DipId, nowMs: number): void {
-    if (this.down.delete(key(pool, dip))) this.upSince.set(key(pool, dip), nowMs);
+    if (this.#down.delete(key(pool, dip))) this.#upSince.set(key(pool, dip), nowMs);
   }
 
   /**
@@ -51,14 +51,14 @@ export class HealthTable {
    * a change. A replica that starts from a snapshot knows only of later ones.
    */
   upSinceMs(pool: PoolId, dip: DipId): number | null {
-    return this.upSince.get(key(pool, dip)) ?? null;
+    return this.#upSince.get(key(pool, dip)) ?? null;
   }
 
   /** All records in order of (pool, DIP). */
   all(): readonly DownMember[] {
     // sorting numbers is ten times as fast as sorting objects; a hundred thousand members may be down
-    const keys = Float64Array.from(this.down.keys()).sort();
-    return Array.from(keys, (known) => this.down.get(known)!); // `known` is a key of the map
+    const keys = Float64Array.from(this.#down.keys()).sort();
+    return Array.from(keys, (known) => this.#down.get(known)!); // `known` is a key of the map
   }
 }
 

@@ -12,30 +12,30 @@ import { IdTable } from "./id-table.js";
 const UNBOUNDED: MuxCapacity = { rules: Infinity, snatRanges: Infinity };
 
 export class MuxPool {
-  private readonly muxes = new IdTable<MuxId, Mux>();
-  private readonly byName = new Map<string, MuxId>();
-  private smallest: MuxCapacity = UNBOUNDED;
-  private live = 0;
+  readonly #muxes = new IdTable<MuxId, Mux>();
+  readonly #byName = new Map<string, MuxId>();
+  #smallest: MuxCapacity = UNBOUNDED;
+  #live = 0;
 
   get(id: MuxId): Mux | null {
-    return this.muxes.get(id);
+    return this.#muxes.get(id);
   }
 
   named(name: string): Mux | null {
-    const id = this.byName.get(name);
+    const id = this.#byName.get(name);
     return id === undefined ? null : this.get(id);
   }
 
   get nextId(): MuxId {
-    return this.muxes.nextId;
+    return this.#muxes.nextId;
   }
 
   set nextId(id: MuxId) {
-    this.muxes.nextId = id;
+    this.#muxes.nextId = id;
   }
 
   get liveCount(): number {
-    return this.live;
+    return this.#live;
   }
 
   get everJoined(): boolean {
@@ -44,7 +44,7 @@ export class MuxPool {
 
   /** For each table, the smallest size on any live MUX; infinite when none is live. */
   get smallestCapacity(): MuxCapacity {
-    return this.smallest;
+    return this.#smallest;
   }
 
   /** Live MUX with this outer address, of either family, or null. */
@@ -60,11 +60,11 @@ export class MuxPool {
 
   /** Inserts a MUX, whose id must be `nextId`, or replaces the one with its id. */
   put(mux: Mux): void {
-    this.muxes.put(mux.muxId, mux);
-    this.byName.set(mux.name, mux.muxId);
+    this.#muxes.put(mux.muxId, mux);
+    this.#byName.set(mux.name, mux.muxId);
     const live = this.all().filter((other) => other.state === "live");
-    this.live = live.length;
-    this.smallest = {
+    this.#live = live.length;
+    this.#smallest = {
       rules: Math.min(...live.map((other) => other.capacity.rules)),
       snatRanges: Math.min(...live.map((other) => other.capacity.snatRanges)),
     };
@@ -72,8 +72,8 @@ export class MuxPool {
 
   /** Removes a MUX that is not live. */
   remove({ muxId, name }: Mux): void {
-    this.muxes.delete(muxId);
-    this.byName.delete(name);
+    this.#muxes.delete(muxId);
+    this.#byName.delete(name);
   }
 
   /** MUXes that are not live, the one that joined last first. */
@@ -85,6 +85,6 @@ export class MuxPool {
 
   /** All MUXes in order of id. */
   all(): readonly Mux[] {
-    return this.muxes.all();
+    return this.#muxes.all();
   }
 }

@@ -62,31 +62,31 @@ export const expiredText = ({ reason }: SessionVerdict & { readonly kind: "expir
   `not executed: ${reason}; whether it was executed before is unknown`;
 
 export class Sessions {
-  private readonly sessions = new Map<string, Session>();
+  readonly #sessions = new Map<string, Session>();
   /** Cluster time of expiry by session, in order of expiry. */
-  private readonly tombstones = new Map<string, number>();
+  readonly #tombstones = new Map<string, number>();
   // List in order of last use. The oldest session expires first.
-  private oldest: Session | null = null;
-  private newest: Session | null = null;
-  private readonly images: BeforeImages;
+  #oldest: Session | null = null;
+  #newest: Session | null = null;
+  readonly #images: BeforeImages;
 
   constructor(images = new BeforeImages()) {
-    this.images = images;
+    this.#images = images;
   }
 
   get size(): number {
-    return this.sessions.size;
+    return this.#sessions.size;
   }
 
   has(id: string): boolean {
-    return this.sessions.has(id);
+    return this.#sessions.has(id);
   }
 
   /** Returns what `admit` would return now. Changes nothing, and does not count as a use of the session. */
   verdictOn(origin: Origin): SessionVerdict {
-    const session = this.sessions.get(origin.session);
+    const session = this.#sessions.get(origin.session);
     if (session === undefined) {
-      if (this.tombstones.has(origin.session))
+      if (this.#tombstones.has(origin.session))
         return {
           kind: "expired",
           reason: "the session has ended: 10 minutes passed without use, or the cluster was restored from a snapshot",
@@ -112,18 +112,18 @@ export class Sessions {
   /** Looks the request up, creates its session if allowed, and counts as a use of the session. */
   admit(origin: Origin, nowMs: number): SessionVerdict {
     const verdict = this.verdictOn(origin);
-    let session = this.sessions.get(origin.session);
+    let session = this.#sessions.get(origin.session);
     if (session === undefined) {
       if (verdict.kind === "expired") return verdict;
       session = { id: origin.session, lastUsedMs: nowMs, newestSequence: 0, answers: [], older: null, newer: null };
-      this.sessions.set(origin.session, session);
-      this.append(session);
+      this.#sessions.set(origin.session, session);
+      this.#append(session);
     } else {
-      this.changes(session);
+      this.#changes(session);
       session.lastUsedMs = nowMs;
-      if (session !== this.newest) {
-        this.unlink(session);
-        this.append(session);
+      if (session !== this.#newest) {
+        this.#unlink(session);
+        this.#append(session);
       }
     }
     return verdict;
@@ -131,42 +131,42 @@ export class Sessions {
 
   /** Stores the answer of a request that `admit` allowed. */
   remember(origin: Origin, result: CommandResult): void {
-    const session = this.sessions.get(origin.session);
+    const session = this.#sessions.get(origin.session);
     if (session === undefined) return; // the request itself has ended all sessions
-    this.changes(session);
+    this.#changes(session);
     session.newestSequence = Math.max(session.newestSequence, origin.sequence);
     session.answers[origin.sequence % SESSION_WINDOW] = { sequence: origin.sequence, result };
   }
 
   /** Expires all sessions, the least recently used first. */
   expireAll(nowMs: number): void {
-    for (let session = this.oldest; session !== null; session = session.newer) this.tombstones.set(session.id, nowMs);
-    this.sessions.clear();
-    this.oldest = null;
-    this.newest = null;
+    for (let session = this.#oldest; session !== null; session = session.newer) this.#tombstones.set(session.id, nowMs);
+    this.#sessions.clear();
+    this.#oldest = null;
+    this.#newest = null;
   }
 
   /** Expires sessions that were not used for 10 minutes, and removes old tombstones. */
   expire(nowMs: number): void {
-    while (this.oldest !== null && this.oldest.lastUsedMs + SESSION_IDLE_MS <= nowMs) {
-      const session = this.oldest;
-      this.unlink(session);
-      this.sessions.delete(session.id);
-      this.tombstones.set(session.id, nowMs);
+    while (this.#oldest !== null && this.#oldest.lastUsedMs + SESSION_IDLE_MS <= nowMs) {
+      const session = this.#oldest;
+      this.#unlink(session);
+      this.#sessions.delete(session.id);
+      this.#tombstones.set(session.id, nowMs);
     }
-    for (const [id, expiredAtMs] of this.tombstones) {
-      if (this.tombstones.size <= TOMBSTONES_MAX && expiredAtMs + TOMBSTONE_MS > nowMs) break;
-      this.tombstones.delete(id);
+    for (const [id, expiredAtMs] of this.#tombstones) {
+      if (this.#tombstones.size <= TOMBSTONES_MAX && expiredAtMs + TOMBSTONE_MS > nowMs) break;
+      this.#tombstones.delete(id);
     }
   }
 
   /** Cluster time at which the next session expires, or null. */
   nextExpiryMs(): number | null {
-    return this.oldest === null ? null : this.oldest.lastUsedMs + SESSION_IDLE_MS;
+    return this.#oldest === null ? null : this.#oldest.lastUsedMs + SESSION_IDLE_MS;
   }
 
-  private changes(session: Session): void {
-    this.images.keep(session, (before) => ({ ...before, answers: [...before.answers] }));
+  #changes(session: Session): void {
+    this.#images.keep(session, (before) => ({ ...before, answers: [...before.answers] }));
   }
 
   /**
@@ -175,39 +175,39 @@ export class Sessions {
    */
   records(reading?: Reading): Iterable<SessionRecord> {
     const sessions: Session[] = [];
-    for (let session = this.oldest; session !== null; session = session.newer) sessions.push(session);
+    for (let session = this.#oldest; session !== null; session = session.newer) sessions.push(session);
     return recordsOf(sessions, reading);
   }
 
   /** Tombstones, the oldest first. */
   expiredSessions(): Iterable<readonly [id: string, expiredAtMs: number]> {
-    return this.tombstones;
+    return this.#tombstones;
   }
 
   restore(record: SessionRecord): void {
     const { id, lastUsedMs, newestSequence } = record;
     const session: Session = { id, lastUsedMs, newestSequence, answers: [], older: null, newer: null };
     for (const answer of record.answers) session.answers[answer.sequence % SESSION_WINDOW] = answer;
-    this.sessions.set(id, session);
-    this.append(session);
+    this.#sessions.set(id, session);
+    this.#append(session);
   }
 
   restoreExpired(id: string, expiredAtMs: number): void {
-    this.tombstones.set(id, expiredAtMs);
+    this.#tombstones.set(id, expiredAtMs);
   }
 
-  private append(session: Session): void {
-    session.older = this.newest;
+  #append(session: Session): void {
+    session.older = this.#newest;
     session.newer = null;
-    if (this.newest === null) this.oldest = session;
-    else this.newest.newer = session;
-    this.newest = session;
+    if (this.#newest === null) this.#oldest = session;
+    else this.#newest.newer = session;
+    this.#newest = session;
   }
 
-  private unlink(session: Session): void {
-    if (session.older === null) this.oldest = session.newer;
+  #unlink(session: Session): void {
+    if (session.older === null) this.#oldest = session.newer;
     else session.older.newer = session.newer;
-    if (session.newer === null) this.newest = session.older;
+    if (session.newer === null) this.#newest = session.older;
     else session.newer.older = session.older;
     session.older = null;
     session.newer = null;

@@ -36,29 +36,29 @@ export interface PoolTables {
 export type TableReadings = Pick<TableHistory, "tablesOf" | "poolsOf" | "owners">;
 
 export class TableHistory {
-  private readonly pools = new Map<PoolId, PoolTables>();
+  readonly #pools = new Map<PoolId, PoolTables>();
   /** Number of the pool's sets that contain each owner. */
-  private readonly ownersByPool = new Map<PoolId, Map<DipId, number>>();
-  private readonly poolsByDip = new Map<DipId, Set<PoolId>>();
+  readonly #ownersByPool = new Map<PoolId, Map<DipId, number>>();
+  readonly #poolsByDip = new Map<DipId, Set<PoolId>>();
 
   /** Sets of a pool, the newest first. */
   tablesOf(pool: PoolId): readonly NotedTable[] {
-    return this.pools.get(pool)?.tables ?? [];
+    return this.#pools.get(pool)?.tables ?? [];
   }
 
   /** Pools in which the DIP owns slots or did. */
   poolsOf(dip: DipId): Iterable<PoolId> {
-    return this.poolsByDip.get(dip) ?? [];
+    return this.#poolsByDip.get(dip) ?? [];
   }
 
   /** DIPs in any of the pool's sets. */
   owners(pool: PoolId): Iterable<DipId> {
-    return this.ownersByPool.get(pool)?.keys() ?? [];
+    return this.#ownersByPool.get(pool)?.keys() ?? [];
   }
 
   /** All histories in order of pool. */
   all(): readonly PoolTables[] {
-    return [...this.pools.values()].sort((a, b) => a.poolId - b.poolId);
+    return [...this.#pools.values()].sort((a, b) => a.poolId - b.poolId);
   }
 
   /** Moves the sets to the front, in their order (T1, T2). */
@@ -66,14 +66,14 @@ export class TableHistory {
     const wanted = sets.filter((set, at) => set.length > 0 && !sets.slice(0, at).some((other) => isSame(other, set)));
     const before = this.tablesOf(poolId);
     if (wanted.every((set, at) => before[at] !== undefined && isSame(set, before[at].members))) return;
-    let nextRevision = this.pools.get(poolId)?.nextRevision ?? 1;
+    let nextRevision = this.#pools.get(poolId)?.nextRevision ?? 1;
     let newest = before[0]?.members ?? [];
     const front = [...wanted].reverse().map((set): NotedTable => {
       newest = before.find(({ members }) => isSame(set, members))?.members ?? sharing(set, newest);
       return { revision: nextRevision++, members: newest };
     });
     const rest = before.filter(({ members }) => !wanted.some((set) => isSame(set, members)));
-    this.replace({ poolId, nextRevision, tables: [...front.reverse(), ...rest].slice(0, TABLES_MAX) });
+    this.#replace({ poolId, nextRevision, tables: [...front.reverse(), ...rest].slice(0, TABLES_MAX) });
   }
 
   /** Replaces the sets of a pool. */
@@ -83,38 +83,38 @@ export class TableHistory {
       older = sharing(members, older);
       return { revision, members: older };
     });
-    this.replace({ ...pool, tables: tables.reverse() });
+    this.#replace({ ...pool, tables: tables.reverse() });
   }
 
   remove(poolId: PoolId): void {
-    this.replace({ poolId, nextRevision: 1, tables: [] });
-    this.pools.delete(poolId);
-    this.ownersByPool.delete(poolId);
+    this.#replace({ poolId, nextRevision: 1, tables: [] });
+    this.#pools.delete(poolId);
+    this.#ownersByPool.delete(poolId);
   }
 
   /** Replaces the sets and updates the owners. Only added and removed sets cost time. */
-  private replace(pool: PoolTables): void {
+  #replace(pool: PoolTables): void {
     const { poolId } = pool;
     const left = new Set(this.tablesOf(poolId).map(({ members }) => members));
-    const owners = this.ownersByPool.get(poolId) ?? new Map<DipId, number>();
-    this.ownersByPool.set(poolId, owners);
-    this.pools.set(poolId, pool);
-    for (const { members } of pool.tables) if (!left.delete(members)) this.count(poolId, owners, members);
-    for (const members of left) this.discount(poolId, owners, members);
+    const owners = this.#ownersByPool.get(poolId) ?? new Map<DipId, number>();
+    this.#ownersByPool.set(poolId, owners);
+    this.#pools.set(poolId, pool);
+    for (const { members } of pool.tables) if (!left.delete(members)) this.#count(poolId, owners, members);
+    for (const members of left) this.#discount(poolId, owners, members);
   }
 
-  private count(poolId: PoolId, owners: Map<DipId, number>, set: MemberSet): void {
+  #count(poolId: PoolId, owners: Map<DipId, number>, set: MemberSet): void {
     for (const { dipId } of set) {
       const sets = owners.get(dipId) ?? 0;
       owners.set(dipId, sets + 1);
       if (sets > 0) continue;
-      const pools = this.poolsByDip.get(dipId);
-      if (pools === undefined) this.poolsByDip.set(dipId, new Set([poolId]));
+      const pools = this.#poolsByDip.get(dipId);
+      if (pools === undefined) this.#poolsByDip.set(dipId, new Set([poolId]));
       else pools.add(poolId);
     }
   }
 
-  private discount(poolId: PoolId, owners: Map<DipId, number>, set: MemberSet): void {
+  #discount(poolId: PoolId, owners: Map<DipId, number>, set: MemberSet): void {
     for (const { dipId } of set) {
       const sets = owners.get(dipId) ?? 0;
       if (sets > 1) {
@@ -122,9 +122,9 @@ export class TableHistory {
         continue;
       }
       owners.delete(dipId);
-      const pools = this.poolsByDip.get(dipId);
+      const pools = this.#poolsByDip.get(dipId);
       pools?.delete(poolId);
-      if (pools?.size === 0) this.poolsByDip.delete(dipId);
+      if (pools?.size === 0) this.#poolsByDip.delete(dipId);
     }
   }
 }

@@ -14,26 +14,26 @@ export interface Withdrawal {
 }
 
 export class Withdrawals {
-  private readonly withdrawn = new Map<VipId, Withdrawal>();
+  readonly #withdrawn = new Map<VipId, Withdrawal>();
 
   has(vip: VipId): boolean {
-    return this.withdrawn.has(vip);
+    return this.#withdrawn.has(vip);
   }
 
   get count(): number {
-    return this.withdrawn.size;
+    return this.#withdrawn.size;
   }
 
   get(vip: VipId): Withdrawal | null {
-    return this.withdrawn.get(vip) ?? null;
+    return this.#withdrawn.get(vip) ?? null;
   }
 
   put(withdrawal: Withdrawal): void {
-    this.withdrawn.set(withdrawal.vipId, withdrawal);
+    this.#withdrawn.set(withdrawal.vipId, withdrawal);
   }
 
   remove(vip: VipId): boolean {
-    return this.withdrawn.delete(vip);
+    return this.#withdrawn.delete(vip);
   }
 
   /** VIPs whose withdrawal ends by `nowMs`, in order of id. */
@@ -45,11 +45,11 @@ export class Withdrawals {
 
   nextEndMs(): number | null {
     let next: number | null = null;
-    for (const { untilMs } of this.withdrawn.values()) next = next === null ? untilMs : Math.min(next, untilMs);
+    for (const { untilMs } of this.#withdrawn.values()) next = next === null ? untilMs : Math.min(next, untilMs);
     return next;
   }
 
   all(): readonly Withdrawal[] {
-    return [...this.withdrawn.values()].sort((a, b) => a.vipId - b.vipId);
+    return [...this.#withdrawn.values()].sort((a, b) => a.vipId - b.vipId);
   }
 }

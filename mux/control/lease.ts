@@ -30,25 +30,25 @@ export type LeaseState =
   | "lost";
 
 export class Lease {
-  private readonly leaseMs: number;
+  readonly #leaseMs: number;
   /** Time in ms at which renewal n was sent, at index n % RENEWALS_MAX. */
-  private readonly sentAtMs = new Float64Array(RENEWALS_MAX);
-  private newest = 0;
-  private confirmed = 0;
-  private expiresAtMs = Number.NEGATIVE_INFINITY;
+  readonly #sentAtMs = new Float64Array(RENEWALS_MAX);
+  #newest = 0;
+  #confirmed = 0;
+  #expiresAtMs = Number.NEGATIVE_INFINITY;
   /** Latest time in ms at which a quorum is known to have worked. */
-  private quorumSeenAtMs = Number.NEGATIVE_INFINITY;
-  private lag: { readonly index: LogIndex; readonly sinceMs: number } | null = null;
+  #quorumSeenAtMs = Number.NEGATIVE_INFINITY;
+  #lag: { readonly index: LogIndex; readonly sinceMs: number } | null = null;
 
   constructor(leaseMs: number) {
-    this.leaseMs = leaseMs;
+    this.#leaseMs = leaseMs;
   }
 
   /** Returns the number of the renewal that is sent now. Numbers begin with 1. */
   renew(nowMs: number): number {
-    this.newest++;
-    this.sentAtMs[this.newest % RENEWALS_MAX] = nowMs;
-    return this.newest;
+    this.#newest++;
+    this.#sentAtMs[this.#newest % RENEWALS_MAX] = nowMs;
+    return this.#newest;
   }
 
   /** Handles a heartbeat of any replica. */
@@ -56,21 +56,21 @@ export class Lease {
     beat: { readonly confirmedRenewal: number; readonly quorumAgeMs: number; readonly leaderInOfficeMs: number },
     nowMs: number,
   ): void {
-    if (beat.leaderInOfficeMs >= this.leaseMs) {
-      this.quorumSeenAtMs = Math.max(this.quorumSeenAtMs, nowMs - beat.quorumAgeMs); // (L2)
+    if (beat.leaderInOfficeMs >= this.#leaseMs) {
+      this.#quorumSeenAtMs = Math.max(this.#quorumSeenAtMs, nowMs - beat.quorumAgeMs); // (L2)
     }
     const { confirmedRenewal } = beat;
-    if (confirmedRenewal <= this.confirmed || confirmedRenewal > this.newest) return; // old, or unknown
-    this.confirmed = confirmedRenewal;
+    if (confirmedRenewal <= this.#confirmed || confirmedRenewal > this.#newest) return; // old, or unknown
+    this.#confirmed = confirmedRenewal;
     // its time is no longer stored; a newer renewal will be confirmed
-    if (this.newest - confirmedRenewal >= RENEWALS_MAX) return;
-    this.expiresAtMs = this.sentAtMs[confirmedRenewal % RENEWALS_MAX]! + this.leaseMs; // (L1); the slot is in range
+    if (this.#newest - confirmedRenewal >= RENEWALS_MAX) return;
+    this.#expiresAtMs = this.#sentAtMs[confirmedRenewal % RENEWALS_MAX]! + this.#leaseMs; // (L1); the slot is in range
   }
 
   state(nowMs: number): LeaseState {
-    if (this.expiresAtMs === Number.NEGATIVE_INFINITY) return "none";
-    if (nowMs < this.expiresAtMs) return "held";
-    return this.quorumSeenAtMs > this.expiresAtMs ? "lost" : "over"; // (L2)
+    if (this.#expiresAtMs === Number.NEGATIVE_INFINITY) return "none";
+    if (nowMs < this.#expiresAtMs) return "held";
+    return this.#quorumSeenAtMs > this.#expiresAtMs ? "lost" : "over"; // (L2)
   }
 
   /**
@@ -78,22 +78,22 @@ export class Lease {
    * update.
    */
   compare(inForce: LogIndex, applied: LogIndex, nowMs: number): void {
-    if (this.lag !== null && inForce >= this.lag.index) this.lag = null;
-    if (this.lag === null && inForce < applied) this.lag = { index: applied, sinceMs: nowMs };
+    if (this.#lag !== null && inForce >= this.#lag.index) this.#lag = null;
+    if (this.#lag === null && inForce < applied) this.#lag = { index: applied, sinceMs: nowMs };
   }
 
   /** Restarts the comparison: indexes before and after a restore are unrelated. */
   newEpoch(): void {
-    this.lag = null;
+    this.#lag = null;
   }
 
   /** False if this MUX has lagged the log for longer than a lease (L3). */
   mayRenew(nowMs: number): boolean {
-    return this.lag === null || nowMs - this.lag.sinceMs <= this.leaseMs;
+    return this.#lag === null || nowMs - this.#lag.sinceMs <= this.#leaseMs;
   }
 
   /** Returns the remaining time in ms, 0 after expiry. */
   leftMs(nowMs: number): number {
-    return Math.max(0, this.expiresAtMs - nowMs);
+    return Math.max(0, this.#expiresAtMs - nowMs);
   }
 }

@@ -70,22 +70,22 @@ export interface MembershipTimings {
 
 export class Membership {
   state: MembershipState = { kind: "catching-up" };
-  private readonly bootId: string;
-  private readonly timings: MembershipTimings;
-  private readonly nextOrigin: () => Origin;
-  private stopping = false;
-  private isAnnouncing = false;
+  readonly #bootId: string;
+  readonly #timings: MembershipTimings;
+  readonly #nextOrigin: () => Origin;
+  #stopping = false;
+  #isAnnouncing = false;
   /** True if this process or the one before it has been a member, and was not drained when it last was. */
-  private mayStandIn = false;
+  #mayStandIn = false;
 
   constructor(bootId: string, timings: MembershipTimings, nextOrigin: () => Origin) {
-    this.bootId = bootId;
-    this.timings = timings;
-    this.nextOrigin = nextOrigin;
+    this.#bootId = bootId;
+    this.#timings = timings;
+    this.#nextOrigin = nextOrigin;
   }
 
   get announces(): boolean {
-    return this.isAnnouncing;
+    return this.#isAnnouncing;
   }
 
   /**
@@ -96,17 +96,17 @@ export class Membership {
     // Several transitions can be due at once. They form no cycle, so the loop ends.
     for (let before: MembershipState | null = null; before !== this.state;) {
       before = this.state;
-      this.state = this.next(before, facts, nowMs);
+      this.state = this.#next(before, facts, nowMs);
     }
-    if (facts.self?.bootId === this.bootId || facts.isSuccessor) this.mayStandIn = facts.self?.drained !== true;
-    this.isAnnouncing = this.state.kind === "announcing" || this.standsIn(facts);
-    return this.due(nowMs);
+    if (facts.self?.bootId === this.#bootId || facts.isSuccessor) this.#mayStandIn = facts.self?.drained !== true;
+    this.#isAnnouncing = this.state.kind === "announcing" || this.#standsIn(facts);
+    return this.#due(nowMs);
   }
 
   /** Withdraws the routes now, leaves after `graceMs`, and does not join again. */
   stop(nowMs: number, graceMs: number): void {
-    this.stopping = true;
-    this.isAnnouncing = false;
+    this.#stopping = true;
+    this.#isAnnouncing = false;
     const { kind } = this.state;
     if (kind === "joined" || kind === "announcing" || kind === "drained" || kind === "stale")
       this.state = { kind: "withdrawn", untilMs: nowMs + graceMs };
@@ -117,7 +117,7 @@ export class Membership {
   refused(retryAtMs: number): void {
     const { state } = this;
     if (state.kind === "joining" || state.kind === "leaving")
-      this.state = { ...state, origin: this.nextOrigin(), askAtMs: retryAtMs };
+      this.state = { ...state, origin: this.#nextOrigin(), askAtMs: retryAtMs };
   }
 
   /** Makes a pending request due at once, because the stream has changed. */
@@ -128,42 +128,42 @@ export class Membership {
   }
 
   /** True if a MUX on its way out of the pool and back must announce (M1). */
-  private standsIn({ cover }: MembershipFacts): boolean {
+  #standsIn({ cover }: MembershipFacts): boolean {
     const { kind } = this.state;
-    if (this.stopping || !this.mayStandIn || kind === "replaced" || kind === "stale") return false;
-    return this.isAnnouncing ? cover !== "relieved" : cover === "alone";
+    if (this.#stopping || !this.#mayStandIn || kind === "replaced" || kind === "stale") return false;
+    return this.#isAnnouncing ? cover !== "relieved" : cover === "alone";
   }
 
-  private next(state: MembershipState, facts: MembershipFacts, nowMs: number): MembershipState {
+  #next(state: MembershipState, facts: MembershipFacts, nowMs: number): MembershipState {
     const { self, lease, cover } = facts;
     const mustWithdraw = lease === "lost" && cover === "relieved"; // (M1)
-    const isOurs = self !== null && self.bootId === this.bootId;
+    const isOurs = self !== null && self.bootId === this.#bootId;
     switch (state.kind) {
       case "catching-up":
-        return facts.caughtUp ? { kind: "joining", origin: this.nextOrigin(), askAtMs: nowMs } : state;
+        return facts.caughtUp ? { kind: "joining", origin: this.#nextOrigin(), askAtMs: nowMs } : state;
       case "joining":
         return isOurs ? { kind: "joined", incarnation: self.incarnation, joinedIndex: self.joinedIndex } : state;
       case "joined":
-        if (!isOurs) return this.gone(self);
-        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
+        if (!isOurs) return this.#gone(self);
+        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.#timings.withdrawMs };
         if ((lease !== "held" && cover !== "alone") || facts.inForce < state.joinedIndex) return state;
         return { kind: memberState(self, facts), incarnation: state.incarnation };
       case "announcing":
       case "drained":
       case "stale": {
-        if (!isOurs) return this.gone(self);
-        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.timings.withdrawMs };
+        if (!isOurs) return this.#gone(self);
+        if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.#timings.withdrawMs };
         const kind = memberState(self, facts);
         return kind === state.kind ? state : { kind, incarnation: state.incarnation };
       }
       case "withdrawn":
-        if (!isOurs) return this.gone(self);
-        if (cover === "alone" && !this.stopping)
+        if (!isOurs) return this.#gone(self);
+        if (cover === "alone" && !this.#stopping)
           return { kind: memberState(self, facts), incarnation: self.incarnation };
         if (nowMs < state.untilMs) return state;
-        return { kind: "leaving", incarnation: self.incarnation, origin: this.nextOrigin(), askAtMs: nowMs }; // (M2)
+        return { kind: "leaving", incarnation: self.incarnation, origin: this.#nextOrigin(), askAtMs: nowMs }; // (M2)
       case "leaving":
-        return isOurs ? state : this.gone(self);
+        return isOurs ? state : this.#gone(self);
       case "replaced":
       case "stopped":
         return state;
@@ -171,15 +171,15 @@ export class Membership {
   }
 
   /** Returns the next state of a MUX that was a member and no longer is. */
-  private gone(self: MuxPeerItem | null): MembershipState {
-    if (this.stopping) return { kind: "stopped" };
+  #gone(self: MuxPeerItem | null): MembershipState {
+    if (this.#stopping) return { kind: "stopped" };
     return self === null ? { kind: "catching-up" } : { kind: "replaced", by: self.bootId };
   }
 
-  private due(nowMs: number): MembershipAction | null {
+  #due(nowMs: number): MembershipAction | null {
     const { state } = this;
     if ((state.kind !== "joining" && state.kind !== "leaving") || nowMs < state.askAtMs) return null;
-    this.state = { ...state, askAtMs: nowMs + this.timings.repeatMs };
+    this.state = { ...state, askAtMs: nowMs + this.#timings.repeatMs };
     const { origin } = state;
     return state.kind === "joining"
       ? { kind: "join", origin }

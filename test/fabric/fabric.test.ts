@@ -24,14 +24,14 @@ function rewritten(packet: Uint8Array, change: Partial<Tuple>): Uint8Array {
 class FakeMux {
   sequence = 0;
   announcing = true;
-  private socket: DatagramSocket | null = null;
+  #socket: DatagramSocket | null = null;
 
   async start(world: VirtualWorld, index: number): Promise<void> {
     const mux = plan.muxes[index]!;
     const env = world.env(mux.name);
     const vms = plan.hosts.flatMap((host) => host.vms);
     const socket = await env.datagrams.bind(mux.wire);
-    this.socket = socket;
+    this.#socket = socket;
     socket.listen((bytes) => {
       const frame = decodeFrame(bytes);
       if (frame?.kind !== "packet") return;
@@ -55,7 +55,7 @@ class FakeMux {
       holdTimeMs: 1_000,
       sequence: ++this.sequence,
     });
-    this.socket?.send(frame!, plan.router);
+    this.#socket?.send(frame!, plan.router);
   }
 }
 

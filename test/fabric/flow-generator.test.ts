@@ -22,17 +22,17 @@ class Scene {
   readonly clients: Endpoint[];
   readonly servers: Endpoint[];
   readonly generator: FlowGenerator;
-  private readonly flying: { atMs: number; packet: Uint8Array }[] = [];
+  readonly #flying: { atMs: number; packet: Uint8Array }[] = [];
 
-  private readonly vip: IpAddress;
+  readonly #vip: IpAddress;
   /** MSS values in SYNs. */
   readonly mss = new Set<number>();
 
   constructor(plan: Partial<FlowPlan> = {}, { vip, client } = IPV4) {
-    this.vip = vip;
+    this.#vip = vip;
     const random = createRandom(11);
     const put = (packet: Uint8Array): void => {
-      if (!this.lost(packet)) this.flying.push({ atMs: this.nowMs + 2, packet });
+      if (!this.lost(packet)) this.#flying.push({ atMs: this.nowMs + 2, packet });
     };
     this.clients = [1, 2, 3].map((n) => new Endpoint(`${client}${n}` as IpAddress, random.fork(), put));
     this.servers = [0, 1].map(() => new Endpoint(vip, random.fork(), put));
@@ -55,19 +55,20 @@ class Scene {
 
   run(durationMs: number): void {
     for (const end = this.nowMs + durationMs; this.nowMs < end; this.nowMs++) {
-      while (this.flying.length > 0 && this.flying[0]!.atMs <= this.nowMs) this.deliver(this.flying.shift()!.packet);
+      while (this.#flying.length > 0 && this.#flying[0]!.atMs <= this.nowMs)
+        this.#deliver(this.#flying.shift()!.packet);
       if (this.nowMs % 20 !== 0) continue;
       for (const endpoint of [...this.clients, ...this.servers]) endpoint.tick(this.nowMs);
       this.generator.tick(this.nowMs);
     }
   }
 
-  private deliver(packet: Uint8Array): void {
+  #deliver(packet: Uint8Array): void {
     const read = readPacket(packet);
     if (read.kind !== "tcp") throw new Error(`a TCP packet, not ${JSON.stringify(read)}`);
     const { destination, sourcePort } = read.tuple;
     if (read.segment.mss !== null) this.mss.add(read.segment.mss);
-    if (destination === this.vip) this.servers[this.choose(sourcePort)]!.receive(packet, this.nowMs);
+    if (destination === this.#vip) this.servers[this.choose(sourcePort)]!.receive(packet, this.nowMs);
     else this.clients.find((client) => client.address === destination)!.receive(packet, this.nowMs);
   }
 }

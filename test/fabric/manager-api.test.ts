@@ -10,8 +10,8 @@ import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 class Replicas {
   readonly seen: { readonly replica: number; readonly sequence: number }[] = [];
   readonly mood: ("answers" | "refuses" | "silent")[] = ["answers", "answers", "answers"];
-  private readonly answers = new Map<string, number>();
-  private nextRange = 128;
+  readonly #answers = new Map<string, number>();
+  #nextRange = 128;
 
   handlers(replica: number): readonly Handler[] {
     return [
@@ -22,8 +22,8 @@ class Replicas {
         if (this.mood[replica] === "silent") await new Promise(() => undefined);
         if (this.mood[replica] === "refuses") throw new AnantaError("UNAVAILABLE", "no leader is known");
         const key = `${session ?? ""}/${sequence ?? 0}`;
-        const range = this.answers.get(key) ?? this.nextRange++;
-        this.answers.set(key, range);
+        const range = this.#answers.get(key) ?? this.#nextRange++;
+        this.#answers.set(key, range);
         return { blocks: [{ vip: "203.0.113.11", protocol: request.protocol ?? 6, range, count: 1 }], index: range };
       }),
       unary(methods.OPERATOR_LIST, () => {

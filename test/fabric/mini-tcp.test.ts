@@ -25,18 +25,18 @@ class Pair {
   link: Link;
   readonly sides: readonly [Side, Side];
   readonly segments: TcpSegment[] = [];
-  private readonly random: Random;
-  private readonly flying: { atMs: number; to: 0 | 1; segment: TcpSegment }[] = [];
+  readonly #random: Random;
+  readonly #flying: { atMs: number; to: 0 | 1; segment: TcpSegment }[] = [];
 
   constructor(seed: number, link: Link) {
-    this.random = createRandom(seed);
+    this.#random = createRandom(seed);
     this.link = link;
     const side = (): Side => ({ connection: null, received: [], events: [], onEvent: () => undefined });
     this.sides = [side(), side()];
   }
 
   open(): void {
-    this.sides[0].connection = tcp.connect(this.random, this.nowMs);
+    this.sides[0].connection = tcp.connect(this.#random, this.nowMs);
     this.flush(0);
   }
 
@@ -62,21 +62,21 @@ class Pair {
 
   put(from: 0 | 1, segment: TcpSegment): void {
     this.segments.push(segment);
-    if (this.random.nextFloat() < this.link.loss) return;
+    if (this.#random.nextFloat() < this.link.loss) return;
     const { delayMinMs, delayMaxMs } = this.link;
-    const atMs = this.nowMs + delayMinMs + this.random.below(delayMaxMs - delayMinMs + 1);
-    this.flying.push({ atMs, to: from === 0 ? 1 : 0, segment: { ...segment, payload: segment.payload.slice() } });
+    const atMs = this.nowMs + delayMinMs + this.#random.below(delayMaxMs - delayMinMs + 1);
+    this.#flying.push({ atMs, to: from === 0 ? 1 : 0, segment: { ...segment, payload: segment.payload.slice() } });
   }
 
   run(durationMs: number): void {
     const end = this.nowMs + durationMs;
     for (; this.nowMs < end; this.nowMs++) {
-      for (let i = 0; i < this.flying.length;) {
-        const next = this.flying[i]!;
+      for (let i = 0; i < this.#flying.length;) {
+        const next = this.#flying[i]!;
         if (next.atMs > this.nowMs) i++;
         else {
-          this.flying.splice(i, 1);
-          this.deliver(next.to, next.segment);
+          this.#flying.splice(i, 1);
+          this.#deliver(next.to, next.segment);
         }
       }
       for (const index of [0, 1] as const) {
@@ -84,7 +84,7 @@ class Pair {
         if (side.connection === null) continue;
         const events: TcpEvent[] = [];
         tcp.tick(side.connection, this.nowMs, events);
-        this.handle(index, events);
+        this.#handle(index, events);
       }
     }
   }
@@ -93,11 +93,11 @@ class Pair {
     return this.sides.every((side) => side.connection?.state === "closed");
   }
 
-  private deliver(to: 0 | 1, segment: TcpSegment): void {
+  #deliver(to: 0 | 1, segment: TcpSegment): void {
     const side = this.sides[to];
     if (side.connection === null) {
       if ((segment.flags & tcp.SYN) === 0) return;
-      side.connection = tcp.accept(segment, this.random, this.nowMs);
+      side.connection = tcp.accept(segment, this.#random, this.nowMs);
       this.flush(to);
       return;
     }
@@ -113,10 +113,10 @@ class Pair {
     }
     const events: TcpEvent[] = [];
     tcp.receive(side.connection, segment, this.nowMs, events);
-    this.handle(to, events);
+    this.#handle(to, events);
   }
 
-  private handle(index: 0 | 1, events: readonly TcpEvent[]): void {
+  #handle(index: 0 | 1, events: readonly TcpEvent[]): void {
     const side = this.sides[index];
     for (const event of events) {
       side.events.push(event.kind === "broken" ? `broken:${event.reason}` : event.kind);

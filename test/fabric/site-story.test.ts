@@ -70,7 +70,7 @@ class Story {
     this.fabric = await world.run(Fabric.start(world.env("fabric"), plan, { ecmp: "plain" }));
     await this.managers.startAll();
     for (const index of plan.muxes.keys()) await this.startMux(index);
-    for (const index of plan.hosts.keys()) await this.startAgent(index);
+    for (const index of plan.hosts.keys()) await this.#startAgent(index);
     for (let rounds = 0; (await this.liveMuxes()) < 2; rounds++) {
       expect(rounds, "both MUXes join within 5 s").toBeLessThan(50);
       await world.advance(100);
@@ -84,7 +84,7 @@ class Story {
     expect(applied.inForce).toBe(true);
     await world.runUntil(() => this.announcing() === 2, 5_000, "both MUXes announce");
     await world.run(this.grants.start());
-    this.startFlows();
+    this.#startFlows();
     await world.advance(3_000);
     for (const flows of [this.inbound, this.outbound]) {
       expect(flows.statistics().broken).toEqual([]);
@@ -92,7 +92,7 @@ class Story {
     }
   }
 
-  private startFlows(): void {
+  #startFlows(): void {
     const { fabric, world } = this;
     const common = {
       flows: FLOWS,
@@ -119,7 +119,7 @@ class Story {
     fabric.add(this.outbound);
   }
 
-  private async startAgent(index: number): Promise<void> {
+  async #startAgent(index: number): Promise<void> {
     const { name, wire, vmListen, vms } = this.plan.hosts[index]!;
     const agent = createAgent(
       this.world.env(name),

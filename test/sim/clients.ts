@@ -133,32 +133,32 @@ abstract class Client {
 
 /** A third-party client of SnatService: it registers as a host with its own DIPs, requests ports and releases some. */
 export class SnatRequesters extends Client {
-  private readonly dips: readonly string[];
-  private readonly judge: ClientJudge;
-  private incarnation = 0;
+  readonly #dips: readonly string[];
+  readonly #judge: ClientJudge;
+  #incarnation = 0;
 
   constructor(site: SimSite, counters: ClientCounters, judge: ClientJudge) {
     super(site, "client", counters);
-    this.dips = requesterDips(site.plan.clients.requesters);
-    this.judge = judge;
+    this.#dips = requesterDips(site.plan.clients.requesters);
+    this.#judge = judge;
   }
 
   start(): void {
     const { pauseMs } = this.site.plan.clients;
     this.loop(async () => {
-      while (!this.stopping && this.incarnation === 0) {
+      while (!this.stopping && this.#incarnation === 0) {
         try {
-          this.incarnation = await this.api.registerHost(this.api.newSession(), {
+          this.#incarnation = await this.api.registerHost(this.api.newSession(), {
             name: "third-party",
             bootId: hex(this.env.entropy(16)),
-            dips: this.dips,
+            dips: this.#dips,
           });
         } catch (caught) {
           this.refused(caught);
           await this.pause(100);
         }
       }
-      this.dips.forEach((dip, at) => this.loop(() => this.request(dip, at, pauseMs)));
+      this.#dips.forEach((dip, at) => this.loop(() => this.#request(dip, at, pauseMs)));
     });
   }
 
@@ -172,15 +172,15 @@ export class SnatRequesters extends Client {
     this.loop(async () => {
       await Promise.all(
         Array.from({ length: count }, async (_, n) => {
-          const dip = this.dips[n % this.dips.length]!; // n modulo length
+          const dip = this.#dips[n % this.#dips.length]!; // n modulo length
           const origin = { session: session.slice(4) + n.toString(16).padStart(4, "0"), sequence: 1 };
-          await this.allocate(
+          await this.#allocate(
             channels[n % channels.length]!,
             origin,
             { dip, protocol: n % 2 === 0 ? 6 : 17, ports: 8 },
             3_000,
           )
-            .then((blocks) => this.granted(dip, blocks))
+            .then((blocks) => this.#granted(dip, blocks))
             .catch((caught: unknown) => this.refused(caught));
         }),
       );
@@ -188,7 +188,7 @@ export class SnatRequesters extends Client {
     });
   }
 
-  private async request(dip: string, at: number, pauseMs: number): Promise<void> {
+  async #request(dip: string, at: number, pauseMs: number): Promise<void> {
     const session = this.api.newSession().id;
     const held: PortBlock[] = [];
     let sequence = 1;
@@ -199,29 +199,29 @@ export class SnatRequesters extends Client {
         ports: 8 * (1 + this.random.below(Math.ceil(this.site.plan.clients.portsMax / 8))),
       };
       const origin = { session, sequence: sequence++ };
-      const blocks = await this.untilAnswered((channel) => this.allocate(channel, origin, wanted, CALL_MS));
-      if (blocks !== null) this.granted(dip, blocks);
+      const blocks = await this.untilAnswered((channel) => this.#allocate(channel, origin, wanted, CALL_MS));
+      if (blocks !== null) this.#granted(dip, blocks);
       held.push(...(blocks ?? []));
       if (held.length > 0 && this.random.below(3) === 0) {
         const returned = held.splice(0, 1);
         const release = { session, sequence: sequence++ };
-        await this.untilAnswered((channel) => this.release(channel, release, dip, returned));
+        await this.untilAnswered((channel) => this.#release(channel, release, dip, returned));
       }
       await this.pause(pauseMs * (0.5 + this.random.nextFloat()));
     }
   }
 
-  private granted(dip: string, blocks: readonly PortBlock[]): void {
-    this.judge.granted(dip, blocks);
+  #granted(dip: string, blocks: readonly PortBlock[]): void {
+    this.#judge.granted(dip, blocks);
   }
 
-  private async allocate(
+  async #allocate(
     channel: Channel,
     origin: Origin,
     wanted: { readonly dip: string; readonly protocol: 6 | 17; readonly ports: number },
     deadlineMs: number,
   ): Promise<readonly PortBlock[]> {
-    const request = { origin, host: "third-party", incarnation: this.incarnation, tenant: "default", ...wanted };
+    const request = { origin, host: "third-party", incarnation: this.#incarnation, tenant: "default", ...wanted };
     const { blocks } = await channel.call(SNAT_ALLOCATE, request, { deadlineMs });
     return (blocks ?? []).map(({ vip, protocol, range, count }) => ({
       vip: vip ?? "",
@@ -231,14 +231,14 @@ export class SnatRequesters extends Client {
     }));
   }
 
-  private release(channel: Channel, origin: Origin, dip: string, returned: readonly PortBlock[]): Promise<unknown> {
+  #release(channel: Channel, origin: Origin, dip: string, returned: readonly PortBlock[]): Promise<unknown> {
     const blocks = returned.map(({ vip, protocol, range, count }) => ({
       vip,
       protocol: protocol === "udp" ? 17 : 6,
       range,
       count,
     }));
-    const owner = { host: "third-party", incarnation: this.incarnation, tenant: "default", dip };
+    const owner = { host: "third-party", incarnation: this.#incarnation, tenant: "default", dip };
     return channel.call(SNAT_RELEASE, { origin, ...owner, blocks }, { deadlineMs: CALL_MS });
   }
 }
@@ -258,11 +258,11 @@ interface Register {
 
 /** Operators. Each object is a VIP with a label that contains the number of the write. */
 export class Operators extends Client {
-  private readonly registers: readonly Register[];
+  readonly #registers: readonly Register[];
 
   constructor(site: SimSite, counters: ClientCounters) {
     super(site, "operator", counters);
-    this.registers = Array.from({ length: site.plan.clients.objects }, (_, n) => ({
+    this.#registers = Array.from({ length: site.plan.clients.objects }, (_, n) => ({
       name: `object-${n}`,
       session: this.api.newSession(),
       sent: 0,
@@ -273,15 +273,15 @@ export class Operators extends Client {
 
   start(): void {
     const { operatorPauseMs } = this.site.plan.clients;
-    this.registers.forEach((register, n) => {
-      this.loop(() => this.write(register, n, operatorPauseMs));
-      this.loop(() => this.read(register, operatorPauseMs / 2));
+    this.#registers.forEach((register, n) => {
+      this.loop(() => this.#write(register, n, operatorPauseMs));
+      this.loop(() => this.#read(register, operatorPauseMs / 2));
     });
-    this.loop(() => this.churn(operatorPauseMs));
+    this.loop(() => this.#churn(operatorPauseMs));
   }
 
   /** Repeats a write until it is acknowledged. The next one is not sent before, so the writes have one order. */
-  private async write(register: Register, n: number, pauseMs: number): Promise<void> {
+  async #write(register: Register, n: number, pauseMs: number): Promise<void> {
     for (let sequence = 1; !this.stopping; sequence++) {
       register.sent = sequence;
       const object = {
@@ -298,7 +298,7 @@ export class Operators extends Client {
   }
 
   /** Creates, changes and deletes a VIP while ports of it are granted. Refusals are valid answers here. */
-  private async churn(pauseMs: number): Promise<void> {
+  async #churn(pauseMs: number): Promise<void> {
     const session = this.api.newSession();
     for (let sequence = 1; !this.stopping; sequence++) {
       const origin = { session: session.id, sequence };
@@ -321,7 +321,7 @@ export class Operators extends Client {
     }
   }
 
-  private async read(register: Register, pauseMs: number): Promise<void> {
+  async #read(register: Register, pauseMs: number): Promise<void> {
     while (!this.stopping) {
       const channel = this.env.network.connect(this.anyAddress());
       const [answered, seen] = [register.answered, register.seen];
@@ -331,9 +331,9 @@ export class Operators extends Client {
           { ref: { kind: "Vip", name: register.name } },
           { deadlineMs: 1_000 },
         );
-        this.judgeRead(register, Number(object?.metadata?.labels?.["write"] ?? 0), { answered, seen });
+        this.#judgeRead(register, Number(object?.metadata?.labels?.["write"] ?? 0), { answered, seen });
       } catch (caught) {
-        if (AnantaError.from(caught).code === "NOT_FOUND") this.judgeRead(register, 0, { answered, seen });
+        if (AnantaError.from(caught).code === "NOT_FOUND") this.#judgeRead(register, 0, { answered, seen });
         else this.refused(caught);
       } finally {
         channel.close();
@@ -343,11 +343,7 @@ export class Operators extends Client {
   }
 
   /** `before`: the acknowledged write and the newest one read when the read began. */
-  private judgeRead(
-    register: Register,
-    shown: number,
-    before: { readonly answered: number; readonly seen: number },
-  ): void {
+  #judgeRead(register: Register, shown: number, before: { readonly answered: number; readonly seen: number }): void {
     this.counters.reads++;
     const oldest = Math.max(before.answered, before.seen);
     if (shown < oldest || shown > register.sent)

@@ -24,14 +24,14 @@ const JOINS_MAX = 3;
 export class ClusterChanges {
   /** Number of tasks that have not ended. */
   running = 0;
-  private readonly site: SimSite;
-  private readonly env: Env;
-  private joins = 0;
-  private next = 0;
+  readonly #site: SimSite;
+  readonly #env: Env;
+  #joins = 0;
+  #next = 0;
 
   constructor(site: SimSite) {
-    this.site = site;
-    this.env = site.world.env("administrator");
+    this.#site = site;
+    this.#env = site.world.env("administrator");
   }
 
   /**
@@ -40,89 +40,90 @@ export class ClusterChanges {
    */
   damageAllowed(): number {
     if (this.running > 0) return 0;
-    const members = this.site.managers.filter(({ retired }) => !retired);
-    const running = this.site.runningManagers.filter(({ retired }) => !retired); // a starting replica has no status yet
+    const members = this.#site.managers.filter(({ retired }) => !retired);
+    // a starting replica has no status yet
+    const running = this.#site.runningManagers.filter(({ retired }) => !retired);
     const known = running.map(({ unit }) => unit.raftStatus().voters.length).filter((voters) => voters > 0);
-    return Math.floor((Math.min(this.site.plan.managers, members.length, ...known) - 1) / 2);
+    return Math.floor((Math.min(this.#site.plan.managers, members.length, ...known) - 1) / 2);
   }
 
   /** Adds or removes a replica. */
   change(random: Random): boolean {
     if (this.running > 0) return false;
-    const voters = this.site.leading()?.unit?.raftStatus().voters ?? [];
-    const damaged = this.site.managers.some((one) => one.damaged !== null && !one.retired);
+    const voters = this.#site.leading()?.unit?.raftStatus().voters ?? [];
+    const damaged = this.#site.managers.some((one) => one.damaged !== null && !one.retired);
     if (voters.length > 3 && !damaged && random.below(2) === 0) {
       const leaving = voters[random.below(voters.length)];
-      const one = this.site.managers.find(({ id }) => id === leaving);
+      const one = this.#site.managers.find(({ id }) => id === leaving);
       if (one === undefined) return false;
-      this.task(() => this.remove(one));
+      this.#task(() => this.#remove(one));
       return true;
     }
-    if (this.joins >= JOINS_MAX) return false;
-    this.task(() => this.join(null));
+    if (this.#joins >= JOINS_MAX) return false;
+    this.#task(() => this.#join(null));
     return true;
   }
 
   /** Replaces a replica whose state is lost by a new one with a new id, as the manual says. */
   replaceDamaged(): boolean {
-    if (this.running > 0 || this.joins >= JOINS_MAX) return false;
-    const lost = this.site.managers.find((one) => one.damaged !== null && !one.retired);
+    if (this.running > 0 || this.#joins >= JOINS_MAX) return false;
+    const lost = this.#site.managers.find((one) => one.damaged !== null && !one.retired);
     if (lost === undefined) return false;
-    this.task(() => this.join(lost));
+    this.#task(() => this.#join(lost));
     return true;
   }
 
   transferStorm(times: number, random: Random): boolean {
-    this.task(async () => {
+    this.#task(async () => {
       for (let n = 0; n < times; n++) {
-        const target = 1 + random.below(this.site.plan.managers);
-        await this.once(CLUSTER_TRANSFER_LEADERSHIP, { nodeId: random.below(3) === 0 ? 0 : target });
-        await this.pause(random.below(120));
+        const target = 1 + random.below(this.#site.plan.managers);
+        await this.#once(CLUSTER_TRANSFER_LEADERSHIP, { nodeId: random.below(3) === 0 ? 0 : target });
+        await this.#pause(random.below(120));
       }
     });
     return true;
   }
 
-  private async join(replaced: ManagerProcess | null): Promise<void> {
-    this.joins++;
-    const one = this.site.addManager();
+  async #join(replaced: ManagerProcess | null): Promise<void> {
+    this.#joins++;
+    const one = this.#site.addManager();
     const { nodeId, raftAddress, apiAddress } = addressesOf(one.id);
-    const added = await this.until(CLUSTER_ADD_REPLICA, { nodeId, raftAddress, apiAddress });
+    const added = await this.#until(CLUSTER_ADD_REPLICA, { nodeId, raftAddress, apiAddress });
     if (!added) return;
-    const promoted = await this.until(CLUSTER_PROMOTE_REPLICA, { nodeId, replacing: replaced?.id ?? 0 });
-    if (promoted && replaced !== null) this.retire(replaced);
+    const promoted = await this.#until(CLUSTER_PROMOTE_REPLICA, { nodeId, replacing: replaced?.id ?? 0 });
+    if (promoted && replaced !== null) this.#retire(replaced);
   }
 
-  private async remove(one: ManagerProcess): Promise<void> {
-    if (await this.until(CLUSTER_REMOVE_REPLICA, { nodeId: one.id })) this.retire(one);
+  async #remove(one: ManagerProcess): Promise<void> {
+    if (await this.#until(CLUSTER_REMOVE_REPLICA, { nodeId: one.id })) this.#retire(one);
   }
 
-  private retire(one: ManagerProcess): void {
+  #retire(one: ManagerProcess): void {
     one.retired = true;
-    this.site.crash(one, { disk: "process" }, null);
+    this.#site.crash(one, { disk: "process" }, null);
   }
 
-  private async until<Request, Response>(method: Method<Request, Response>, request: Request): Promise<boolean> {
-    const endMs = this.env.clock.nowMs() + GIVE_UP_MS;
-    while (this.env.clock.nowMs() < endMs) {
-      if (await this.once(method, request)) return true;
-      await this.pause(PAUSE_MS);
+  async #until<Request, Response>(method: Method<Request, Response>, request: Request): Promise<boolean> {
+    const endMs = this.#env.clock.nowMs() + GIVE_UP_MS;
+    while (this.#env.clock.nowMs() < endMs) {
+      if (await this.#once(method, request)) return true;
+      await this.#pause(PAUSE_MS);
     }
     return false;
   }
 
-  private async once<Request, Response>(method: Method<Request, Response>, request: Request): Promise<boolean> {
-    const running = this.site.managers.filter(({ ready, retired }) => ready && !retired);
-    const asked = this.site.leading() ?? running[this.next++ % Math.max(1, running.length)];
+  async #once<Request, Response>(method: Method<Request, Response>, request: Request): Promise<boolean> {
+    const running = this.#site.managers.filter(({ ready, retired }) => ready && !retired);
+    const asked = this.#site.leading() ?? running[this.#next++ % Math.max(1, running.length)];
     if (asked === undefined) return false;
-    const channel = this.env.network.connect(addressesOf(asked.id).apiAddress);
+    const channel = this.#env.network.connect(addressesOf(asked.id).apiAddress);
     try {
       await channel.call(method, request, { deadlineMs: CALL_MS });
       return true;
     } catch (caught) {
       const { code, message } = AnantaError.from(caught);
-      this.site.world.log.note(
-        this.site.world.nowMs,
+      this.#site.world.log.note(
+        this.#site.world.nowMs,
         `administrator: ${method.path} ${JSON.stringify(request)}: ${code} ${message}`,
       );
       return false;
@@ -131,16 +132,16 @@ export class ClusterChanges {
     }
   }
 
-  private task(work: () => Promise<void>): void {
+  #task(work: () => Promise<void>): void {
     this.running++;
     void work().finally(() => {
       this.running--;
     });
   }
 
-  private pause(delayMs: number): Promise<void> {
+  #pause(delayMs: number): Promise<void> {
     return new Promise((resolve) => {
-      this.env.clock.setTimer(delayMs, resolve);
+      this.#env.clock.setTimer(delayMs, resolve);
     });
   }
 }

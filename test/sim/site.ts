@@ -102,18 +102,18 @@ export class SimSite {
   supervised = true;
   /** Time in ms before which no Manager starts again. */
   managersAwayUntilMs = 0;
-  private clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
-  private readonly observer: SiteObserver;
-  private nextNode: number;
+  #clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
+  readonly #observer: SiteObserver;
+  #nextNode: number;
 
   constructor(world: VirtualWorld, plan: WorldPlan, observer: SiteObserver) {
     this.world = world;
     this.plan = plan;
-    this.observer = observer;
+    this.#observer = observer;
     const all = planSite(7_400);
     this.layout = { ...all, muxes: sized(all.muxes, plan.muxes, muxLike), hosts: all.hosts.slice(0, plan.hosts) };
     for (let id = 1; id <= plan.managers; id++) this.managers.push(managerProcess(id, false));
-    this.nextNode = plan.managers + 1;
+    this.#nextNode = plan.managers + 1;
     this.muxes = this.layout.muxes.map(({ name }) => process(name));
     this.agents = this.layout.hosts.map(({ name }) => process(name));
     for (const [name, clockRate] of plan.clockRates) world.env(name, { clockRate });
@@ -153,12 +153,12 @@ export class SimSite {
   }
 
   startManager(one: ManagerProcess, mode: "bootstrap" | "join" | "again"): void {
-    const env = this.watched(one.name);
-    const start = this.begin(one);
+    const env = this.#watched(one.name);
+    const start = this.#begin(one);
     const outside = {
       version: "simulated",
       pid: one.id,
-      failed: (error: Error): void => this.endedByItself(one, start, error),
+      failed: (error: Error): void => this.#endedByItself(one, start, error),
     };
     const manager = createManager(
       env,
@@ -174,16 +174,16 @@ export class SimSite {
       outside,
     );
     one.unit = manager;
-    this.observer.managerStarted(one, manager);
-    this.follow(one, start, manager.start());
+    this.#observer.managerStarted(one, manager);
+    this.#follow(one, start, manager.start());
   }
 
   startMux(one: Process<Mux>): void {
     const planned = this.layout.muxes.find(({ name }) => name === one.name);
     if (planned === undefined) return;
-    const start = this.begin(one);
+    const start = this.#begin(one);
     const mux = createMux(
-      this.watched(one.name),
+      this.#watched(one.name),
       muxConfig({
         name: one.name,
         clusterId: CLUSTER_ID,
@@ -196,17 +196,17 @@ export class SimSite {
       { layout: SMALL_MUX },
     );
     one.unit = mux;
-    this.observer.muxStarted(one, mux);
-    this.follow(one, start, mux.start());
+    this.#observer.muxStarted(one, mux);
+    this.#follow(one, start, mux.start());
   }
 
   startAgent(one: Process<Agent>): void {
     const planned = this.layout.hosts.find(({ name }) => name === one.name);
     if (planned === undefined) return;
-    const start = this.begin(one);
-    const env = this.watched(one.name);
+    const start = this.#begin(one);
+    const env = this.#watched(one.name);
     const agent = createAgent(
-      { ...env, datagrams: this.tapped(one.name, env) },
+      { ...env, datagrams: this.#tapped(one.name, env) },
       agentConfig({
         name: one.name,
         clusterId: CLUSTER_ID,
@@ -215,16 +215,16 @@ export class SimSite {
         dips: planned.vms.map((vm) => ({ address: vm.dip, nic: vm.nic })),
         io: { kind: "fabric", listen: planned.wire, router: this.layout.router, vmListen: planned.vmListen },
       }),
-      { failed: (error) => this.endedByItself(one, start, error), layout: SMALL_HOST },
+      { failed: (error) => this.#endedByItself(one, start, error), layout: SMALL_HOST },
     );
     one.unit = agent;
-    this.observer.agentStarted(one, agent);
-    this.follow(one, start, agent.start());
+    this.#observer.agentStarted(one, agent);
+    this.#follow(one, start, agent.start());
   }
 
   /** Runs a second agent with the name of this one, and a machine of its own. Returns false while another one runs. */
   cloneHost(original: Process<Agent>, forMs: number): boolean {
-    if (this.clone !== null) return false;
+    if (this.#clone !== null) return false;
     const config = agentConfig({
       ...{ name: original.name, clusterId: CLUSTER_ID, managers: this.apiAddresses, dataFolder: "/data" },
       dips: [{ address: CLONE_DIP, nic: "clone:8002" }],
@@ -232,24 +232,24 @@ export class SimSite {
     });
     if (!this.world.names.includes("clone")) this.world.env("clone");
     const agent = createAgent(this.world.restart("clone"), config, { failed: () => undefined, layout: SMALL_HOST });
-    this.clone = { original, agent };
+    this.#clone = { original, agent };
     void agent.start();
-    this.world.clock.schedule(forMs, () => this.clone?.agent === agent && this.endClone());
+    this.world.clock.schedule(forMs, () => this.#clone?.agent === agent && this.endClone());
     return true;
   }
 
   /** Ends the clone. An original that has lost its name starts again. */
   endClone(): void {
-    if (this.clone === null) return;
-    const { original } = this.clone;
-    this.clone = null;
+    if (this.#clone === null) return;
+    const { original } = this.#clone;
+    this.#clone = null;
     this.world.crash("clone");
-    if (this.observer.hasLostItsName(original.name)) this.crash(original, { disk: "process" }, 0);
+    if (this.#observer.hasLostItsName(original.name)) this.crash(original, { disk: "process" }, 0);
   }
 
   /** Adds a replica that was never part of the cluster. It starts as a learner that asks to join. */
   addManager(): ManagerProcess {
-    const one = managerProcess(this.nextNode++, true);
+    const one = managerProcess(this.#nextNode++, true);
     this.managers.push(one);
     this.startManager(one, "join");
     return one;
@@ -292,21 +292,21 @@ export class SimSite {
 
   // ---- internals ----
 
-  private begin(one: Process<unknown>): number {
+  #begin(one: Process<unknown>): number {
     one.ready = false;
     return ++one.starts;
   }
 
-  private follow(one: Process<unknown>, start: number, started: Promise<void>): void {
+  #follow(one: Process<unknown>, start: number, started: Promise<void>): void {
     started.then(
       () => {
         if (one.starts === start) one.ready = true;
       },
-      (caught: unknown) => this.endedByItself(one, start, AnantaError.from(caught)),
+      (caught: unknown) => this.#endedByItself(one, start, AnantaError.from(caught)),
     );
   }
 
-  private endedByItself(one: Process<unknown>, start: number, error: Error): void {
+  #endedByItself(one: Process<unknown>, start: number, error: Error): void {
     if (one.starts !== start) return;
     const cause = error.cause instanceof Error ? error.cause : null;
     const broken = [error, cause].find((each) => each instanceof InvariantError);
@@ -333,13 +333,13 @@ export class SimSite {
     });
   }
 
-  private watched(name: string): Env {
+  #watched(name: string): Env {
     const env = this.world.env(name);
-    this.world.process(name).onDelivered = () => this.observer.touched(name);
+    this.world.process(name).onDelivered = () => this.#observer.touched(name);
     return env;
   }
 
-  private tapped(host: string, env: Env): Env["datagrams"] {
+  #tapped(host: string, env: Env): Env["datagrams"] {
     const { router } = this.layout;
     return {
       bind: async (address) => {
@@ -347,7 +347,7 @@ export class SimSite {
         return {
           address: socket.address,
           send: (bytes, to) => {
-            if (to === router) this.observer.hostSends(host, bytes);
+            if (to === router) this.#observer.hostSends(host, bytes);
             socket.send(bytes, to);
           },
           lost: () => socket.lost(),

@@ -49,24 +49,21 @@ const FULL_CHECK_MS = 4_000;
 export class Watch implements SiteObserver, ClientJudge {
   readonly ledger = new OwnershipLedger();
   /** Digest of the MUX view by applied index, only for entries with commands. */
-  private readonly muxDigests = new Map<number, string>();
+  readonly #muxDigests = new Map<number, string>();
   /** Hash of each entry and its results. */
-  private readonly entries = new Map<number, number>();
-  private newestIndex = 0;
-  private readonly leaders = new Map<number, string>();
-  private readonly managers = new Map<string, SeenManager>();
-  private readonly muxes = new Map<string, { readonly process: Process<Mux>; readonly mux: Mux; seen: SeenTables }>();
-  private readonly agents = new Map<
-    string,
-    { readonly process: Process<Agent>; readonly agent: Agent; seen: SeenTables }
-  >();
-  private readonly touchedNames = new Set<string>();
-  private readonly vipOf = new Map<string, string>();
+  readonly #entries = new Map<number, number>();
+  #newestIndex = 0;
+  readonly #leaders = new Map<number, string>();
+  readonly #managers = new Map<string, SeenManager>();
+  readonly #muxes = new Map<string, { readonly process: Process<Mux>; readonly mux: Mux; seen: SeenTables }>();
+  readonly #agents = new Map<string, { readonly process: Process<Agent>; readonly agent: Agent; seen: SeenTables }>();
+  readonly #touchedNames = new Set<string>();
+  readonly #vipOf = new Map<string, string>();
   /** Ranges that a host had when a clone took its name. The host cannot know, and may go on using them. */
-  private readonly takenRanges = new Map<string, Set<string>>();
-  private readonly routes = new RouteWatch();
-  private nextFullMs = FULL_CHECK_MS;
-  private newestState: StateMachine | null = null;
+  readonly #takenRanges = new Map<string, Set<string>>();
+  readonly #routes = new RouteWatch();
+  #nextFullMs = FULL_CHECK_MS;
+  #newestState: StateMachine | null = null;
   site: SimSite | null = null;
   /** Number of checks of each invariant. */
   checks = 0;
@@ -76,8 +73,8 @@ export class Watch implements SiteObserver, ClientJudge {
   // ---- reports of the site ----
 
   managerStarted(process: ManagerProcess, manager: Manager): void {
-    const known = this.managers.get(process.name);
-    this.managers.set(process.name, {
+    const known = this.#managers.get(process.name);
+    this.#managers.set(process.name, {
       process,
       manager,
       term: known?.ledTerm ?? 0,
@@ -88,7 +85,7 @@ export class Watch implements SiteObserver, ClientJudge {
     const state = manager.state as { applying: StateMachine["applying"] } & StateMachine;
     const applying = state.applying.bind(state);
     const seen = (batch: CommandBatch, applied: AppliedBatch): void =>
-      this.guarded(() => this.applied(process.name, batch, applied, state));
+      this.#guarded(() => this.#applied(process.name, batch, applied, state));
     state.applying = function* (batch, index, finishNow) {
       const applied = yield* applying(batch, index, finishNow);
       seen(batch, applied);
@@ -97,15 +94,15 @@ export class Watch implements SiteObserver, ClientJudge {
   }
 
   muxStarted(process: Process<Mux>, mux: Mux): void {
-    this.muxes.set(process.name, { process, mux, seen: NOTHING_SEEN });
+    this.#muxes.set(process.name, { process, mux, seen: NOTHING_SEEN });
   }
 
   agentStarted(process: Process<Agent>, agent: Agent): void {
-    this.agents.set(process.name, { process, agent, seen: NOTHING_SEEN });
+    this.#agents.set(process.name, { process, agent, seen: NOTHING_SEEN });
   }
 
   touched(name: string): void {
-    this.touchedNames.add(name);
+    this.#touchedNames.add(name);
   }
 
   /** Checks that no packet leaves a host with a port that its DIP does not own. */
@@ -120,12 +117,12 @@ export class Watch implements SiteObserver, ClientJudge {
     const port = view.getUint16((view.getUint8(0) & 15) * 4);
     if (!source.startsWith("203.0.113.") || port < 1_024) return; // a rule's port: the way back of an inbound flow
     this.packets++;
-    this.guarded(() => {
+    this.#guarded(() => {
       const key = rangeKey(source, protocol, port >> 3);
       const owner = this.ledger.owner(key);
-      const dips = this.newestState?.hostByName(host)?.dips ?? [];
+      const dips = this.#newestState?.hostByName(host)?.dips ?? [];
       mustHold(
-        (owner !== null && dips.includes(owner)) || this.takenRanges.get(host)?.has(key) === true,
+        (owner !== null && dips.includes(owner)) || this.#takenRanges.get(host)?.has(key) === true,
         "packets leave from owned ranges only",
         () =>
           `${host} sends from ${source}:${port} (${key}), which is ${owner === null ? "nobody's" : `DIP ${owner}'s`}`,
@@ -134,7 +131,7 @@ export class Watch implements SiteObserver, ClientJudge {
   }
 
   hasLostItsName(host: string): boolean {
-    const state = this.newestState;
+    const state = this.#newestState;
     return state?.hostByName(host)?.dips.some((dip) => state.dip(dip)?.address === CLONE_DIP) === true;
   }
 
@@ -146,13 +143,13 @@ export class Watch implements SiteObserver, ClientJudge {
       for (const range of rangesOf(block)) {
         const key = rangeKey(block.vip, protocol, range);
         const owner = this.ledger.owner(key);
-        const address = owner === null ? null : (this.newestState?.dip(owner)?.address ?? null);
+        const address = owner === null ? null : (this.#newestState?.dip(owner)?.address ?? null);
         mustHold(
           address === dip,
           "an acknowledged grant is committed",
           () => `${key} was promised to ${dip}; by the log it is ${address ?? "nobody"}'s`,
         );
-        this.inForceOnMuxes(block.vip, protocol, range, `promised to ${dip}`);
+        this.#inForceOnMuxes(block.vip, protocol, range, `promised to ${dip}`);
       }
     }
   }
@@ -160,29 +157,30 @@ export class Watch implements SiteObserver, ClientJudge {
   // ---- checks after each event ----
 
   afterEvent(): void {
-    if (this.touchedNames.size > 0) {
-      for (const name of this.touchedNames) this.look(name);
-      this.touchedNames.clear();
+    if (this.#touchedNames.size > 0) {
+      for (const name of this.#touchedNames) this.#look(name);
+      this.#touchedNames.clear();
     }
     if (this.site === null) return;
     if (this.site.violation !== null) throw this.site.violation;
-    this.routes.look(this.site);
-    if (this.site.world.nowMs >= this.nextFullMs) {
-      this.nextFullMs = this.site.world.nowMs + FULL_CHECK_MS;
+    this.#routes.look(this.site);
+    if (this.site.world.nowMs >= this.#nextFullMs) {
+      this.#nextFullMs = this.site.world.nowMs + FULL_CHECK_MS;
       this.fullCheck();
     }
   }
 
-  private look(name: string): void {
-    const manager = this.managers.get(name);
-    if (manager !== undefined) this.lookAtManager(manager);
-    const mux = this.muxes.get(name);
-    if (mux?.process.unit === mux?.mux && mux !== undefined) this.lookAtMux(name, mux);
-    const agent = this.agents.get(name);
-    if (agent !== undefined && agent.process.ready && agent.process.unit === agent.agent) this.lookAtAgent(name, agent);
+  #look(name: string): void {
+    const manager = this.#managers.get(name);
+    if (manager !== undefined) this.#lookAtManager(manager);
+    const mux = this.#muxes.get(name);
+    if (mux?.process.unit === mux?.mux && mux !== undefined) this.#lookAtMux(name, mux);
+    const agent = this.#agents.get(name);
+    if (agent !== undefined && agent.process.ready && agent.process.unit === agent.agent)
+      this.#lookAtAgent(name, agent);
   }
 
-  private lookAtManager(seen: SeenManager): void {
+  #lookAtManager(seen: SeenManager): void {
     const { process, manager } = seen;
     if (!process.ready || process.unit !== manager) return;
     const status = manager.raftStatus();
@@ -203,37 +201,37 @@ export class Watch implements SiteObserver, ClientJudge {
       () => `${process.name} is ${status.role} of term ${term}, and its disk was wiped`,
     );
     if (status.role === "leader") {
-      const before = this.leaders.get(term);
+      const before = this.#leaders.get(term);
       mustHold(
         before === undefined || before === process.name,
         "one leader per term",
         () => `${process.name} leads term ${term}, as ${String(before)} does`,
       );
       if (before === undefined) {
-        this.leaders.set(term, process.name);
+        this.#leaders.set(term, process.name);
         mustHold(
-          lastIndex >= this.newestIndex,
+          lastIndex >= this.#newestIndex,
           "a leader holds every committed entry",
-          () => `${process.name} leads term ${term} with ${lastIndex} entries; ${this.newestIndex} are committed`,
+          () => `${process.name} leads term ${term} with ${lastIndex} entries; ${this.#newestIndex} are committed`,
         );
       }
     }
     Object.assign(seen, { term, commitIndex, appliedIndex });
     if (status.role === "leader") seen.ledTerm = term;
-    if (manager.pipeline.isLeading) this.queueBounds(process.name, manager);
+    if (manager.pipeline.isLeading) this.#queueBounds(process.name, manager);
   }
 
-  private queueBounds(name: string, manager: Manager): void {
+  #queueBounds(name: string, manager: Manager): void {
     for (const { name: stage, queued } of manager.pipeline.queued()) {
       const bound = QUEUE_BOUNDS.get(stage);
       mustHold(bound === undefined || queued <= bound, "queues are bounded", () => `${name}: ${stage} holds ${queued}`);
     }
   }
 
-  private applied(name: string, batch: CommandBatch, applied: AppliedBatch, state: StateMachine): void {
+  #applied(name: string, batch: CommandBatch, applied: AppliedBatch, state: StateMachine): void {
     const { index } = applied;
     const hash = hashText(state.muxDigest(), hashValue(applied.results, hashValue(batch)));
-    const known = this.entries.get(index);
+    const known = this.#entries.get(index);
     this.checks++;
     if (known !== undefined) {
       mustHold(
@@ -244,26 +242,26 @@ export class Watch implements SiteObserver, ClientJudge {
       return;
     }
     mustHold(
-      index > this.newestIndex,
+      index > this.#newestIndex,
       "all replicas apply the same",
-      () => `${name} applies entry ${index}, which others left out; they are at ${this.newestIndex}`,
+      () => `${name} applies entry ${index}, which others left out; they are at ${this.#newestIndex}`,
     );
-    const status = this.managers.get(name)?.manager.raftStatus();
+    const status = this.#managers.get(name)?.manager.raftStatus();
     if (this.site !== null && status !== undefined) mustBeDurableOnAQuorum(this.site, index, status);
-    this.entries.set(index, hash);
-    this.newestIndex = index;
-    this.newestState = state;
-    this.muxDigests.set(index, state.muxDigest());
+    this.#entries.set(index, hash);
+    this.#newestIndex = index;
+    this.#newestState = state;
+    this.#muxDigests.set(index, state.muxDigest());
     for (const change of applied.muxChanges)
       if (change.op === "upsert" && change.item.kind === "vip")
-        this.vipOf.set(change.item.address, String(change.item.vipId));
+        this.#vipOf.set(change.item.address, String(change.item.vipId));
     for (const { host, key } of this.ledger.entry(batch, applied, state))
-      if (this.hasLostItsName(host)) this.takenRanges.set(host, (this.takenRanges.get(host) ?? new Set()).add(key));
+      if (this.hasLostItsName(host)) this.#takenRanges.set(host, (this.#takenRanges.get(host) ?? new Set()).add(key));
   }
 
   // ---- tables in force ----
 
-  private lookAtMux(name: string, watched: { readonly mux: Mux; seen: SeenTables }): void {
+  #lookAtMux(name: string, watched: { readonly mux: Mux; seen: SeenTables }): void {
     const { tables } = watched.mux.dataplane;
     const generation = tables.generation();
     if (generation === watched.seen.generation) return;
@@ -274,7 +272,7 @@ export class Watch implements SiteObserver, ClientJudge {
       "an index in force never goes back",
       () => `${name}: ${watched.seen.index} -> ${index}`,
     );
-    const digest = this.digestAt(index);
+    const digest = this.#digestAt(index);
     mustHold(
       digest === null || digest === tables.digest(),
       "equal index means equal digest",
@@ -286,15 +284,15 @@ export class Watch implements SiteObserver, ClientJudge {
     watched.seen = { index, generation, ranges };
   }
 
-  private digestAt(index: number): string | null {
+  #digestAt(index: number): string | null {
     for (let at = index; at > 0 && at > index - 64; at--) {
-      const digest = this.muxDigests.get(at);
+      const digest = this.#muxDigests.get(at);
       if (digest !== undefined) return digest;
     }
     return null;
   }
 
-  private lookAtAgent(name: string, watched: { readonly agent: Agent; seen: SeenTables }): void {
+  #lookAtAgent(name: string, watched: { readonly agent: Agent; seen: SeenTables }): void {
     const { tables } = watched.agent.dataplane;
     const generation = tables.generation();
     if (generation === watched.seen.generation) return;
@@ -305,11 +303,11 @@ export class Watch implements SiteObserver, ClientJudge {
       "an index in force never goes back",
       () => `${name}: ${watched.seen.index} -> ${index}`,
     );
-    watched.seen = { index, generation, ranges: this.rangesInForce(name, watched.agent, watched.seen.ranges) };
+    watched.seen = { index, generation, ranges: this.#rangesInForce(name, watched.agent, watched.seen.ranges) };
   }
 
   /** Ranges in the host's tables. For each one that is not in `known`, the MUXes are checked too. */
-  private rangesInForce(name: string, agent: Agent, known: ReadonlySet<string>): ReadonlySet<string> {
+  #rangesInForce(name: string, agent: Agent, known: ReadonlySet<string>): ReadonlySet<string> {
     const ranges = new Set<string>();
     for (const item of agent.dataplane.tables.items()) {
       if (item.kind !== "range") continue;
@@ -319,7 +317,7 @@ export class Watch implements SiteObserver, ClientJudge {
       // A range that was released meanwhile is only still visible. It gets no new flows, and packets are checked
       // separately.
       if (this.ledger.owner(rangeKey(item.vip, item.protocol, item.range)) === item.dipId)
-        this.inForceOnMuxes(item.vip, item.protocol, item.range, `in use on ${name}`);
+        this.#inForceOnMuxes(item.vip, item.protocol, item.range, `in use on ${name}`);
     }
     return ranges;
   }
@@ -328,9 +326,9 @@ export class Watch implements SiteObserver, ClientJudge {
    * Checks that every member that announces and holds its lease knows the owner of this range, unless the VIP was
    * deleted there.
    */
-  private inForceOnMuxes(vip: string, protocol: number, range: number, why: string): void {
-    const vipId = this.vipOf.get(vip);
-    for (const [name, { process, mux, seen }] of this.muxes) {
+  #inForceOnMuxes(vip: string, protocol: number, range: number, why: string): void {
+    const vipId = this.#vipOf.get(vip);
+    for (const [name, { process, mux, seen }] of this.#muxes) {
       if (process.unit !== mux || this.site?.world.process(name).state !== "running") continue;
       if (seen.ranges.has(`${vipId ?? ""}/${protocol}/${range}`)) continue;
       const status = mux.status();
@@ -351,8 +349,8 @@ export class Watch implements SiteObserver, ClientJudge {
 
   fullCheck(): void {
     this.fullChecks++;
-    for (const [name, { process, agent }] of this.agents)
-      if (process.ready && process.unit === agent) this.rangesInForce(name, agent, NO_RANGES);
+    for (const [name, { process, agent }] of this.#agents)
+      if (process.ready && process.unit === agent) this.#rangesInForce(name, agent, NO_RANGES);
     const digests = new Map<number, { readonly name: string; readonly digest: string }>();
     for (const { name, unit } of this.site?.runningManagers ?? []) {
       const state = unit.state as InspectableStateMachine;
@@ -372,7 +370,7 @@ export class Watch implements SiteObserver, ClientJudge {
       } catch (caught) {
         throw new Violation("the state machine's own invariants", `${name} at ${appliedIndex}: ${String(caught)}`);
       }
-      if (appliedIndex === this.newestIndex) this.ledger.compare(state);
+      if (appliedIndex === this.#newestIndex) this.ledger.compare(state);
     }
   }
 
@@ -380,7 +378,7 @@ export class Watch implements SiteObserver, ClientJudge {
    * Runs a check inside a call of the product, which must not get its exceptions. A violation ends the world after this
    * event.
    */
-  private guarded(check: () => void): void {
+  #guarded(check: () => void): void {
     try {
       check();
     } catch (caught) {

@@ -14,6 +14,12 @@ interface Rule {
 
 const RULES: readonly Rule[] = [
   {
+    title: "members are private by `#`, which also holds at run time; only a constructor has no such form",
+    forbidden: /^\s*private (?!constructor\()(?:(?:static|readonly|async|get|set) )*\*?\w+\s*[?!]?\s*[:=(<;]/m,
+    bad: ["  private count = 0;", "  private readonly env: Env;", "  private async run<T>() {}", "  private *all() {}"],
+    good: ["  private constructor() {}", "  #count = 0;", "   * private addresses (RFC 1918)", "  private: false,"],
+  },
+  {
     title: "p-queue uses no timers of its own: deadlines belong on the clock of `env`",
     forbidden: /\bnew PQueue\b[^;]*?[{,]\s*(?:timeout|interval|intervalCap|carryoverIntervalCount)\s*[:,}]/,
     bad: ["new PQueue({ concurrency: max(1, n), timeout: 5 });", "new PQueue<A, B>({\n  intervalCap,\n});"],

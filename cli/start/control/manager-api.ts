@@ -103,13 +103,13 @@ const DEFAULT_LIMITS: CallLimits = { deadlineMs: 20_000, hedgeMs: 1_000 };
 
 export class ManagerApi {
   readonly endpoints: readonly string[];
-  private readonly env: Env;
-  private readonly client: Client;
+  readonly #env: Env;
+  readonly #client: Client;
 
   constructor(env: Env, endpoints: readonly string[]) {
-    this.env = env;
+    this.#env = env;
     this.endpoints = endpoints;
-    this.client = new Client({
+    this.#client = new Client({
       env,
       endpoints,
       timeoutMs: DEFAULT_LIMITS.deadlineMs,
@@ -119,11 +119,11 @@ export class ManagerApi {
   }
 
   close(): void {
-    this.client.close();
+    this.#client.close();
   }
 
   newSession(): Session {
-    return { id: hex(this.env.entropy(16)), nextSequence: 1 };
+    return { id: hex(this.#env.entropy(16)), nextSequence: 1 };
   }
 
   /** Status of the cluster as one replica reports it. */
@@ -136,13 +136,13 @@ export class ManagerApi {
     objects: readonly ApiObject[],
     limits: CallLimits = DEFAULT_LIMITS,
   ): Promise<{ readonly index: number; readonly inForce: boolean; readonly changes: readonly string[] }> {
-    const { index, inForce, outcomes } = await this.change(session, operator.apply, { objects: [...objects] }, limits);
+    const { index, inForce, outcomes } = await this.#change(session, operator.apply, { objects: [...objects] }, limits);
     const changes = outcomes.map(({ kind, name, change }) => `${kind} ${name} ${change}`);
     return { index, inForce, changes };
   }
 
   async vips(limits: CallLimits = { deadlineMs: 2_000, hedgeMs: 500 }): Promise<readonly VipView[]> {
-    const { pages } = await this.client.readPages(operator.list, { kind: "Vip", stale: true }, callOptions(limits));
+    const { pages } = await this.#client.readPages(operator.list, { kind: "Vip", stale: true }, callOptions(limits));
     return pages.flatMap(({ objects }) => objects.map(vipView));
   }
 
@@ -151,8 +151,8 @@ export class ManagerApi {
     const { endpoint, stale } = options;
     const { pages, index } =
       endpoint === null
-        ? await this.client.readPages(snat.list, { stale }, { timeoutMs: 10_000, hedgeMs: 2_000 })
-        : await this.client.readPages(snat.list, { stale }, { timeoutMs: 5_000, only: endpoint });
+        ? await this.#client.readPages(snat.list, { stale }, { timeoutMs: 10_000, hedgeMs: 2_000 })
+        : await this.#client.readPages(snat.list, { stale }, { timeoutMs: 5_000, only: endpoint });
     const blocks = pages.flatMap((page) =>
       page.blocks.map(({ block, tenant, dip, host, state }): OwnedPorts => {
         return {
@@ -178,7 +178,7 @@ export class ManagerApi {
       dips: host.dips.map((address) => ({ tenant: "default", address, locator: "" })),
       heldRanges: [],
     };
-    return (await this.change(session, snat.register, request, DEFAULT_LIMITS)).incarnation;
+    return (await this.#change(session, snat.register, request, DEFAULT_LIMITS)).incarnation;
   }
 
   /** Requests ports, beginning at endpoint `first`. */
@@ -194,7 +194,7 @@ export class ManagerApi {
     limits: CallLimits & { readonly first: number },
   ): Promise<readonly PortBlock[]> {
     const request = { ...wanted, tenant: "default", protocol: wireProtocol(wanted.protocol) };
-    return (await this.change(session, snat.allocate, request, limits)).blocks.map(portBlock);
+    return (await this.#change(session, snat.allocate, request, limits)).blocks.map(portBlock);
   }
 
   async release(
@@ -213,7 +213,7 @@ export class ManagerApi {
       range,
       count,
     }));
-    await this.change(session, snat.release, { ...returned, tenant: "default", blocks }, limits);
+    await this.#change(session, snat.release, { ...returned, tenant: "default", blocks }, limits);
   }
 
   /** Asks one endpoint once. */
@@ -223,7 +223,7 @@ export class ManagerApi {
     request: Request,
     deadlineMs: number,
   ): Promise<Response> {
-    return this.client.channel(this.endpoints[endpoint] ?? "").call(method, request, { deadlineMs });
+    return this.#client.channel(this.endpoints[endpoint] ?? "").call(method, request, { deadlineMs });
   }
 
   /**
@@ -234,17 +234,17 @@ export class ManagerApi {
     request: Request,
     limits: CallLimits & { readonly first?: number },
   ): Promise<Response> {
-    return (await this.client.read(method, request, callOptions(limits))).response;
+    return (await this.#client.read(method, request, callOptions(limits))).response;
   }
 
-  private async change<Request extends { origin?: unknown }, Response>(
+  async #change<Request extends { origin?: unknown }, Response>(
     session: Session,
     method: Method<Request, Response>,
     request: Omit<Request, "origin">,
     limits: CallLimits & { readonly first?: number },
   ): Promise<Response> {
     const origin = { session: session.id, sequence: session.nextSequence++ };
-    return (await this.client.changeAs(origin, method, request, callOptions(limits))).response;
+    return (await this.#client.changeAs(origin, method, request, callOptions(limits))).response;
   }
 }
 

@@ -70,14 +70,14 @@ export class Endpoint {
   };
   /** Called with each ICMP and ICMPv6 packet; the packet is a view. */
   onIcmp: ((packet: Uint8Array) => void) | null = null;
-  private readonly random: Random;
-  private readonly transmit: (packet: Uint8Array) => void;
-  private readonly listeners = new Map<Port, TcpApplication>();
-  private readonly udpListeners = new Map<Port, UdpApplication>();
-  private readonly connections = new Map<Port, Map<string, Connection>>();
-  private readonly tcpSettings: tcp.TcpSettings;
-  private nextPort: number;
-  private nowMs = 0;
+  readonly #random: Random;
+  readonly #transmit: (packet: Uint8Array) => void;
+  readonly #listeners = new Map<Port, TcpApplication>();
+  readonly #udpListeners = new Map<Port, UdpApplication>();
+  readonly #connections = new Map<Port, Map<string, Connection>>();
+  readonly #tcpSettings: tcp.TcpSettings;
+  #nextPort: number;
+  #nowMs = 0;
 
   /** `transmit` becomes the owner of the packets that it gets. */
   constructor(
@@ -87,58 +87,58 @@ export class Endpoint {
     rtoMinMs: number = tcp.TCP_SETTINGS.rtoMinMs,
   ) {
     this.address = address;
-    this.tcpSettings = { ownMss: familyOf(address) === "ipv6" ? tcp.MSS_IPV6_BYTES : tcp.MSS_BYTES, rtoMinMs };
-    this.random = random;
-    this.transmit = transmit;
-    this.nextPort = EPHEMERAL_FIRST + random.below(EPHEMERAL_LAST - EPHEMERAL_FIRST);
+    this.#tcpSettings = { ownMss: familyOf(address) === "ipv6" ? tcp.MSS_IPV6_BYTES : tcp.MSS_BYTES, rtoMinMs };
+    this.#random = random;
+    this.#transmit = transmit;
+    this.#nextPort = EPHEMERAL_FIRST + random.below(EPHEMERAL_LAST - EPHEMERAL_FIRST);
   }
 
   listen(port: Port, application: TcpApplication): void {
-    assert(!this.listeners.has(port), `port ${port} has no listener yet`);
-    this.listeners.set(port, application);
+    assert(!this.#listeners.has(port), `port ${port} has no listener yet`);
+    this.#listeners.set(port, application);
   }
 
   listenUdp(port: Port, application: UdpApplication): void {
-    assert(!this.udpListeners.has(port), `UDP port ${port} has no listener yet`);
-    this.udpListeners.set(port, application);
+    assert(!this.#udpListeners.has(port), `UDP port ${port} has no listener yet`);
+    this.#udpListeners.set(port, application);
   }
 
   /** Stops listening. Open connections continue, and the next SYN is reset. */
   unlisten(port: Port): void {
-    this.listeners.delete(port);
+    this.#listeners.delete(port);
   }
 
   unlistenUdp(port: Port): void {
-    this.udpListeners.delete(port);
+    this.#udpListeners.delete(port);
   }
 
   /** Opens a connection from a free port. */
   connect(destination: IpAddress, destinationPort: Port, application: TcpApplication, nowMs: number): TcpHandle {
-    this.nowMs = nowMs;
-    const sourcePort = this.freePort((port) => this.lookUp(port, destination, destinationPort) === undefined);
+    this.#nowMs = nowMs;
+    const sourcePort = this.#freePort((port) => this.#lookUp(port, destination, destinationPort) === undefined);
     const tuple = { source: this.address, sourcePort, destination, destinationPort };
-    const connection = this.add(tuple, tcp.connect(this.random, nowMs, this.tcpSettings), application);
-    this.flush(connection);
+    const connection = this.#add(tuple, tcp.connect(this.#random, nowMs, this.#tcpSettings), application);
+    this.#flush(connection);
     return connection;
   }
 
   sendUdp(tuple: Tuple, payload: Uint8Array): void {
-    this.put(writeUdp(tuple, payload));
+    this.#put(writeUdp(tuple, payload));
   }
 
   /** Returns a port without a UDP listener. */
   freeUdpPort(): Port {
-    return this.freePort((port) => !this.udpListeners.has(port));
+    return this.#freePort((port) => !this.#udpListeners.has(port));
   }
 
   get connectionCount(): number {
     let count = 0;
-    for (const peers of this.connections.values()) count += peers.size;
+    for (const peers of this.#connections.values()) count += peers.size;
     return count;
   }
 
   receive(packet: Uint8Array, nowMs: number): void {
-    this.nowMs = nowMs;
+    this.#nowMs = nowMs;
     this.counters.packetsIn++;
     const read = readPacket(packet);
     switch (read.kind) {
@@ -154,15 +154,15 @@ export class Endpoint {
       case "udp":
       case "tcp":
         if (read.tuple.destination !== this.address) this.counters.misdelivered++;
-        else if (read.kind === "tcp") this.receiveTcp(read.tuple, read.segment);
-        else this.receiveUdp(read.tuple, read.payload);
+        else if (read.kind === "tcp") this.#receiveTcp(read.tuple, read.segment);
+        else this.#receiveUdp(read.tuple, read.payload);
     }
   }
 
   /** Runs the retransmissions and time-outs that are due. */
   tick(nowMs: number): void {
-    this.nowMs = nowMs;
-    for (const peers of this.connections.values()) {
+    this.#nowMs = nowMs;
+    for (const peers of this.#connections.values()) {
       for (const connection of peers.values()) {
         const { deadlineMs } = connection.tcp;
         if (deadlineMs === null || nowMs < deadlineMs) continue;
@@ -170,47 +170,47 @@ export class Endpoint {
         const before = connection.tcp.retransmissions;
         tcp.tick(connection.tcp, nowMs, events);
         this.counters.retransmissions += connection.tcp.retransmissions - before;
-        this.deliver(connection, events);
+        this.#deliver(connection, events);
       }
     }
   }
 
-  private receiveUdp(tuple: Tuple, payload: Uint8Array): void {
-    const listener = this.udpListeners.get(tuple.destinationPort);
-    listener?.(payload, tuple, (answer) => this.put(writeUdp(reverse(tuple), answer)));
+  #receiveUdp(tuple: Tuple, payload: Uint8Array): void {
+    const listener = this.#udpListeners.get(tuple.destinationPort);
+    listener?.(payload, tuple, (answer) => this.#put(writeUdp(reverse(tuple), answer)));
   }
 
-  private receiveTcp(tuple: Tuple, segment: tcp.TcpSegment): void {
+  #receiveTcp(tuple: Tuple, segment: tcp.TcpSegment): void {
     const ours = reverse(tuple);
-    let connection = this.lookUp(ours.sourcePort, ours.destination, ours.destinationPort);
+    let connection = this.#lookUp(ours.sourcePort, ours.destination, ours.destinationPort);
     if (connection === undefined) {
-      const listener = this.listeners.get(ours.sourcePort);
+      const listener = this.#listeners.get(ours.sourcePort);
       const opening = (segment.flags & (tcp.SYN | tcp.ACK | tcp.RST)) === tcp.SYN;
       if (listener === undefined || !opening) {
-        this.reset(ours, tcp.resetFor(segment));
+        this.#reset(ours, tcp.resetFor(segment));
         return;
       }
-      connection = this.add(ours, tcp.accept(segment, this.random, this.nowMs, this.tcpSettings), listener);
-      this.flush(connection);
+      connection = this.#add(ours, tcp.accept(segment, this.#random, this.#nowMs, this.#tcpSettings), listener);
+      this.#flush(connection);
       return;
     }
     const refusal = tcp.refusalOf(connection.tcp, segment);
     if (refusal !== null) {
-      this.reset(ours, refusal);
+      this.#reset(ours, refusal);
       return;
     }
     const events: tcp.TcpEvent[] = [];
-    tcp.receive(connection.tcp, segment, this.nowMs, events);
-    this.deliver(connection, events);
+    tcp.receive(connection.tcp, segment, this.#nowMs, events);
+    this.#deliver(connection, events);
   }
 
-  private reset(tuple: Tuple, segment: tcp.TcpSegment | null): void {
+  #reset(tuple: Tuple, segment: tcp.TcpSegment | null): void {
     if (segment === null) return;
     this.counters.resetsSent++;
-    this.put(writeTcp(tuple, segment));
+    this.#put(writeTcp(tuple, segment));
   }
 
-  private deliver(connection: Connection, events: readonly tcp.TcpEvent[]): void {
+  #deliver(connection: Connection, events: readonly tcp.TcpEvent[]): void {
     const { application } = connection;
     for (const event of events) {
       if (connection.ended) break;
@@ -225,32 +225,32 @@ export class Endpoint {
           application.peerClosed?.(connection);
           break;
         case "closed":
-          this.end(connection, "closed");
+          this.#end(connection, "closed");
           break;
         case "broken":
-          this.end(connection, event.reason);
+          this.#end(connection, event.reason);
       }
     }
-    this.flush(connection);
+    this.#flush(connection);
   }
 
-  private end(connection: Connection, how: "closed" | tcp.BrokenReason): void {
+  #end(connection: Connection, how: "closed" | tcp.BrokenReason): void {
     if (connection.ended) return;
     connection.ended = true;
     connection.application.ended(connection, how);
   }
 
-  private flush(connection: Connection): void {
-    tcp.flush(connection.tcp, this.nowMs, (segment) => this.put(writeTcp(connection.tuple, segment)));
-    if (connection.tcp.state === "closed") this.remove(connection);
+  #flush(connection: Connection): void {
+    tcp.flush(connection.tcp, this.#nowMs, (segment) => this.#put(writeTcp(connection.tuple, segment)));
+    if (connection.tcp.state === "closed") this.#remove(connection);
   }
 
-  private put(packet: Uint8Array): void {
+  #put(packet: Uint8Array): void {
     this.counters.packetsOut++;
-    this.transmit(packet);
+    this.#transmit(packet);
   }
 
-  private add(tuple: Tuple, state: tcp.TcpConnection, application: TcpApplication): Connection {
+  #add(tuple: Tuple, state: tcp.TcpConnection, application: TcpApplication): Connection {
     const connection: Connection = {
       tuple,
       tcp: state,
@@ -258,46 +258,46 @@ export class Endpoint {
       ended: false,
       send: (payload) => {
         const taken = tcp.send(state, payload);
-        this.flush(connection);
+        this.#flush(connection);
         return taken;
       },
       close: () => {
         const opening = state.state === "syn-sent";
         tcp.close(state);
-        if (opening) this.end(connection, "closed");
-        this.flush(connection);
+        if (opening) this.#end(connection, "closed");
+        this.#flush(connection);
       },
       abort: () => {
         const reset = tcp.abort(state);
-        if (reset !== null) this.put(writeTcp(tuple, reset));
-        this.remove(connection);
-        this.end(connection, "reset");
+        if (reset !== null) this.#put(writeTcp(tuple, reset));
+        this.#remove(connection);
+        this.#end(connection, "reset");
       },
     };
-    const peers = this.connections.get(tuple.sourcePort) ?? new Map<string, Connection>();
+    const peers = this.#connections.get(tuple.sourcePort) ?? new Map<string, Connection>();
     peers.set(peerKey(tuple.destination, tuple.destinationPort), connection);
-    this.connections.set(tuple.sourcePort, peers);
+    this.#connections.set(tuple.sourcePort, peers);
     return connection;
   }
 
-  private remove(connection: Connection): void {
+  #remove(connection: Connection): void {
     const { sourcePort, destination, destinationPort } = connection.tuple;
-    const peers = this.connections.get(sourcePort);
+    const peers = this.#connections.get(sourcePort);
     const key = peerKey(destination, destinationPort);
     if (peers?.get(key) !== connection) return;
     peers.delete(key);
-    if (peers.size === 0) this.connections.delete(sourcePort);
+    if (peers.size === 0) this.#connections.delete(sourcePort);
   }
 
-  private lookUp(localPort: Port, peer: IpAddress, peerPort: Port): Connection | undefined {
-    return this.connections.get(localPort)?.get(peerKey(peer, peerPort));
+  #lookUp(localPort: Port, peer: IpAddress, peerPort: Port): Connection | undefined {
+    return this.#connections.get(localPort)?.get(peerKey(peer, peerPort));
   }
 
   /** Returns the next free port in circular order, so that a port is reused as late as possible. */
-  private freePort(isFree: (port: Port) => boolean): Port {
+  #freePort(isFree: (port: Port) => boolean): Port {
     for (let tries = 0; tries <= EPHEMERAL_LAST - EPHEMERAL_FIRST; tries++) {
-      const port = this.nextPort as Port;
-      this.nextPort = this.nextPort === EPHEMERAL_LAST ? EPHEMERAL_FIRST : this.nextPort + 1;
+      const port = this.#nextPort as Port;
+      this.#nextPort = this.#nextPort === EPHEMERAL_LAST ? EPHEMERAL_FIRST : this.#nextPort + 1;
       if (isFree(port)) return port;
     }
     throw new Error("an endpoint has a free port"); // there are 45,000 ports towards one destination

@@ -37,23 +37,23 @@ export function parseAnswer(text: string): Answer | null {
 
 /** Cuts a byte stream into lines; one per connection. */
 export class LineReader {
-  private rest = "";
+  #rest = "";
 
   /** Returns the complete lines, or null when a line is longer than `LINE_BYTES_MAX`. */
   push(payload: Uint8Array): readonly string[] | null {
-    const parts = (this.rest + decoder.decode(payload)).split("\n");
-    this.rest = parts.pop() ?? "";
-    return this.rest.length > LINE_BYTES_MAX ? null : parts;
+    const parts = (this.#rest + decoder.decode(payload)).split("\n");
+    this.#rest = parts.pop() ?? "";
+    return this.#rest.length > LINE_BYTES_MAX ? null : parts;
   }
 }
 
 /** TCP server that answers each line and closes when the client does. */
 export class IdentityServer implements TcpApplication {
-  private readonly readers = new Map<TcpHandle, LineReader>();
+  readonly #readers = new Map<TcpHandle, LineReader>();
 
   received(connection: TcpHandle, payload: Uint8Array): void {
-    const reader = this.readers.get(connection) ?? new LineReader();
-    this.readers.set(connection, reader);
+    const reader = this.#readers.get(connection) ?? new LineReader();
+    this.#readers.set(connection, reader);
     const requests = reader.push(payload);
     if (requests === null) {
       connection.abort();
@@ -68,7 +68,7 @@ export class IdentityServer implements TcpApplication {
   }
 
   ended(connection: TcpHandle): void {
-    this.readers.delete(connection);
+    this.#readers.delete(connection);
   }
 }
 

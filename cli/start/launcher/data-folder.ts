@@ -54,13 +54,13 @@ function makeFolder(path: string): void {
 
 export class DataFolder {
   readonly path: string;
-  private readonly lockPath: string;
-  private locked = false;
+  readonly #lockPath: string;
+  #locked = false;
 
   /** `path` must be absolute. */
   constructor(path: string) {
     this.path = path;
-    this.lockPath = join(path, "lock");
+    this.#lockPath = join(path, "lock");
   }
 
   /** Locks the folder. Throws a LauncherError when another launcher uses it. */
@@ -73,10 +73,10 @@ export class DataFolder {
     const own = JSON.stringify({ pid: process.pid, started: startOf(process.pid) });
     for (let tries = 0; tries < 3; tries++) {
       try {
-        const file = openSync(this.lockPath, "wx");
+        const file = openSync(this.#lockPath, "wx");
         writeSync(file, own);
         closeSync(file);
-        this.locked = true;
+        this.#locked = true;
         return;
       } catch (caught) {
         if ((caught as NodeJS.ErrnoException).code !== "EEXIST") {
@@ -85,20 +85,20 @@ export class DataFolder {
           });
         }
       }
-      const pid = this.holder();
+      const pid = this.#holder();
       if (pid !== null) {
         throw new LauncherError(
           `the data folder ${this.path} is in use by process ${pid}: stop that one, or choose another with --data`,
         );
       }
-      unlinkIfThere(this.lockPath); // left behind by a process that was killed
+      unlinkIfThere(this.#lockPath); // left behind by a process that was killed
     }
-    throw new LauncherError(`the lock ${this.lockPath} keeps coming back: remove it if nothing uses the folder`);
+    throw new LauncherError(`the lock ${this.#lockPath} keeps coming back: remove it if nothing uses the folder`);
   }
 
   unlock(): void {
-    if (this.locked) unlinkIfThere(this.lockPath);
-    this.locked = false;
+    if (this.#locked) unlinkIfThere(this.#lockPath);
+    this.#locked = false;
   }
 
   /** Reads the site's file, or creates it with `newClusterId`. */
@@ -140,10 +140,10 @@ export class DataFolder {
   }
 
   /** Returns the pid of the live process that holds the lock, or null. */
-  private holder(): number | null {
+  #holder(): number | null {
     let holder: { readonly pid: number; readonly started: string | null };
     try {
-      holder = JSON.parse(readFileSync(this.lockPath, "utf8")) as typeof holder;
+      holder = JSON.parse(readFileSync(this.#lockPath, "utf8")) as typeof holder;
     } catch {
       return null; // the file is gone, or was never complete
     }

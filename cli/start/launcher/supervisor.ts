@@ -63,21 +63,21 @@ export class Supervisor {
   onEvent: (event: ChildEvent) => void = () => undefined;
   /** Called when a child ended by itself soon after its start, so that a restart is unlikely to help. */
   onStartFailed: (name: string, reason: string) => void = () => undefined;
-  private readonly children = new Map<string, Child>();
-  private readonly restart: boolean;
-  private readonly tether: string;
-  private stopping = false;
+  readonly #children = new Map<string, Child>();
+  readonly #restart: boolean;
+  readonly #tether: string;
+  #stopping = false;
 
   /** `tether` is the URL of the module that is preloaded into children. */
   constructor(specs: readonly ChildSpec[], options: { readonly restart: boolean; readonly tether: string }) {
-    for (const spec of specs) this.children.set(spec.name, { spec, state: { kind: "down" }, held: false });
-    this.restart = options.restart;
-    this.tether = options.tether;
+    for (const spec of specs) this.#children.set(spec.name, { spec, state: { kind: "down" }, held: false });
+    this.#restart = options.restart;
+    this.#tether = options.tether;
   }
 
   /** Lists all children; `pid` is null while one is down. */
   list(): readonly { readonly name: string; readonly role: ChildSpec["role"]; readonly pid: number | null }[] {
-    return [...this.children.values()].map(({ spec, state }) => ({
+    return [...this.#children.values()].map(({ spec, state }) => ({
       name: spec.name,
       role: spec.role,
       pid: state.kind === "running" || state.kind === "stopping" ? state.pid : null,
@@ -85,41 +85,41 @@ export class Supervisor {
   }
 
   nameOf(pid: number): string | null {
-    for (const [name, { state }] of this.children) if (state.kind === "running" && state.pid === pid) return name;
+    for (const [name, { state }] of this.#children) if (state.kind === "running" && state.pid === pid) return name;
     return null;
   }
 
   startAll(): void {
-    for (const name of this.children.keys()) this.start(name);
+    for (const name of this.#children.keys()) this.start(name);
   }
 
   /** Starts a child unless it runs, and ends a hold. */
   start(name: string): void {
-    const child = this.child(name);
+    const child = this.#child(name);
     child.held = false;
-    if (child.state.kind === "running" || child.state.kind === "stopping" || this.stopping) return;
-    this.cancelRestart(child);
-    this.spawn(child);
+    if (child.state.kind === "running" || child.state.kind === "stopping" || this.#stopping) return;
+    this.#cancelRestart(child);
+    this.#spawn(child);
   }
 
   /** Kills a child with SIGKILL. It stays down until `start`. */
   killAndHold(name: string): void {
-    this.hold(name, "SIGKILL");
+    this.#hold(name, "SIGKILL");
   }
 
   /** Ends a child with SIGTERM. It stays down until `start`. */
   endAndHold(name: string): void {
-    this.hold(name, "SIGTERM");
+    this.#hold(name, "SIGTERM");
   }
 
-  private hold(name: string, signal: NodeJS.Signals): void {
-    const child = this.child(name);
+  #hold(name: string, signal: NodeJS.Signals): void {
+    const child = this.#child(name);
     child.held = true;
     if (child.state.kind === "running") child.state.process.kill(signal);
-    else this.cancelRestart(child);
+    else this.#cancelRestart(child);
   }
 
-  private cancelRestart(child: Child): void {
+  #cancelRestart(child: Child): void {
     if (child.state.kind !== "waiting") return;
     clearTimeout(child.state.timer);
     child.state = { kind: "down" };
@@ -127,13 +127,13 @@ export class Supervisor {
 
   /** Sets the main file for the next start of a child, to use another build. */
   useProgram(name: string, program: string): void {
-    const child = this.child(name);
+    const child = this.#child(name);
     child.spec = { ...child.spec, program };
   }
 
   /** Returns the command that starts the child by hand. */
   commandOf(name: string): string {
-    const { program, configFile } = this.child(name).spec;
+    const { program, configFile } = this.#child(name).spec;
     const quoted = [program, "--config", configFile].map((part) => {
       const short = relative(process.cwd(), part);
       const shown = part.startsWith("/") && short.length < part.length ? short : part;
@@ -144,21 +144,21 @@ export class Supervisor {
 
   /** Stops all children: MUXes and Host Agents first, then the Managers. Resolves when none is left. */
   async stop(): Promise<void> {
-    this.stopping = true;
-    const killAt = setTimeout(() => this.signalAll("SIGKILL"), KILL_AFTER_MS);
+    this.#stopping = true;
+    const killAt = setTimeout(() => this.#signalAll("SIGKILL"), KILL_AFTER_MS);
     try {
-      await this.stopRole((role) => role !== "manager");
-      await this.stopRole(() => true);
+      await this.#stopRole((role) => role !== "manager");
+      await this.#stopRole(() => true);
     } finally {
       clearTimeout(killAt);
     }
   }
 
-  private async stopRole(matches: (role: ChildSpec["role"]) => boolean): Promise<void> {
+  async #stopRole(matches: (role: ChildSpec["role"]) => boolean): Promise<void> {
     const ends: Promise<void>[] = [];
-    for (const child of this.children.values()) {
+    for (const child of this.#children.values()) {
       if (!matches(child.spec.role)) continue;
-      this.cancelRestart(child);
+      this.#cancelRestart(child);
       const { state } = child;
       if (state.kind !== "running" && state.kind !== "stopping") continue;
       ends.push(new Promise((resolve) => state.process.once("exit", () => resolve())));
@@ -169,19 +169,19 @@ export class Supervisor {
     await Promise.all(ends);
   }
 
-  private signalAll(signal: NodeJS.Signals): void {
-    for (const { state } of this.children.values()) {
+  #signalAll(signal: NodeJS.Signals): void {
+    for (const { state } of this.#children.values()) {
       if (state.kind === "running" || state.kind === "stopping") state.process.kill(signal);
     }
   }
 
-  private child(name: string): Child {
-    const child = this.children.get(name);
+  #child(name: string): Child {
+    const child = this.#children.get(name);
     if (child === undefined) throw new Error(`there is no child "${name}"`);
     return child;
   }
 
-  private spawn(child: Child): void {
+  #spawn(child: Child): void {
     const { spec } = child;
     if (!existsSync(spec.program)) {
       this.onStartFailed(spec.name, `${spec.program} is missing: build first (npm run build)`);
@@ -191,7 +191,7 @@ export class Supervisor {
     const logFrom = fstatSync(log).size;
     const started = spawn(
       process.execPath,
-      ["--enable-source-maps", "--import", this.tether, spec.program, "--config", spec.configFile],
+      ["--enable-source-maps", "--import", this.#tether, spec.program, "--config", spec.configFile],
       {
         stdio: ["ignore", log, log, "pipe"],
         detached: process.platform !== "win32",
@@ -208,11 +208,11 @@ export class Supervisor {
     const sinceMs = Date.now();
     child.state = { kind: "running", process: started, pid, sinceMs, logFrom };
     void giveWay(pid);
-    started.once("exit", (code, signal) => this.ended(child, { pid, sinceMs, logFrom, code, signal }));
+    started.once("exit", (code, signal) => this.#ended(child, { pid, sinceMs, logFrom, code, signal }));
     this.onEvent({ kind: "started", name: spec.name, pid });
   }
 
-  private ended(
+  #ended(
     child: Child,
     end: {
       readonly pid: number;
@@ -223,18 +223,18 @@ export class Supervisor {
     },
   ): void {
     const { name, logFile } = child.spec;
-    const wasStopping = child.state.kind === "stopping" || this.stopping;
+    const wasStopping = child.state.kind === "stopping" || this.#stopping;
     child.state = { kind: "down" };
     if (wasStopping) return;
     const reason =
       end.signal === null ? lastLogMessage(logFile, end.logFrom, `exit code ${end.code ?? 0}`) : `signal ${end.signal}`;
     if (end.code !== null && end.code !== 0 && Date.now() - end.sinceMs < STARTUP_MS && !child.held) {
       this.onStartFailed(name, reason);
-      if (this.stopping) return;
+      if (this.#stopping) return;
     }
-    const next = this.restart && !child.held ? "restart" : "stays-down";
+    const next = this.#restart && !child.held ? "restart" : "stays-down";
     if (next === "restart") {
-      const timer = setTimeout(() => this.spawn(child), RESTART_AFTER_MS);
+      const timer = setTimeout(() => this.#spawn(child), RESTART_AFTER_MS);
       child.state = { kind: "waiting", timer };
     }
     this.onEvent({ kind: "ended", name, pid: end.pid, reason, next });

@@ -26,7 +26,7 @@ export const isInteger = (value: number, min: number, max: number): boolean =>
 
 export class ObjectRequest {
   readonly state: State;
-  private readonly problems: Problems;
+  readonly #problems: Problems;
   readonly checked: readonly CheckedObject[];
   readonly requested = new Map<string, CheckedObject>();
   /** VIPs of the request by address. */
@@ -34,14 +34,14 @@ export class ObjectRequest {
 
   constructor(state: State, objects: readonly ApplyObject[], problems: Problems) {
     this.state = state;
-    this.problems = problems;
+    this.#problems = problems;
     this.checked = objects.map((request, at) => {
       const before = state.objects.get(request.ref);
       const isChanged =
         before === null || !isEqual(before.spec, request.object.spec) || !isEqual(before.labels, request.labels);
       return { at, request, before, isChanged };
     });
-    for (const object of this.checked) this.indexObject(object);
+    for (const object of this.checked) this.#indexObject(object);
   }
 
   /**
@@ -54,10 +54,10 @@ export class ObjectRequest {
   }
 
   add(object: CheckedObject, code: ErrorCode, path: string, what: string): void {
-    this.problems.add({ object: object.at, path, code, message: `${displayName(object.request.ref)}: ${what}` });
+    this.#problems.add({ object: object.at, path, code, message: `${displayName(object.request.ref)}: ${what}` });
   }
 
-  private indexObject(object: CheckedObject): void {
+  #indexObject(object: CheckedObject): void {
     const { ref, object: wanted } = object.request;
     if (wanted.kind !== ref.kind) this.add(object, "INVALID_ARGUMENT", "kind", `the spec is that of a ${wanted.kind}`);
     const key = objectKey(ref);

@@ -22,19 +22,19 @@ export interface Problem {
 const PROBLEMS_LISTED_MAX = 50;
 
 export class Problems {
-  private readonly all: Problem[] = [];
+  readonly #all: Problem[] = [];
 
   add(problem: Problem): void {
-    this.all.push(problem);
+    this.#all.push(problem);
   }
 
   get any(): boolean {
-    return this.all.length > 0;
+    return this.#all.length > 0;
   }
 
   refusal(context: ApplyContext): Refusal {
     // the sort is stable, so problems of one object keep their order
-    const sorted = [...this.all].sort((a, b) => a.object - b.object);
+    const sorted = [...this.#all].sort((a, b) => a.object - b.object);
     const listed = sorted.slice(0, PROBLEMS_LISTED_MAX);
     const code = sorted[0]?.code ?? "INTERNAL";
     const more = sorted.length - listed.length;

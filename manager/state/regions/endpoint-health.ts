@@ -72,18 +72,18 @@ export class EndpointHealthTable {
   /** Number that changes with every record, and with every GlobalEndpoint. It is not part of a snapshot. */
   revision = 0;
   /** By "tenant/name", then by endpoint. */
-  private readonly records = new Map<string, Map<string, EndpointHealth>>();
+  readonly #records = new Map<string, Map<string, EndpointHealth>>();
 
   get(tenant: string, name: string, endpoint: string): EndpointHealth | null {
-    return this.records.get(`${tenant}/${name}`)?.get(endpoint) ?? null;
+    return this.#records.get(`${tenant}/${name}`)?.get(endpoint) ?? null;
   }
 
   put(tenant: string, name: string, endpoint: string, health: EndpointHealth): void {
     const key = `${tenant}/${name}`;
-    let endpoints = this.records.get(key);
+    let endpoints = this.#records.get(key);
     if (endpoints === undefined) {
       endpoints = new Map();
-      this.records.set(key, endpoints);
+      this.#records.set(key, endpoints);
     }
     endpoints.set(endpoint, health);
     this.revision += 1;
@@ -92,15 +92,15 @@ export class EndpointHealthTable {
   /** Removes all records of a GlobalEndpoint, except those of the endpoints in `kept`. */
   keepOnly(tenant: string, name: string, kept: ReadonlySet<string>): void {
     const key = `${tenant}/${name}`;
-    const endpoints = this.records.get(key);
+    const endpoints = this.#records.get(key);
     if (endpoints === undefined) return;
     for (const endpoint of endpoints.keys()) if (!kept.has(endpoint)) endpoints.delete(endpoint);
-    if (endpoints.size === 0) this.records.delete(key);
+    if (endpoints.size === 0) this.#records.delete(key);
   }
 
   /** All records in order of GlobalEndpoint and endpoint. */
   all(): readonly (readonly [tenant: string, name: string, endpoint: string, health: EndpointHealth])[] {
-    return [...this.records]
+    return [...this.#records]
       .sort(([a], [b]) => byText(a, b))
       .flatMap(([key, endpoints]) => {
         const [tenant = "", name = ""] = key.split("/");

@@ -10,31 +10,31 @@
  * references to them.
  */
 export class BeforeImages {
-  private readonly readings = new Set<Reading>();
+  readonly #readings = new Set<Reading>();
 
   begin(): Reading {
-    const reading = new Reading((ended) => this.readings.delete(ended));
-    this.readings.add(reading);
+    const reading = new Reading((ended) => this.#readings.delete(ended));
+    this.#readings.add(reading);
     return reading;
   }
 
   /** Call this before `part` changes. `copy` returns a copy that will not change. */
   keep<Part extends object>(part: Part, copy: (part: Part) => Part): void {
-    if (this.readings.size === 0) return; // (B2)
-    for (const reading of this.readings) reading.keep(part, copy);
+    if (this.#readings.size === 0) return; // (B2)
+    for (const reading of this.#readings) reading.keep(part, copy);
   }
 }
 
 export class Reading {
-  private readonly images = new Map<object, object>();
-  private readonly ended: (reading: Reading) => void;
+  readonly #images = new Map<object, object>();
+  readonly #ended: (reading: Reading) => void;
 
   constructor(ended: (reading: Reading) => void) {
-    this.ended = ended;
+    this.#ended = ended;
   }
 
   keep<Part extends object>(part: Part, copy: (part: Part) => Part): void {
-    if (!this.images.has(part)) this.images.set(part, copy(part)); // (B1)
+    if (!this.#images.has(part)) this.#images.set(part, copy(part)); // (B1)
   }
 
   /**
@@ -43,12 +43,12 @@ export class Reading {
    */
   of<Part extends object>(part: Part): Part {
     // An image is stored under the part that it was copied from.
-    return (this.images.get(part) as Part | undefined) ?? part;
+    return (this.#images.get(part) as Part | undefined) ?? part;
   }
 
   /** Drops all images. Further changes need no copies. Safe to call twice. */
   end(): void {
-    this.ended(this);
-    this.images.clear();
+    this.#ended(this);
+    this.#images.clear();
   }
 }

@@ -47,25 +47,25 @@ const STEP_BYTES = 32 * 1024;
 /** A state that is being written. Call `end` also if the rest is not needed. */
 export class StateCapture {
   readonly appliedIndex: LogIndex;
-  private readonly reading: Reading;
-  private readonly lines: Iterable<Line | ObjectLine>;
-  private readonly featureLevel: number;
+  readonly #reading: Reading;
+  readonly #lines: Iterable<Line | ObjectLine>;
+  readonly #featureLevel: number;
 
   constructor(state: State) {
     this.appliedIndex = state.appliedIndex;
-    this.featureLevel = state.featureLevel;
-    this.reading = state.images.begin();
-    this.lines = linesOf(state, this.reading);
+    this.#featureLevel = state.featureLevel;
+    this.#reading = state.images.begin();
+    this.#lines = linesOf(state, this.#reading);
   }
 
   /** Writes the state in short steps. Each returns the chunks that are complete, of at most 1 MiB. Ends the capture. */
   *steps(): Generator<readonly Uint8Array[], void> {
     try {
       const writer = new ChunkWriter();
-      writer.writeByte(snapshotFormatOf(this.featureLevel));
+      writer.writeByte(snapshotFormatOf(this.#featureLevel));
       let count = 0;
       let bytes = 0;
-      for (const line of this.lines) {
+      for (const line of this.#lines) {
         bytes += writer.writeLine(JSON.stringify(line));
         count += 1;
         if (bytes < STEP_BYTES) continue;
@@ -82,7 +82,7 @@ export class StateCapture {
 
   /** Ends the capture and drops its copies. Safe to call twice. */
   end(): void {
-    this.reading.end();
+    this.#reading.end();
   }
 }
 

@@ -3,25 +3,26 @@
  * detects accidental differences, not deliberate ones.
  */
 export class ByteDigest {
-  private high = 0x2545f491;
-  private low = 0x9e3779b9;
+  #high = 0x2545f491;
+  #low = 0x9e3779b9;
 
   add(chunk: Uint8Array): void {
-    let { high, low } = this;
+    let high = this.#high;
+    let low = this.#low;
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at]!; // at < length
       high = Math.imul(high ^ byte, 0x01000193);
       low = Math.imul(low ^ byte, 0x5bd1e995);
       low ^= low >>> 15;
     }
-    this.high = high;
-    this.low = low;
+    this.#high = high;
+    this.#low = low;
   }
 
   /** Returns 16 hex digits. */
   finish(): string {
-    const high = mix(this.high ^ Math.imul(this.low, 0x27d4eb2f));
-    const low = mix(this.low ^ Math.imul(high, 0x165667b1));
+    const high = mix(this.#high ^ Math.imul(this.#low, 0x27d4eb2f));
+    const low = mix(this.#low ^ Math.imul(high, 0x165667b1));
     return hex(high) + hex(low);
   }
 }

@@ -8,46 +8,46 @@ import { assert } from "../../../lib/core/assert.js";
 export const CHUNK_BYTES_MAX = 1 << 20;
 
 export class ChunkWriter {
-  private full: Uint8Array[] = [];
-  private current = new Uint8Array(CHUNK_BYTES_MAX);
-  private used = 0;
-  private readonly encoder = new TextEncoder();
+  #full: Uint8Array[] = [];
+  #current = new Uint8Array(CHUNK_BYTES_MAX);
+  #used = 0;
+  readonly #encoder = new TextEncoder();
 
   writeByte(byte: number): void {
-    this.writeBytes(Uint8Array.of(byte));
+    this.#writeBytes(Uint8Array.of(byte));
   }
 
   /** Writes a line. Returns the number of bytes. */
   writeLine(line: string): number {
-    const bytes = this.encoder.encode(`${line}\n`);
-    this.writeBytes(bytes);
+    const bytes = this.#encoder.encode(`${line}\n`);
+    this.#writeBytes(bytes);
     return bytes.length;
   }
 
   /** Returns the chunks completed since the last call. */
   takeFull(): readonly Uint8Array[] {
-    const taken = this.full;
-    this.full = [];
+    const taken = this.#full;
+    this.#full = [];
     return taken;
   }
 
   /** Returns the remaining bytes. */
   finish(): readonly Uint8Array[] {
-    if (this.used > 0) this.full.push(this.current.slice(0, this.used));
-    this.used = 0;
+    if (this.#used > 0) this.#full.push(this.#current.slice(0, this.#used));
+    this.#used = 0;
     return this.takeFull();
   }
 
-  private writeBytes(bytes: Uint8Array): void {
+  #writeBytes(bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length;) {
-      if (this.used === CHUNK_BYTES_MAX) {
-        this.full.push(this.current);
-        this.current = new Uint8Array(CHUNK_BYTES_MAX);
-        this.used = 0;
+      if (this.#used === CHUNK_BYTES_MAX) {
+        this.#full.push(this.#current);
+        this.#current = new Uint8Array(CHUNK_BYTES_MAX);
+        this.#used = 0;
       }
-      const part = bytes.subarray(at, at + CHUNK_BYTES_MAX - this.used);
-      this.current.set(part, this.used);
-      this.used += part.length;
+      const part = bytes.subarray(at, at + CHUNK_BYTES_MAX - this.#used);
+      this.#current.set(part, this.#used);
+      this.#used += part.length;
       at += part.length;
     }
   }

@@ -60,20 +60,20 @@ export class SnatAllocator {
   readonly tenants: TenantRanges;
   readonly quarantines = new QuarantineQueue();
   readonly recalls = new Recalls();
-  private readonly pairs = new Map<IpAddress, SpacePair>();
+  readonly #pairs = new Map<IpAddress, SpacePair>();
   /** Sorted keys of `pairs`; null: to be sorted again. */
-  private inOrder: readonly IpAddress[] | null = null;
-  private readonly contestedSpaces = new Set<PortSpace>();
-  private readonly spacesOfDip = new Map<DipId, Set<PortSpace>>();
-  private readonly sources: SnatSources;
+  #inOrder: readonly IpAddress[] | null = null;
+  readonly #contestedSpaces = new Set<PortSpace>();
+  readonly #spacesOfDip = new Map<DipId, Set<PortSpace>>();
+  readonly #sources: SnatSources;
   /** Ended ownerships since the last `takeEnded`. For the history; not part of the state. */
-  private ended: EndedOwnership[] = [];
-  private readonly images: BeforeImages;
+  #ended: EndedOwnership[] = [];
+  readonly #images: BeforeImages;
 
   constructor(sources: SnatSources, images = new BeforeImages()) {
-    this.sources = sources;
+    this.#sources = sources;
     this.tenants = new TenantRanges(sources.weightOf);
-    this.images = images;
+    this.#images = images;
   }
 
   /** Number of ranges owned in all spaces, for which MUX tables need room. */
@@ -82,24 +82,24 @@ export class SnatAllocator {
   }
 
   space(vip: IpAddress, protocol: SnatProtocol): PortSpace | null {
-    const pair = this.pairs.get(vip);
+    const pair = this.#pairs.get(vip);
     if (pair === undefined) return null;
     return protocol === 6 ? pair.tcp : pair.udp;
   }
 
   /** Returns the space, and creates it if necessary. */
   openSpace(vip: IpAddress, protocol: SnatProtocol): PortSpace {
-    let pair = this.pairs.get(vip);
+    let pair = this.#pairs.get(vip);
     if (pair === undefined) {
       pair = { tcp: null, udp: null };
-      this.pairs.set(vip, pair);
-      this.inOrder = null;
+      this.#pairs.set(vip, pair);
+      this.#inOrder = null;
     }
     const existing = protocol === 6 ? pair.tcp : pair.udp;
     if (existing !== null) return existing;
-    const space = new PortSpace(vip, protocol, this.images);
-    space.setWanted(this.sources.excludedRanges(vip, protocol));
-    const lending = this.sources.lendingOf(vip);
+    const space = new PortSpace(vip, protocol, this.#images);
+    space.setWanted(this.#sources.excludedRanges(vip, protocol));
+    const lending = this.#sources.lendingOf(vip);
     if (lending !== null) space.setMembers(lending.members, lending.minRanges);
     if (protocol === 6) pair.tcp = space;
     else pair.udp = space;
@@ -108,18 +108,18 @@ export class SnatAllocator {
 
   /** All spaces, ordered by (address, protocol). */
   spaces(): readonly PortSpace[] {
-    this.inOrder ??= inOrderOfAddress(this.pairs.keys());
-    return this.inOrder.flatMap((vip) => SNAT_PROTOCOLS.flatMap((protocol) => this.space(vip, protocol) ?? []));
+    this.#inOrder ??= inOrderOfAddress(this.#pairs.keys());
+    return this.#inOrder.flatMap((vip) => SNAT_PROTOCOLS.flatMap((protocol) => this.space(vip, protocol) ?? []));
   }
 
   /** Spaces in which `dip` owns ranges, ordered by (address, protocol). */
   spacesOf(dip: DipId): readonly PortSpace[] {
-    const spaces = this.spacesOfDip.get(dip);
+    const spaces = this.#spacesOfDip.get(dip);
     return spaces === undefined ? [] : [...spaces].sort(bySpace);
   }
 
   ownsRanges(dip: DipId): boolean {
-    return this.spacesOfDip.has(dip);
+    return this.#spacesOfDip.has(dip);
   }
 
   /**
@@ -154,14 +154,14 @@ export class SnatAllocator {
     const shortfall = space.shortfall;
     space.grant(first, count, dip, index);
     space.moveCursor(first + count);
-    this.tenants.changed(this.sources.tenantOf(dip), space.vip, {
+    this.tenants.changed(this.#sources.tenantOf(dip), space.vip, {
       owned: count,
       reserved: space.shortfall - shortfall,
     });
-    let spaces = this.spacesOfDip.get(dip);
+    let spaces = this.#spacesOfDip.get(dip);
     if (spaces === undefined) {
       spaces = new Set();
-      this.spacesOfDip.set(dip, spaces);
+      this.#spacesOfDip.set(dip, spaces);
     }
     spaces.add(space);
     return { vip: space.vip, protocol: space.protocol, range: first, count };
@@ -169,7 +169,7 @@ export class SnatAllocator {
 
   /** Ends the ownership of `dip` over the block, all of which it must own, and begins the quarantine. */
   release(space: PortSpace, first: number, count: number, dip: DipId, moment: ReleaseMoment): void {
-    this.disown(space, first, count, dip);
+    this.#disown(space, first, count, dip);
     this.quarantines.push({
       space,
       range: first,
@@ -186,7 +186,7 @@ export class SnatAllocator {
    * quarantine.
    */
   takeOver(space: PortSpace, range: number, dip: DipId, index: LogIndex): void {
-    if (space.stateOf(range) === RANGE_OWNED) this.disown(space, range, 1, space.ownerOf(range));
+    if (space.stateOf(range) === RANGE_OWNED) this.#disown(space, range, 1, space.ownerOf(range));
     else if (space.stateOf(range) === RANGE_QUARANTINED) this.quarantines.remove(space, range);
     if (space.stateOf(range) === RANGE_QUARANTINED) space.endQuarantine(range, 1);
     const { cursor } = space;
@@ -196,28 +196,28 @@ export class SnatAllocator {
 
   /** Returns the ownerships that ended since the last call, in order. */
   takeEnded(): readonly EndedOwnership[] {
-    if (this.ended.length === 0) return NOTHING_ENDED;
-    const ended = this.ended;
-    this.ended = [];
+    if (this.#ended.length === 0) return NOTHING_ENDED;
+    const ended = this.#ended;
+    this.#ended = [];
     return ended;
   }
 
-  private disown(space: PortSpace, first: number, count: number, dip: DipId): void {
+  #disown(space: PortSpace, first: number, count: number, dip: DipId): void {
     for (const run of space.grantRuns(first, count)) {
       const { vip, protocol } = space;
-      this.ended.push({ vip, protocol, range: run.first, count: run.count, dip, grantedIndex: run.grantedIndex });
+      this.#ended.push({ vip, protocol, range: run.first, count: run.count, dip, grantedIndex: run.grantedIndex });
     }
     this.recalls.disowned(space, first, count, dip);
     const shortfall = space.shortfall;
     space.quarantine(first, count, dip);
-    this.tenants.changed(this.sources.tenantOf(dip), space.vip, {
+    this.tenants.changed(this.#sources.tenantOf(dip), space.vip, {
       owned: -count,
       reserved: space.shortfall - shortfall,
     });
     if (space.ownedBy(dip) > 0) return;
-    const spaces = this.spacesOfDip.get(dip);
+    const spaces = this.#spacesOfDip.get(dip);
     spaces?.delete(space);
-    if (spaces?.size === 0) this.spacesOfDip.delete(dip);
+    if (spaces?.size === 0) this.#spacesOfDip.delete(dip);
   }
 
   /** Ends every quarantine that is over. */
@@ -234,19 +234,19 @@ export class SnatAllocator {
 
   /** Spaces in which DIPs wait for their share, in order of (address, protocol). */
   contested(): readonly PortSpace[] {
-    return [...this.contestedSpaces].sort(bySpace);
+    return [...this.#contestedSpaces].sort(bySpace);
   }
 
   /** Must be called when claims in the space were added or removed. */
   claimsChanged(space: PortSpace): void {
-    if (space.claims.size > 0) this.contestedSpaces.add(space);
-    else this.contestedSpaces.delete(space);
+    if (space.claims.size > 0) this.#contestedSpaces.add(space);
+    else this.#contestedSpaces.delete(space);
   }
 
   /** Cluster time at which the next claim expires, or null. */
   nextClaimEndMs(): number | null {
     let next = Infinity;
-    for (const { claims } of this.contestedSpaces)
+    for (const { claims } of this.#contestedSpaces)
       for (const { untilMs } of claims.values()) next = Math.min(next, untilMs);
     return next === Infinity ? null : next;
   }
@@ -270,14 +270,14 @@ export class SnatAllocator {
     for (const protocol of SNAT_PROTOCOLS) {
       const space = this.space(vip, protocol);
       if (space === null) continue;
-      space.setWanted(this.sources.excludedRanges(vip, protocol));
+      space.setWanted(this.#sources.excludedRanges(vip, protocol));
       this.recalls.refresh(space, nowMs);
     }
   }
 
   /** Updates the limits after a change of the DIPs that may own ports of the VIP, or of their number. O(members). */
   lendingChanged(vip: IpAddress): void {
-    const lending = this.sources.lendingOf(vip);
+    const lending = this.#sources.lendingOf(vip);
     const { members, minRanges } = lending ?? { members: NO_MEMBERS, minRanges: 0 };
     let reserved = 0;
     for (const protocol of SNAT_PROTOCOLS) {
@@ -305,13 +305,13 @@ export class SnatAllocator {
 
   /** Removes spaces without owned or quarantined ranges, for addresses that no VIP has any more. */
   closeIfEmpty(vip: IpAddress): void {
-    const pair = this.pairs.get(vip);
+    const pair = this.#pairs.get(vip);
     if (pair === undefined) return;
     if (isEmpty(pair.tcp)) pair.tcp = null;
     if (isEmpty(pair.udp)) pair.udp = null;
     if (pair.tcp === null && pair.udp === null) {
-      this.pairs.delete(vip);
-      this.inOrder = null;
+      this.#pairs.delete(vip);
+      this.#inOrder = null;
     }
   }
 }

@@ -36,31 +36,31 @@ export interface VipLending {
 type OutboundExtras = VipOutbound & { readonly minPorts?: number; readonly selection?: string };
 
 export class OutboundIndex {
-  private readonly known = new Map<DipId, readonly OutboundVip[]>();
+  readonly #known = new Map<DipId, readonly OutboundVip[]>();
   /** VIPs that occur in a cached result. */
-  private readonly inAnswers = new Set<VipId>();
-  private readonly objects: VipMap;
-  private readonly dips: DipTable;
+  readonly #inAnswers = new Set<VipId>();
+  readonly #objects: VipMap;
+  readonly #dips: DipTable;
 
   constructor(objects: VipMap, dips: DipTable) {
-    this.objects = objects;
-    this.dips = dips;
+    this.#objects = objects;
+    this.#dips = dips;
   }
 
   /** VIPs in order of id. */
   vipsFor(dip: DipRecord): readonly OutboundVip[] {
-    const known = this.known.get(dip.dipId);
+    const known = this.#known.get(dip.dipId);
     if (known !== undefined) return known;
-    const found = this.find(dip);
-    this.known.set(dip.dipId, found);
-    for (const { vipId } of found) this.inAnswers.add(vipId);
+    const found = this.#find(dip);
+    this.#known.set(dip.dipId, found);
+    for (const { vipId } of found) this.#inAnswers.add(vipId);
     return found;
   }
 
   /** Clears the cache after a change of a pool or of a VIP with `outbound`. */
   objectsChanged(): void {
-    this.known.clear();
-    this.inAnswers.clear();
+    this.#known.clear();
+    this.#inAnswers.clear();
   }
 
   /**
@@ -68,31 +68,31 @@ export class OutboundIndex {
    * is rare.
    */
   plainVipChanged(vipId: VipId): void {
-    if (this.inAnswers.has(vipId)) this.objectsChanged();
+    if (this.#inAnswers.has(vipId)) this.objectsChanged();
   }
 
   /** DIPs that may own ports of the VIP, and their limits; null: none may. */
   lendingOf(address: IpAddress): VipLending | null {
-    const vip = this.objects.vipAt(address);
+    const vip = this.#objects.vipAt(address);
     const outbound: OutboundExtras | null = vip === null || vip.deleting ? null : vip.spec.outbound;
     if (vip === null || outbound === null) return null;
     const { tenant } = vip.ref;
     const members = new Set<DipId>();
     for (const name of outbound.pools) {
-      const pool = this.objects.pool(tenant, name);
+      const pool = this.#objects.pool(tenant, name);
       if (pool === null || pool.deleting) continue;
-      for (const { dipId } of this.dips.mustAll(tenant, pool.spec.members)) members.add(dipId);
+      for (const { dipId } of this.#dips.mustAll(tenant, pool.spec.members)) members.add(dipId);
     }
     const minRanges = Math.floor((outbound.minPorts ?? 0) / PORTS_PER_RANGE);
     return { tenant, members, minRanges, maxRanges: Math.floor(outbound.maxPorts / PORTS_PER_RANGE) };
   }
 
-  private find(dip: DipRecord): readonly OutboundVip[] {
+  #find(dip: DipRecord): readonly OutboundVip[] {
     const found = new Map<VipId, OutboundVip>();
     for (const poolId of dip.pools) {
-      const pool = this.objects.poolById(poolId);
+      const pool = this.#objects.poolById(poolId);
       if (pool === null || pool.deleting || !pool.spec.members.some((member) => member.dip === dip.address)) continue;
-      for (const vip of this.objects.usersOf(poolId)) {
+      for (const vip of this.#objects.usersOf(poolId)) {
         const { address } = vip.spec;
         const outbound: OutboundExtras | null = vip.spec.outbound;
         if (vip.deleting || outbound === null || !outbound.pools.includes(pool.ref.name)) continue;

@@ -88,29 +88,29 @@ export class PortSpace {
   lastQuarantine: Quarantine | null = null;
 
   /** Ranges that hold a port of a rule. */
-  private wanted: ReadonlySet<number> = NOTHING;
-  private records = new RangeRecords();
-  private readonly free = new Int32Array(WORDS);
-  private readonly images: BeforeImages;
+  #wanted: ReadonlySet<number> = NOTHING;
+  #records = new RangeRecords();
+  readonly #free = new Int32Array(WORDS);
+  readonly #images: BeforeImages;
 
   constructor(vip: IpAddress, protocol: SnatProtocol, images = new BeforeImages()) {
     this.vip = vip;
     this.protocol = protocol;
-    this.images = images;
-    this.free.fill(-1, FIRST_RANGE / 32);
+    this.#images = images;
+    this.#free.fill(-1, FIRST_RANGE / 32);
   }
 
   stateOf(range: number): RangeState {
-    return this.records.stateOf(range);
+    return this.#records.stateOf(range);
   }
 
   /** Owner, or last owner during quarantine; 0: none. */
   ownerOf(range: number): DipId {
-    return this.records.ownerOf(range);
+    return this.#records.ownerOf(range);
   }
 
   grantedIndexOf(range: number): LogIndex {
-    return this.records.grantedIndexOf(range);
+    return this.#records.grantedIndexOf(range);
   }
 
   ownedBy(dip: DipId): number {
@@ -118,7 +118,7 @@ export class PortSpace {
   }
 
   isOwnedBy(range: number, dip: DipId): boolean {
-    return this.records.stateOf(range) === RANGE_OWNED && this.records.ownerOf(range) === dip;
+    return this.#records.stateOf(range) === RANGE_OWNED && this.#records.ownerOf(range) === dip;
   }
 
   /**
@@ -127,17 +127,17 @@ export class PortSpace {
    */
   findBlock(count: number): number {
     if (count > this.freeCount) return -1;
-    return count <= 32 ? this.findInWords(count) : this.findWholeWords(count >>> 5);
+    return count <= 32 ? this.#findInWords(count) : this.#findWholeWords(count >>> 5);
   }
 
-  private findInWords(count: number): number {
+  #findInWords(count: number): number {
     const aligned = ALIGNED[31 - Math.clz32(count)]!; // count is 1, 2, 4, 8, 16 or 32
     const start = this.cursor >>> 5;
     // The cursor's word is searched twice: first from the cursor on, and at the end completely.
     let mask = -1 << (this.cursor & 31);
     for (let step = 0; step <= WORDS; step++) {
       const word = (start + step) & (WORDS - 1);
-      let bits = this.free[word]!; // word < WORDS
+      let bits = this.#free[word]!; // word < WORDS
       if (bits !== 0) {
         for (let width = 1; width < count; width <<= 1) bits &= bits >>> width;
         bits &= aligned & mask;
@@ -148,13 +148,13 @@ export class PortSpace {
     return -1;
   }
 
-  private findWholeWords(words: number): number {
+  #findWholeWords(words: number): number {
     const blocks = WORDS / words;
     const start = Math.ceil(this.cursor / (words << 5));
     for (let step = 0; step < blocks; step++) {
       const first = ((start + step) % blocks) * words;
       let whole = true;
-      for (let word = first; word < first + words && whole; word++) whole = this.free[word] === -1;
+      for (let word = first; word < first + words && whole; word++) whole = this.#free[word] === -1;
       if (whole) return first << 5;
     }
     return -1;
@@ -164,29 +164,29 @@ export class PortSpace {
    * Copy of the owners, grants and cursor, which is everything that a snapshot needs of a space. At most 100 KiB, 20
    * us.
    */
-  private ownership(): PortSpace {
+  #ownership(): PortSpace {
     const copy = new PortSpace(this.vip, this.protocol);
-    copy.records = this.records.copy();
+    copy.#records = this.#records.copy();
     copy.ownedCount = this.ownedCount;
     copy.quarantinedCount = this.quarantinedCount;
     copy.cursor = this.cursor;
     return copy;
   }
 
-  private changes(): void {
-    this.images.keep<PortSpace>(this, (space) => space.ownership());
+  #changes(): void {
+    this.#images.keep<PortSpace>(this, (space) => space.#ownership());
   }
 
   grant(first: number, count: number, dip: DipId, index: LogIndex): void {
-    this.changes();
+    this.#changes();
     for (let range = first; range < first + count; range++) {
       assert(this.stateOf(range) === RANGE_FREE && this.isFree(range), "a range is free when it is granted");
-      this.records.set(range, RANGE_OWNED, dip, index);
-      this.clearFree(range);
+      this.#records.set(range, RANGE_OWNED, dip, index);
+      this.#clearFree(range);
     }
     this.ownedCount += count;
     this.freeCount -= count;
-    this.setOwned(dip, this.ownedBy(dip) + count);
+    this.#setOwned(dip, this.ownedBy(dip) + count);
   }
 
   moveCursor(after: number): void {
@@ -195,14 +195,14 @@ export class PortSpace {
 
   /** Moves a block owned by `dip` to quarantine. The caller keeps the quarantine's record. */
   quarantine(first: number, count: number, dip: DipId): void {
-    this.changes();
+    this.#changes();
     for (let range = first; range < first + count; range++) {
       assert(this.isOwnedBy(range, dip), "only an owned range goes into quarantine, from its owner");
-      this.records.setState(range, RANGE_QUARANTINED);
+      this.#records.setState(range, RANGE_QUARANTINED);
     }
     this.ownedCount -= count;
     this.quarantinedCount += count;
-    this.setOwned(dip, this.ownedBy(dip) - count);
+    this.#setOwned(dip, this.ownedBy(dip) - count);
   }
 
   /**
@@ -222,7 +222,7 @@ export class PortSpace {
     return Math.max(0, this.minRanges - this.ownedBy(dip));
   }
 
-  private setOwned(dip: DipId, count: number): void {
+  #setOwned(dip: DipId, count: number): void {
     this.shortfall -= this.missingRanges(dip);
     if (count === 0) this.ownedByDip.delete(dip);
     else this.ownedByDip.set(dip, count);
@@ -231,16 +231,16 @@ export class PortSpace {
   }
 
   endQuarantine(first: number, count: number): void {
-    this.changes();
+    this.#changes();
     for (let range = first; range < first + count; range++) {
       assert(this.stateOf(range) === RANGE_QUARANTINED, "a range whose quarantine ends is in quarantine");
-      if (this.wanted.has(range)) {
-        this.records.set(range, RANGE_EXCLUDED, 0, 0);
+      if (this.#wanted.has(range)) {
+        this.#records.set(range, RANGE_EXCLUDED, 0, 0);
         this.excludedCount += 1;
         continue;
       }
-      this.records.set(range, RANGE_FREE, 0, 0);
-      this.setFree(range);
+      this.#records.set(range, RANGE_FREE, 0, 0);
+      this.#setFree(range);
       this.freeCount += 1;
     }
     this.quarantinedCount -= count;
@@ -248,30 +248,30 @@ export class PortSpace {
 
   /** Sets the ranges that rules need. Free ones are excluded now, the others when their quarantine ends. */
   setWanted(ranges: ReadonlySet<number>): void {
-    this.wanted = ranges;
+    this.#wanted = ranges;
     for (let range = FIRST_RANGE; range < END_RANGE && this.excludedCount > 0; range++) {
       if (this.stateOf(range) !== RANGE_EXCLUDED || ranges.has(range)) continue;
-      this.records.setState(range, RANGE_FREE);
-      this.setFree(range);
+      this.#records.setState(range, RANGE_FREE);
+      this.#setFree(range);
       this.excludedCount -= 1;
       this.freeCount += 1;
     }
     for (const range of ranges) {
       if (range < FIRST_RANGE || this.stateOf(range) !== RANGE_FREE) continue;
-      this.records.setState(range, RANGE_EXCLUDED);
-      this.clearFree(range);
+      this.#records.setState(range, RANGE_EXCLUDED);
+      this.#clearFree(range);
       this.excludedCount += 1;
       this.freeCount -= 1;
     }
   }
 
   isWanted(range: number): boolean {
-    return this.wanted.has(range);
+    return this.#wanted.has(range);
   }
 
   /** Owned ranges that rules need, in order. */
   wantedAndOwned(): readonly number[] {
-    return [...this.wanted].filter((range) => this.stateOf(range) === RANGE_OWNED).sort((a, b) => a - b);
+    return [...this.#wanted].filter((range) => this.stateOf(range) === RANGE_OWNED).sort((a, b) => a - b);
   }
 
   /** True when a rule for a port of the range must wait, because the range is owned or quarantined. */
@@ -284,10 +284,10 @@ export class PortSpace {
   visitOwned(dip: DipId, visit: (first: number, count: number, grantedIndex: LogIndex) => void): void {
     let left = this.ownedBy(dip);
     for (let range = FIRST_RANGE; left > 0; range++) {
-      range = this.records.nextKnown(range, END_RANGE);
+      range = this.#records.nextKnown(range, END_RANGE);
       assert(range < END_RANGE, "the count of a DIP's ranges is exact");
       if (!this.isOwnedBy(range, dip)) continue;
-      const count = this.runLength(range, END_RANGE);
+      const count = this.#runLength(range, END_RANGE);
       visit(range, count, this.grantedIndexOf(range));
       left -= count;
       range += count - 1;
@@ -298,10 +298,10 @@ export class PortSpace {
   visitAllOwned(visit: (first: number, count: number, dip: DipId, grantedIndex: LogIndex) => void): void {
     let left = this.ownedCount;
     for (let range = FIRST_RANGE; left > 0; range++) {
-      range = this.records.nextKnown(range, END_RANGE);
+      range = this.#records.nextKnown(range, END_RANGE);
       assert(range < END_RANGE, "the count of owned ranges is exact");
       if (this.stateOf(range) !== RANGE_OWNED) continue;
-      const count = this.runLength(range, END_RANGE);
+      const count = this.#runLength(range, END_RANGE);
       visit(range, count, this.ownerOf(range), this.grantedIndexOf(range));
       left -= count;
       range += count - 1;
@@ -312,7 +312,7 @@ export class PortSpace {
   grantRuns(first: number, count: number): readonly GrantRun[] {
     const runs: GrantRun[] = [];
     for (let range = first; range < first + count;) {
-      const length = this.runLength(range, first + count);
+      const length = this.#runLength(range, first + count);
       runs.push({ first: range, count: length, grantedIndex: this.grantedIndexOf(range) });
       range += length;
     }
@@ -320,7 +320,7 @@ export class PortSpace {
   }
 
   /** Number of ranges from `first` on, below `end`, with the same state, DIP and grant. */
-  private runLength(first: number, end: number): number {
+  #runLength(first: number, end: number): number {
     let range = first + 1;
     while (
       range < end &&
@@ -335,14 +335,14 @@ export class PortSpace {
 
   /** True when the bitmap says free. The invariant checker compares it with `stateOf`. */
   isFree(range: number): boolean {
-    return (this.free[range >>> 5]! & (1 << (range & 31))) !== 0;
+    return (this.#free[range >>> 5]! & (1 << (range & 31))) !== 0;
   }
 
-  private setFree(range: number): void {
-    this.free[range >>> 5]! |= 1 << (range & 31);
+  #setFree(range: number): void {
+    this.#free[range >>> 5]! |= 1 << (range & 31);
   }
 
-  private clearFree(range: number): void {
-    this.free[range >>> 5]! &= ~(1 << (range & 31));
+  #clearFree(range: number): void {
+    this.#free[range >>> 5]! &= ~(1 << (range & 31));
   }
 }

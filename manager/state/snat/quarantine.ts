@@ -12,12 +12,12 @@ import type { PortSpace, Quarantine } from "./port-space.js";
 export const QUARANTINE_MS = 120_000;
 
 export class QuarantineQueue {
-  private entries: Quarantine[] = [];
-  private head = 0;
+  #entries: Quarantine[] = [];
+  #head = 0;
 
   /** Appends a quarantine. `releasedAtMs` and `releaseIndex` must not be lower than those of any earlier one. */
   push(quarantine: Quarantine): void {
-    this.entries.push(quarantine);
+    this.#entries.push(quarantine);
     const { space } = quarantine;
     if (space.lastQuarantine === null) space.firstQuarantine = quarantine;
     else space.lastQuarantine.nextInSpace = quarantine;
@@ -25,20 +25,20 @@ export class QuarantineQueue {
   }
 
   peek(): Quarantine | null {
-    return this.entries[this.head] ?? null;
+    return this.#entries[this.#head] ?? null;
   }
 
   shift(): void {
-    const quarantine = this.entries[this.head];
+    const quarantine = this.#entries[this.#head];
     if (quarantine === undefined) return;
-    this.head += 1;
+    this.#head += 1;
     const { space } = quarantine;
     space.firstQuarantine = quarantine.nextInSpace;
     if (space.firstQuarantine === null) space.lastQuarantine = null;
     // Entries are moved only when half of the array is unused, which keeps `shift` O(1) on average.
-    if (this.head > 1024 && this.head * 2 > this.entries.length) {
-      this.entries = this.entries.slice(this.head);
-      this.head = 0;
+    if (this.#head > 1024 && this.#head * 2 > this.#entries.length) {
+      this.#entries = this.#entries.slice(this.#head);
+      this.#head = 0;
     }
   }
 
@@ -54,13 +54,13 @@ export class QuarantineQueue {
       entry.space.firstQuarantine = null;
       entry.space.lastQuarantine = null;
     }
-    this.entries = [];
-    this.head = 0;
+    this.#entries = [];
+    this.#head = 0;
     for (const entry of rest) this.push({ ...entry, nextInSpace: null });
   }
 
   *[Symbol.iterator](): Iterator<Quarantine> {
-    for (let at = this.head; at < this.entries.length; at++) yield this.entries[at]!; // at < length
+    for (let at = this.#head; at < this.#entries.length; at++) yield this.#entries[at]!; // at < length
   }
 }
 

@@ -26,28 +26,29 @@ interface Page {
 }
 
 export class RangeRecords {
-  private readonly pages: (Page | null)[] = Array<null>(END_RANGE >>> PAGE_BITS).fill(null);
+  readonly #pages: (Page | null)[] = Array<null>(END_RANGE >>> PAGE_BITS).fill(null);
 
   stateOf(range: number): RangeState {
-    return (this.pages[range >>> PAGE_BITS]?.state[range & WITHIN] ?? RANGE_FREE) as RangeState; // only `set` writes it
+    // only `set` writes it
+    return (this.#pages[range >>> PAGE_BITS]?.state[range & WITHIN] ?? RANGE_FREE) as RangeState;
   }
 
   /** Owner, or last owner during quarantine; 0: none. */
   ownerOf(range: number): DipId {
-    return (this.pages[range >>> PAGE_BITS]?.owner[range & WITHIN] ?? 0) as DipId;
+    return (this.#pages[range >>> PAGE_BITS]?.owner[range & WITHIN] ?? 0) as DipId;
   }
 
   grantedIndexOf(range: number): LogIndex {
-    return (this.pages[range >>> PAGE_BITS]?.granted[range & WITHIN] ?? 0) as LogIndex;
+    return (this.#pages[range >>> PAGE_BITS]?.granted[range & WITHIN] ?? 0) as LogIndex;
   }
 
   /** Sets only the state. Owner and grant stay. */
   setState(range: number, state: RangeState): void {
-    this.pageOf(range).state[range & WITHIN] = state;
+    this.#pageOf(range).state[range & WITHIN] = state;
   }
 
   set(range: number, state: RangeState, owner: DipId | 0, granted: LogIndex | 0): void {
-    const page = this.pageOf(range);
+    const page = this.#pageOf(range);
     page.state[range & WITHIN] = state;
     page.owner[range & WITHIN] = owner;
     page.granted[range & WITHIN] = granted;
@@ -55,15 +56,15 @@ export class RangeRecords {
 
   /** First range at or after `range` and below `end` that has a record; `end` if there is none. */
   nextKnown(range: number, end: number): number {
-    while (range < end && this.pages[range >>> PAGE_BITS] === null) range = ((range >>> PAGE_BITS) + 1) << PAGE_BITS;
+    while (range < end && this.#pages[range >>> PAGE_BITS] === null) range = ((range >>> PAGE_BITS) + 1) << PAGE_BITS;
     return Math.min(range, end);
   }
 
   copy(): RangeRecords {
     const copy = new RangeRecords();
-    this.pages.forEach((page, at) => {
+    this.#pages.forEach((page, at) => {
       if (page === null) return;
-      const { state, owner, granted } = copy.pageOf(at << PAGE_BITS);
+      const { state, owner, granted } = copy.#pageOf(at << PAGE_BITS);
       state.set(page.state);
       owner.set(page.owner);
       granted.set(page.granted);
@@ -71,8 +72,8 @@ export class RangeRecords {
     return copy;
   }
 
-  private pageOf(range: number): Page {
-    return (this.pages[range >>> PAGE_BITS] ??= {
+  #pageOf(range: number): Page {
+    return (this.#pages[range >>> PAGE_BITS] ??= {
       state: new Uint8Array(PAGE_RANGES),
       owner: new Uint32Array(PAGE_RANGES),
       granted: new Float64Array(PAGE_RANGES),

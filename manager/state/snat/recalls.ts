@@ -40,29 +40,29 @@ export interface SurplusRecall {
 
 export class Recalls {
   /** Surplus recalls by space with scarce ports, and by DIP. */
-  private readonly surplus = new Map<PortSpace, Map<DipId, SurplusRecall>>();
-  private readonly ofDips = new Map<DipId, Map<string, Recall>>();
-  private touched = new Set<DipId>();
+  readonly #surplus = new Map<PortSpace, Map<DipId, SurplusRecall>>();
+  readonly #ofDips = new Map<DipId, Map<string, Recall>>();
+  #touched = new Set<DipId>();
 
   get(space: PortSpace, range: number): Recall | null {
-    return this.ofDips.get(space.ownerOf(range))?.get(name(space, range)) ?? null;
+    return this.#ofDips.get(space.ownerOf(range))?.get(name(space, range)) ?? null;
   }
 
   put(recall: Recall): void {
-    let recalls = this.ofDips.get(recall.dip);
+    let recalls = this.#ofDips.get(recall.dip);
     if (recalls === undefined) {
       recalls = new Map();
-      this.ofDips.set(recall.dip, recalls);
+      this.#ofDips.set(recall.dip, recalls);
     }
     recalls.set(name(recall, recall.range), recall);
-    this.touched.add(recall.dip);
+    this.#touched.add(recall.dip);
   }
 
   /** Recalls exactly the owned ranges of the space that rules need. O(ranges that rules need + recalls). */
   refresh(space: PortSpace, nowMs: number): void {
-    for (const recalls of [...this.ofDips.values()])
+    for (const recalls of [...this.#ofDips.values()])
       for (const { vip, protocol, range, dip } of [...recalls.values()])
-        if (vip === space.vip && protocol === space.protocol && !space.isWanted(range)) this.remove(space, range, dip);
+        if (vip === space.vip && protocol === space.protocol && !space.isWanted(range)) this.#remove(space, range, dip);
     for (const range of space.wantedAndOwned()) {
       if (this.get(space, range) !== null) continue;
       this.put({ vip: space.vip, protocol: space.protocol, range, dip: space.ownerOf(range), sinceMs: nowMs });
@@ -71,92 +71,92 @@ export class Recalls {
 
   /** Sets the DIPs of the space that are asked, and the number of ranges for each. */
   askForSurplus(space: PortSpace, asked: ReadonlyMap<DipId, number>, nowMs: number): void {
-    const before = this.surplus.get(space);
+    const before = this.#surplus.get(space);
     if (before === undefined && asked.size === 0) return;
-    for (const dip of before?.keys() ?? []) if (!asked.has(dip)) this.touched.add(dip);
+    for (const dip of before?.keys() ?? []) if (!asked.has(dip)) this.#touched.add(dip);
     const { vip, protocol } = space;
     const now = new Map<DipId, SurplusRecall>();
     for (const [dip, ranges] of asked) {
       const known = before?.get(dip);
-      if (known?.ranges !== ranges) this.touched.add(dip);
+      if (known?.ranges !== ranges) this.#touched.add(dip);
       now.set(dip, { vip, protocol, dip, ranges, sinceMs: known?.sinceMs ?? nowMs });
     }
-    if (now.size === 0) this.surplus.delete(space);
-    else this.surplus.set(space, now);
+    if (now.size === 0) this.#surplus.delete(space);
+    else this.#surplus.set(space, now);
   }
 
   /** Restores a recall from a snapshot. */
   putSurplus(space: PortSpace, recall: SurplusRecall): void {
-    const recalls = this.surplus.get(space) ?? new Map<DipId, SurplusRecall>();
-    this.surplus.set(space, recalls.set(recall.dip, recall));
-    this.touched.add(recall.dip);
+    const recalls = this.#surplus.get(space) ?? new Map<DipId, SurplusRecall>();
+    this.#surplus.set(space, recalls.set(recall.dip, recall));
+    this.#touched.add(recall.dip);
   }
 
   /** Surplus recalls in the space, the largest owner first. */
   surplusIn(space: PortSpace): readonly SurplusRecall[] {
-    return [...(this.surplus.get(space)?.values() ?? [])].sort(
+    return [...(this.#surplus.get(space)?.values() ?? [])].sort(
       (a, b) => space.ownedBy(b.dip) - space.ownedBy(a.dip) || a.dip - b.dip,
     );
   }
 
   /** Surplus recall of the DIP; null: none. */
   surplusOf(space: PortSpace, dip: DipId): SurplusRecall | null {
-    return this.surplus.get(space)?.get(dip) ?? null;
+    return this.#surplus.get(space)?.get(dip) ?? null;
   }
 
   /** Surplus recalls of the DIP in order of (VIP, protocol). */
   surplusOfDip(dip: DipId): readonly SurplusRecall[] {
-    if (this.surplus.size === 0) return NO_SURPLUS; // the usual case
-    return [...this.surplus.values()].flatMap((recalls) => recalls.get(dip) ?? []).sort(bySpace);
+    if (this.#surplus.size === 0) return NO_SURPLUS; // the usual case
+    return [...this.#surplus.values()].flatMap((recalls) => recalls.get(dip) ?? []).sort(bySpace);
   }
 
   /** All surplus recalls in order of (VIP, protocol, DIP). */
   allSurplus(): readonly SurplusRecall[] {
-    return [...this.surplus.values()]
+    return [...this.#surplus.values()]
       .flatMap((recalls) => [...recalls.values()])
       .sort((a, b) => bySpace(a, b) || a.dip - b.dip);
   }
 
   /** Removes recalls of a block that the DIP no longer owns. */
   disowned(space: PortSpace, first: number, count: number, dip: DipId): void {
-    this.surplusDisowned(space, count, dip);
-    if (!this.ofDips.has(dip)) return; // the usual case
-    for (let range = first; range < first + count; range++) this.remove(space, range, dip);
+    this.#surplusDisowned(space, count, dip);
+    if (!this.#ofDips.has(dip)) return; // the usual case
+    for (let range = first; range < first + count; range++) this.#remove(space, range, dip);
   }
 
   /** Recalls of the DIP in order of (VIP, protocol, range). */
   ofDip(dip: DipId): readonly Recall[] {
-    return [...(this.ofDips.get(dip)?.values() ?? [])].sort(byPlace);
+    return [...(this.#ofDips.get(dip)?.values() ?? [])].sort(byPlace);
   }
 
   /** All recalls in the same order. */
   all(): readonly Recall[] {
-    return [...this.ofDips.values()].flatMap((recalls) => [...recalls.values()]).sort(byPlace);
+    return [...this.#ofDips.values()].flatMap((recalls) => [...recalls.values()]).sort(byPlace);
   }
 
   /** DIPs whose recalls have changed since the last call, in order of id. */
   takeTouched(): readonly DipId[] {
-    if (this.touched.size === 0) return NOBODY;
-    const touched = [...this.touched].sort(byNumber);
-    this.touched = new Set();
+    if (this.#touched.size === 0) return NOBODY;
+    const touched = [...this.#touched].sort(byNumber);
+    this.#touched = new Set();
     return touched;
   }
 
-  private surplusDisowned(space: PortSpace, count: number, dip: DipId): void {
-    const recalls = this.surplus.get(space);
+  #surplusDisowned(space: PortSpace, count: number, dip: DipId): void {
+    const recalls = this.#surplus.get(space);
     const recall = recalls?.get(dip);
     if (recalls === undefined || recall === undefined) return; // the usual case
-    this.touched.add(dip);
+    this.#touched.add(dip);
     if (recall.ranges > count) recalls.set(dip, { ...recall, ranges: recall.ranges - count });
     else recalls.delete(dip);
-    if (recalls.size === 0) this.surplus.delete(space);
+    if (recalls.size === 0) this.#surplus.delete(space);
   }
 
-  private remove(space: PortSpace, range: number, dip: DipId): void {
-    const recalls = this.ofDips.get(dip);
+  #remove(space: PortSpace, range: number, dip: DipId): void {
+    const recalls = this.#ofDips.get(dip);
     if (recalls?.delete(name(space, range)) !== true) return;
-    this.touched.add(dip);
-    if (recalls.size === 0) this.ofDips.delete(dip);
+    this.#touched.add(dip);
+    if (recalls.size === 0) this.#ofDips.delete(dip);
   }
 }
 

@@ -55,14 +55,14 @@ interface Level {
 export class TenantRanges {
   ownedTotal = 0;
   reservedTotal = 0;
-  private readonly stocks = new Map<string, Stock>();
-  private readonly guarantees = new Map<IpAddress, VipGuarantee>();
-  private readonly weightOf: (tenant: string) => number;
+  readonly #stocks = new Map<string, Stock>();
+  readonly #guarantees = new Map<IpAddress, VipGuarantee>();
+  readonly #weightOf: (tenant: string) => number;
   /** Cached level; null: must be computed again. */
-  private known: Level | null = null;
+  #known: Level | null = null;
 
   constructor(weightOf: (tenant: string) => number) {
-    this.weightOf = weightOf;
+    this.#weightOf = weightOf;
   }
 
   /** Records a change of the owned ranges of the tenant at the VIP, and of its reserved ranges. */
@@ -71,34 +71,34 @@ export class TenantRanges {
     vip: IpAddress,
     { owned, reserved }: { readonly owned: number; readonly reserved: number },
   ): void {
-    const stock = this.stockOf(tenant);
+    const stock = this.#stockOf(tenant);
     stock.owned += owned;
     this.ownedTotal += owned;
     if (reserved !== 0) {
-      const guarantee = this.guarantees.get(vip);
+      const guarantee = this.#guarantees.get(vip);
       assert(guarantee?.tenant === tenant, "ports are reserved for the VIP's own tenant only");
-      this.guarantees.set(vip, { ...guarantee, reserved: guarantee.reserved + reserved });
+      this.#guarantees.set(vip, { ...guarantee, reserved: guarantee.reserved + reserved });
       stock.reserved += reserved;
       this.reservedTotal += reserved;
     }
-    if (owned + reserved !== 0 && !(owned > 0 && this.isWithinShare(tenant, stock))) this.known = null; // (T4)
-    this.forgetIfEmpty(tenant, stock);
+    if (owned + reserved !== 0 && !(owned > 0 && this.#isWithinShare(tenant, stock))) this.#known = null; // (T4)
+    this.#forgetIfEmpty(tenant, stock);
   }
 
   /** Sets the limits of a VIP after a change of the configuration. Null: the VIP grants no ports. */
   setGuarantee(vip: IpAddress, guarantee: VipGuarantee | null): void {
-    const before = this.guarantees.get(vip);
-    if (before !== undefined) this.count(before, -1);
-    if (guarantee === null) this.guarantees.delete(vip);
+    const before = this.#guarantees.get(vip);
+    if (before !== undefined) this.#count(before, -1);
+    if (guarantee === null) this.#guarantees.delete(vip);
     else {
-      this.guarantees.set(vip, guarantee);
-      this.count(guarantee, 1);
+      this.#guarantees.set(vip, guarantee);
+      this.#count(guarantee, 1);
     }
-    this.known = null;
+    this.#known = null;
   }
 
   weightsChanged(): void {
-    this.known = null;
+    this.#known = null;
   }
 
   /**
@@ -110,18 +110,18 @@ export class TenantRanges {
     const plenty = left - scarceBelow(capacity);
     if (plenty >= enough) return plenty; // the usual case
     if (left <= 0) return 0;
-    const { owned = 0, reserved = 0 } = this.stocks.get(tenant) ?? {};
+    const { owned = 0, reserved = 0 } = this.#stocks.get(tenant) ?? {};
     return Math.max(plenty, Math.min(left, this.shareOf(tenant, capacity) - owned - reserved));
   }
 
   /** Number of entries that the tenant may own and have reserved when the table is scarce. */
   shareOf(tenant: string, capacity: number): number {
-    const { owned, reserved, most } = this.stocks.get(tenant) ?? { owned: 0, reserved: 0, most: 0 };
+    const { owned, reserved, most } = this.#stocks.get(tenant) ?? { owned: 0, reserved: 0, most: 0 };
     const held = owned + reserved;
-    const level = this.level(capacity);
+    const level = this.#level(capacity);
     if (level === null) return Math.max(held, most);
     // At least one range, so that a tenant without any finds one, however many tenants there are.
-    const fair = Math.max(1, Math.floor((this.weightOf(tenant) * level.ranges) / level.weight));
+    const fair = Math.max(1, Math.floor((this.#weightOf(tenant) * level.ranges) / level.weight));
     return Math.max(held, Math.min(most, fair));
   }
 
@@ -130,59 +130,59 @@ export class TenantRanges {
    * first.
    */
   shares(capacity: number): readonly TenantShare[] {
-    return [...this.stocks]
+    return [...this.#stocks]
       .map(([tenant, { owned, reserved }]) => {
-        return { tenant, owned, reserved, weight: this.weightOf(tenant), share: this.shareOf(tenant, capacity) };
+        return { tenant, owned, reserved, weight: this.#weightOf(tenant), share: this.shareOf(tenant, capacity) };
       })
       .sort((a, b) => b.owned * a.weight - a.owned * b.weight || (a.tenant < b.tenant ? -1 : 1));
   }
 
   /** Ranges guaranteed to DIPs of the VIP that are not owned yet. */
   reservedFor(vip: IpAddress): number {
-    return this.guarantees.get(vip)?.reserved ?? 0;
+    return this.#guarantees.get(vip)?.reserved ?? 0;
   }
 
-  private stockOf(tenant: string): Stock {
-    const known = this.stocks.get(tenant);
+  #stockOf(tenant: string): Stock {
+    const known = this.#stocks.get(tenant);
     if (known !== undefined) return known;
     const stock = { owned: 0, reserved: 0, most: 0 };
-    this.stocks.set(tenant, stock);
+    this.#stocks.set(tenant, stock);
     return stock;
   }
 
-  private count({ tenant, reserved, most }: VipGuarantee, sign: 1 | -1): void {
-    const stock = this.stockOf(tenant);
+  #count({ tenant, reserved, most }: VipGuarantee, sign: 1 | -1): void {
+    const stock = this.#stockOf(tenant);
     stock.reserved += sign * reserved;
     stock.most += sign * most;
     this.reservedTotal += sign * reserved;
-    this.forgetIfEmpty(tenant, stock);
+    this.#forgetIfEmpty(tenant, stock);
   }
 
-  private forgetIfEmpty(tenant: string, { owned, reserved, most }: Stock): void {
-    if (owned === 0 && reserved === 0 && most === 0) this.stocks.delete(tenant);
+  #forgetIfEmpty(tenant: string, { owned, reserved, most }: Stock): void {
+    if (owned === 0 && reserved === 0 && most === 0) this.#stocks.delete(tenant);
   }
 
-  private isWithinShare(tenant: string, { owned, reserved, most }: Stock): boolean {
-    if (this.known === null) return false;
-    const { ranges, weight } = this.known;
-    return owned + reserved <= Math.min(most, Math.floor((this.weightOf(tenant) * ranges) / weight));
+  #isWithinShare(tenant: string, { owned, reserved, most }: Stock): boolean {
+    if (this.#known === null) return false;
+    const { ranges, weight } = this.#known;
+    return owned + reserved <= Math.min(most, Math.floor((this.#weightOf(tenant) * ranges) / weight));
   }
 
   /**
    * Null: all tenants could own everything that their VIPs allow. O(tenants log tenants), but seldom computed: see
    * (T4).
    */
-  private level(capacity: number): Level | null {
-    if (this.known?.capacity === capacity) return this.known;
+  #level(capacity: number): Level | null {
+    if (this.#known?.capacity === capacity) return this.#known;
     const filled = levelOf(
-      [...this.stocks].map(([tenant, { owned, reserved, most }]) => {
+      [...this.#stocks].map(([tenant, { owned, reserved, most }]) => {
         const held = owned + reserved;
-        return { weight: this.weightOf(tenant), held, most: Math.max(held, most) };
+        return { weight: this.#weightOf(tenant), held, most: Math.max(held, most) };
       }),
       capacity,
     );
-    this.known = filled === null ? null : { capacity, ...filled };
-    return this.known;
+    this.#known = filled === null ? null : { capacity, ...filled };
+    return this.#known;
   }
 }
 

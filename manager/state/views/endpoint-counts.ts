@@ -8,27 +8,27 @@ import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 
 export class EndpointCounts {
   /** The index is the DIP's id, so that a large site needs 4 bytes per DIP. */
-  private ofDips = new Uint32Array(1_024);
-  private readonly ofHosts = new Map<HostId, number>();
+  #ofDips = new Uint32Array(1_024);
+  readonly #ofHosts = new Map<HostId, number>();
 
   ofHost(host: HostId): number {
-    return this.ofHosts.get(host) ?? 0;
+    return this.#ofHosts.get(host) ?? 0;
   }
 
   /** Sets the number of endpoints of a DIP, which `host` runs or has run until now. */
   set(host: HostId, dip: DipId, count: number): void {
-    if (dip >= this.ofDips.length) {
-      const larger = new Uint32Array(Math.max(dip + 1, 2 * this.ofDips.length));
-      larger.set(this.ofDips);
-      this.ofDips = larger;
+    if (dip >= this.#ofDips.length) {
+      const larger = new Uint32Array(Math.max(dip + 1, 2 * this.#ofDips.length));
+      larger.set(this.#ofDips);
+      this.#ofDips = larger;
     }
-    this.ofHosts.set(host, this.ofHost(host) + count - (this.ofDips[dip] ?? 0));
-    this.ofDips[dip] = count;
+    this.#ofHosts.set(host, this.ofHost(host) + count - (this.#ofDips[dip] ?? 0));
+    this.#ofDips[dip] = count;
   }
 
   /** Forgets a host that was removed. */
   delete(host: HostId): void {
-    this.ofHosts.delete(host);
+    this.#ofHosts.delete(host);
   }
 }
 

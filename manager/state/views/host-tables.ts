@@ -20,14 +20,14 @@ interface PoolRows {
 }
 
 export class HostTables {
-  private readonly pools = new Map<PoolId, PoolRows>();
-  private readonly poolsByHost = new Map<HostId, Set<PoolId>>();
+  readonly #pools = new Map<PoolId, PoolRows>();
+  readonly #poolsByHost = new Map<HostId, Set<PoolId>>();
   /** Changes not yet taken, by host. Hosts share the lists. */
-  private readonly changes = new Map<HostId, (readonly HostChange[])[]>();
+  readonly #changes = new Map<HostId, (readonly HostChange[])[]>();
 
   /** Sets the pool's rows and the hosts that see them. Returns the hosts whose views change. */
   replace(pool: PoolId, items: readonly HostItem[], hosts: ReadonlySet<HostId>): Iterable<HostId> {
-    const before = this.pools.get(pool);
+    const before = this.#pools.get(pool);
     const view = before?.view ?? new View<HostItem>(hostItemKey, false);
     const left = [...(before?.hosts ?? [])].filter((host) => !hosts.has(host));
     const entered = [...hosts].filter((host) => before?.hosts.has(host) !== true);
@@ -36,63 +36,63 @@ export class HostTables {
     const changes = view.takeChanges();
     const upserts = entered.length === 0 ? [] : [...view.walk([])].map(upsertOf);
     for (const host of left) {
-      this.poolsOf(host).delete(pool);
-      this.addChanges(host, removals);
+      this.#poolsOf(host).delete(pool);
+      this.#addChanges(host, removals);
     }
     if (hosts.size === 0) {
-      this.pools.delete(pool);
+      this.#pools.delete(pool);
       return left;
     }
-    this.pools.set(pool, { view, hosts });
+    this.#pools.set(pool, { view, hosts });
     if (changes.length > 0)
-      for (const host of hosts) if (before?.hosts.has(host) === true) this.addChanges(host, changes);
+      for (const host of hosts) if (before?.hosts.has(host) === true) this.#addChanges(host, changes);
     for (const host of entered) {
-      this.poolsOf(host).add(pool);
-      this.addChanges(host, upserts);
+      this.#poolsOf(host).add(pool);
+      this.#addChanges(host, upserts);
     }
     return changes.length > 0 ? [...hosts, ...left] : [...entered, ...left];
   }
 
   /** Changes for the host since the last call, in lists that are shared with other hosts. */
   takeChanges(host: HostId): readonly (readonly HostChange[])[] {
-    const changes = this.changes.get(host) ?? [];
-    this.changes.delete(host);
+    const changes = this.#changes.get(host) ?? [];
+    this.#changes.delete(host);
     return changes;
   }
 
   *walk(host: HostId): Iterable<HostItem> {
-    for (const pool of this.poolsByHost.get(host) ?? []) yield* this.rows(pool).walk([]);
+    for (const pool of this.#poolsByHost.get(host) ?? []) yield* this.#rows(pool).walk([]);
   }
 
   /** Digest of the rows that the host sees. */
   digest(host: HostId): Digest {
     let sum = EMPTY_DIGEST;
-    for (const pool of this.poolsByHost.get(host) ?? [])
+    for (const pool of this.#poolsByHost.get(host) ?? [])
       sum = xorDigests(
         sum,
-        this.rows(pool).digest(() => []),
+        this.#rows(pool).digest(() => []),
       );
     return sum;
   }
 
-  private rows(pool: PoolId): View<HostItem> {
-    return this.pools.get(pool)!.view; // a host lists only existing pools
+  #rows(pool: PoolId): View<HostItem> {
+    return this.#pools.get(pool)!.view; // a host lists only existing pools
   }
 
   /** Forgets a host that was removed. */
   delete(host: HostId): void {
-    this.poolsByHost.delete(host);
+    this.#poolsByHost.delete(host);
   }
 
-  private poolsOf(host: HostId): Set<PoolId> {
-    const pools = this.poolsByHost.get(host) ?? new Set();
-    this.poolsByHost.set(host, pools);
+  #poolsOf(host: HostId): Set<PoolId> {
+    const pools = this.#poolsByHost.get(host) ?? new Set();
+    this.#poolsByHost.set(host, pools);
     return pools;
   }
 
-  private addChanges(host: HostId, changes: readonly HostChange[]): void {
-    const waiting = this.changes.get(host);
-    if (waiting === undefined) this.changes.set(host, [changes]);
+  #addChanges(host: HostId, changes: readonly HostChange[]): void {
+    const waiting = this.#changes.get(host);
+    if (waiting === undefined) this.#changes.set(host, [changes]);
     else waiting.push(changes);
   }
 }

@@ -21,13 +21,13 @@ export type GroupItems<Item> = readonly Item[] | PackedItems<Item>;
 const unpacked = <Item>(items: GroupItems<Item>): readonly Item[] => ("unpack" in items ? items.unpack() : items);
 
 export class ItemGroup<Item> {
-  private items: GroupItems<Item> = [];
+  #items: GroupItems<Item> = [];
   /** True if packed items have keys in common. Only the first one with a key counts. Null: not known yet. */
-  private hasRepeats: boolean | null = false;
-  private readonly keyOf: (item: Item) => string;
+  #hasRepeats: boolean | null = false;
+  readonly #keyOf: (item: Item) => string;
 
   constructor(keyOf: (item: Item) => string) {
-    this.keyOf = keyOf;
+    this.#keyOf = keyOf;
   }
 
   /**
@@ -35,33 +35,33 @@ export class ItemGroup<Item> {
    * upserts.
    */
   replace(items: GroupItems<Item>, sink: ItemSink<Item>): void {
-    if ("unpack" in items && isEqual(items, this.items)) {
-      this.items = items; // may share more with other groups
+    if ("unpack" in items && isEqual(items, this.#items)) {
+      this.#items = items; // may share more with other groups
       return;
     }
     const all = unpacked(items);
-    const next = this.isEmpty ? this.fill(all, sink) : this.update(all, sink);
-    this.hasRepeats = "unpack" in items && next.length < all.length;
+    const next = this.isEmpty ? this.#fill(all, sink) : this.#update(all, sink);
+    this.#hasRepeats = "unpack" in items && next.length < all.length;
     // `slice` leaves out the spare room of an array that has grown: most groups have one item.
-    this.items = "unpack" in items && next.length > 0 ? items : next.slice();
+    this.#items = "unpack" in items && next.length > 0 ? items : next.slice();
   }
 
   /** Like `replace` for an empty group, but reports nothing. The items are created when they are first read. */
   load(items: PackedItems<Item>): void {
-    this.items = items;
-    this.hasRepeats = null;
+    this.#items = items;
+    this.#hasRepeats = null;
   }
 
   /** Reports the differences, and returns the items that count. */
-  private update(items: readonly Item[], sink: ItemSink<Item>): readonly Item[] {
+  #update(items: readonly Item[], sink: ItemSink<Item>): readonly Item[] {
     const next = new Map<string, Item>();
     for (const item of items) {
-      const key = this.keyOf(item);
+      const key = this.#keyOf(item);
       if (!next.has(key)) next.set(key, item);
     }
     const held = new Map<string, Item>();
-    for (const before of unpacked(this.items)) {
-      const key = this.keyOf(before);
+    for (const before of unpacked(this.#items)) {
+      const key = this.#keyOf(before);
       if (held.has(key)) continue;
       held.set(key, before);
       if (!next.has(key)) sink.remove(before, key);
@@ -75,29 +75,29 @@ export class ItemGroup<Item> {
   }
 
   /** Like `update`, for an empty group. */
-  private fill(items: readonly Item[], sink: ItemSink<Item>): readonly Item[] {
-    const kept = this.firstOfEach(items);
+  #fill(items: readonly Item[], sink: ItemSink<Item>): readonly Item[] {
+    const kept = this.#firstOfEach(items);
     for (const item of kept) sink.put(item, null);
     return kept;
   }
 
   /** Returns the first item with each key: usually `items` itself. */
-  private firstOfEach(items: readonly Item[]): readonly Item[] {
+  #firstOfEach(items: readonly Item[]): readonly Item[] {
     const keys = new Set<string>();
-    for (const item of items) keys.add(this.keyOf(item));
-    return keys.size === items.length ? items : items.filter((item) => keys.delete(this.keyOf(item)));
+    for (const item of items) keys.add(this.#keyOf(item));
+    return keys.size === items.length ? items : items.filter((item) => keys.delete(this.#keyOf(item)));
   }
 
   get isEmpty(): boolean {
-    return !("unpack" in this.items) && this.items.length === 0;
+    return !("unpack" in this.#items) && this.#items.length === 0;
   }
 
   /** Current items. Later replacements do not change the returned ones. */
   values(): readonly Item[] {
-    const items = unpacked(this.items);
-    if (this.hasRepeats === false) return items;
-    const first = this.firstOfEach(items);
-    this.hasRepeats = first.length < items.length;
+    const items = unpacked(this.#items);
+    if (this.#hasRepeats === false) return items;
+    const first = this.#firstOfEach(items);
+    this.#hasRepeats = first.length < items.length;
     return first;
   }
 }

@@ -16,21 +16,21 @@ export const ANY_MEMBER = 0 as DipId;
 
 /** All items about one DIP, except for port ranges: its own ones, and lists of rows that it shares. */
 export class DipItems implements PackedItems<HostItem> {
-  private readonly dipId: DipId;
-  private readonly rows: readonly (HostItem | readonly MemberRow[])[];
+  readonly #dipId: DipId;
+  readonly #rows: readonly (HostItem | readonly MemberRow[])[];
   /** See `EndpointCounts`. */
   readonly endpointCount: number;
 
   constructor(dipId: DipId, rows: readonly (HostItem | readonly MemberRow[])[], endpointCount: number) {
-    this.dipId = dipId;
+    this.#dipId = dipId;
     this.endpointCount = endpointCount;
-    this.rows = rows.slice(); // without the spare room of an array that has grown
+    this.#rows = rows.slice(); // without the spare room of an array that has grown
   }
 
   unpack(): readonly HostItem[] {
-    const { dipId } = this;
+    const dipId = this.#dipId;
     const items: HostItem[] = [];
-    for (const row of this.rows) {
+    for (const row of this.#rows) {
       if (isOwn(row)) items.push(row);
       else for (const one of row) items.push({ ...one, dipId });
     }
@@ -51,7 +51,7 @@ interface Variant {
 /** Finds the rows that were created before for the same version of an object. */
 export class MemberRows {
   /** Versions are never modified. Their rows are forgotten with them. */
-  private readonly byVersion = new WeakMap<VipSpec | BackendPoolSpec, Map<string, Variant[]>>();
+  readonly #byVersion = new WeakMap<VipSpec | BackendPoolSpec, Map<string, Variant[]>>();
 
   /**
    * Returns the result of `create`, which must depend only on the first three arguments. Beyond `VARIANTS_MAX` variants
@@ -63,8 +63,8 @@ export class MemberRows {
     variant: number,
     create: () => readonly MemberRow[],
   ): readonly MemberRow[] {
-    let lists = this.byVersion.get(version);
-    if (lists === undefined) this.byVersion.set(version, (lists = new Map<string, Variant[]>()));
+    let lists = this.#byVersion.get(version);
+    if (lists === undefined) this.#byVersion.set(version, (lists = new Map<string, Variant[]>()));
     let variants = lists.get(name);
     if (variants === undefined) lists.set(name, (variants = []));
     for (const known of variants) if (known.variant === variant) return known.rows;

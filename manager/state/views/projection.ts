@@ -57,93 +57,93 @@ export interface ProjectionSources extends ItemSources {
 }
 
 export class Projection {
-  private readonly sources: ProjectionSources;
-  private readonly mux = new View<MuxItem>(muxItemKey);
+  readonly #sources: ProjectionSources;
+  readonly #mux = new View<MuxItem>(muxItemKey);
   /** Items that every host sees: the site and the live MUXes. */
-  private readonly common = new View<HostItem>(hostItemKey);
-  private readonly hosts = new Map<HostId, View<HostItem>>();
+  readonly #common = new View<HostItem>(hostItemKey);
+  readonly #hosts = new Map<HostId, View<HostItem>>();
   /** Hosts with changes that were not yet taken, and hosts that are new since then. */
-  private readonly touchedHosts = new Set<HostId>();
-  private readonly newHosts = new Set<HostId>();
+  readonly #touchedHosts = new Set<HostId>();
+  readonly #newHosts = new Set<HostId>();
   /** VIPs that are in the MUX view. */
-  private readonly shownVips = new Map<IpAddress, VipId>();
-  private readonly shownAddresses = new Map<VipId, IpAddress>();
+  readonly #shownVips = new Map<IpAddress, VipId>();
+  readonly #shownAddresses = new Map<VipId, IpAddress>();
   /** Hosts whose views contain the DIPs. */
-  private readonly shownHosts = new Map<DipId, HostId>();
-  private readonly tables = new HostTables();
-  private readonly memberRows = new MemberRows();
+  readonly #shownHosts = new Map<DipId, HostId>();
+  readonly #tables = new HostTables();
+  readonly #memberRows = new MemberRows();
   readonly endpoints = new EndpointCounts();
 
-  private readonly dirtyVips = new Set<VipId>();
-  private readonly dirtyPools = new Set<PoolId>();
-  private readonly dirtyDips = new Set<DipId>();
-  private readonly dirtyMembers = new Set<DipId>();
-  private readonly dirtyHosts = new Set<HostId>();
-  private readonly dirtyShared = new Set<HostId>();
+  readonly #dirtyVips = new Set<VipId>();
+  readonly #dirtyPools = new Set<PoolId>();
+  readonly #dirtyDips = new Set<DipId>();
+  readonly #dirtyMembers = new Set<DipId>();
+  readonly #dirtyHosts = new Set<HostId>();
+  readonly #dirtyShared = new Set<HostId>();
   /** Pools whose rows in hosts' views must be recomputed, once per entry however often they changed. */
-  private readonly dirtyTables = new Set<PoolId>();
-  private muxesAreDirty = false;
+  readonly #dirtyTables = new Set<PoolId>();
+  #muxesAreDirty = false;
   /** Master key of FastPath; null before the site's first log entry. */
-  private muxKey: Uint8Array | null = null;
-  private readonly fastpathKeys = new Map<HostId, Uint8Array>();
+  #muxKey: Uint8Array | null = null;
+  readonly #fastpathKeys = new Map<HostId, Uint8Array>();
 
   constructor(sources: ProjectionSources) {
-    this.sources = sources;
+    this.#sources = sources;
   }
 
   setSite({ hashKey, muxKey }: SiteKeys): void {
     const site = { kind: "site" as const, hashKey: keyBytes(hashKey) };
     // Hosts that registered before the first key was set get their FastPath keys now.
-    if (this.muxKey === null) for (const { dipId } of this.sources.dips.all()) this.memberChanged(dipId);
-    this.muxKey = keyBytes(muxKey);
-    this.fastpathKeys.clear();
-    this.mux.replaceGroup("site", [{ ...site, muxKey: this.muxKey }]);
-    this.common.replaceGroup("site", [site]);
+    if (this.#muxKey === null) for (const { dipId } of this.#sources.dips.all()) this.memberChanged(dipId);
+    this.#muxKey = keyBytes(muxKey);
+    this.#fastpathKeys.clear();
+    this.#mux.replaceGroup("site", [{ ...site, muxKey: this.#muxKey }]);
+    this.#common.replaceGroup("site", [site]);
   }
 
   muxesChanged(): void {
-    this.muxesAreDirty = true;
+    this.#muxesAreDirty = true;
   }
 
   vipChanged(id: VipId): void {
-    this.dirtyVips.add(id);
+    this.#dirtyVips.add(id);
   }
 
   poolChanged(id: PoolId): void {
-    this.dirtyPools.add(id);
+    this.#dirtyPools.add(id);
   }
 
   /** Marks the DIP after a change of its pools or of the VIPs that name them. */
   memberChanged(id: DipId): void {
-    this.dirtyMembers.add(id);
+    this.#dirtyMembers.add(id);
   }
 
   /** Marks the DIP after a change of its host or locator. */
   dipChanged(id: DipId): void {
-    this.dirtyDips.add(id);
+    this.#dirtyDips.add(id);
   }
 
   /** Marks the host after its registration or removal, or after a change that all its DIPs see. */
   hostChanged(id: HostId): void {
-    this.dirtyHosts.add(id);
+    this.#dirtyHosts.add(id);
   }
 
   rangesGranted({ vip, protocol, range, count }: RangeBlock, { dipId }: DipRecord): void {
-    const vipId = this.shownVips.get(vip);
+    const vipId = this.#shownVips.get(vip);
     if (vipId === undefined) return;
-    const host = this.viewOfDip(dipId);
+    const host = this.#viewOfDip(dipId);
     for (let at = range; at < range + count; at++) {
-      this.mux.rangePut({ kind: "snat", vipId, protocol, range: at, dipId });
+      this.#mux.rangePut({ kind: "snat", vipId, protocol, range: at, dipId });
       host?.rangePut({ kind: "range", vipId, vip, protocol, range: at, dipId });
     }
   }
 
   rangesReleased({ vip, protocol, range, count }: RangeBlock, { dipId }: DipRecord): void {
-    const vipId = this.shownVips.get(vip);
+    const vipId = this.#shownVips.get(vip);
     if (vipId === undefined) return;
-    const host = this.viewOfDip(dipId);
+    const host = this.#viewOfDip(dipId);
     for (let at = range; at < range + count; at++) {
-      this.mux.rangeRemoved({ kind: "snat", vipId, protocol, range: at, dipId });
+      this.#mux.rangeRemoved({ kind: "snat", vipId, protocol, range: at, dipId });
       host?.rangeRemoved({ kind: "range", vipId, vip, protocol, range: at, dipId });
     }
   }
@@ -152,8 +152,8 @@ export class Projection {
    * Pools marked since the last flush, or with a marked DIP, whose members may now serve differently. In order of id.
    */
   markedPools(): readonly PoolId[] {
-    const pools = new Set(this.dirtyPools);
-    for (const id of this.dirtyDips) for (const pool of this.sources.dips.must(id).pools) pools.add(pool);
+    const pools = new Set(this.#dirtyPools);
+    for (const id of this.#dirtyDips) for (const pool of this.#sources.dips.must(id).pools) pools.add(pool);
     return [...pools].sort(byNumber);
   }
 
@@ -162,66 +162,70 @@ export class Projection {
    * an entry.
    */
   *flushing(): Generator<void, void> {
-    if (this.muxesAreDirty) this.flushMuxes();
-    for (const dip of this.sources.snat.recalls.takeTouched()) this.dirtyMembers.add(dip);
-    const { dirtyVips, dirtyPools, dirtyDips, dirtyMembers, dirtyHosts } = this;
+    if (this.#muxesAreDirty) this.#flushMuxes();
+    for (const dip of this.#sources.snat.recalls.takeTouched()) this.#dirtyMembers.add(dip);
+    const dirtyVips = this.#dirtyVips;
+    const dirtyPools = this.#dirtyPools;
+    const dirtyDips = this.#dirtyDips;
+    const dirtyMembers = this.#dirtyMembers;
+    const dirtyHosts = this.#dirtyHosts;
     if (dirtyVips.size + dirtyPools.size + dirtyDips.size + dirtyMembers.size + dirtyHosts.size === 0) return;
-    if (dirtyVips.size > 0) this.common.replaceGroup("internal", internalVipItems(this.sources.objects));
-    yield* each(drain(dirtyVips), (id) => this.flushVip(id));
-    yield* each(drain(dirtyDips), (id) => this.flushDip(id));
-    yield* each(drain(dirtyPools), (id) => this.flushPool(id));
+    if (dirtyVips.size > 0) this.#common.replaceGroup("internal", internalVipItems(this.#sources.objects));
+    yield* each(drain(dirtyVips), (id) => this.#flushVip(id));
+    yield* each(drain(dirtyDips), (id) => this.#flushDip(id));
+    yield* each(drain(dirtyPools), (id) => this.#flushPool(id));
     for (const id of drain(dirtyHosts)) {
-      this.view(id); // creates the view of a host without DIPs too
-      this.dirtyShared.add(id);
-      for (const dip of this.sources.hosts.get(id)?.dips ?? []) dirtyMembers.add(dip);
+      this.#view(id); // creates the view of a host without DIPs too
+      this.#dirtyShared.add(id);
+      for (const dip of this.#sources.hosts.get(id)?.dips ?? []) dirtyMembers.add(dip);
     }
-    yield* each(drain(dirtyMembers), (id) => this.flushMember(id));
-    yield* each(drain(this.dirtyShared), (id) => this.flushShared(id));
-    yield* each(drain(this.dirtyTables), (id) => this.flushTables(id));
+    yield* each(drain(dirtyMembers), (id) => this.#flushMember(id));
+    yield* each(drain(this.#dirtyShared), (id) => this.#flushShared(id));
+    yield* each(drain(this.#dirtyTables), (id) => this.#flushTables(id));
   }
 
   /** Returns the changes since the last call, with hosts in order of id. */
   takeChanges(): Pick<AppliedBatch, "muxChanges" | "hostChanges"> {
     const hostChanges = new Map<HostId, readonly HostChange[]>();
-    const common = this.common.takeChanges();
-    const touched = common.length > 0 ? [...this.hosts.keys()] : [...this.touchedHosts];
+    const common = this.#common.takeChanges();
+    const touched = common.length > 0 ? [...this.#hosts.keys()] : [...this.#touchedHosts];
     for (const id of touched.sort(byNumber)) {
-      const own = this.hosts.get(id)?.takeChanges() ?? [];
+      const own = this.#hosts.get(id)?.takeChanges() ?? [];
       // A new host has seen nothing yet, so it gets all common items.
-      const shared = this.newHosts.has(id) ? this.commonItems() : common;
-      const lists = [shared, own, ...this.tables.takeChanges(id)].filter((changes) => changes.length > 0);
-      if (this.sources.hosts.get(id) === null)
-        for (const byHost of [this.hosts, this.fastpathKeys, this.tables, this.endpoints]) byHost.delete(id);
+      const shared = this.#newHosts.has(id) ? this.#commonItems() : common;
+      const lists = [shared, own, ...this.#tables.takeChanges(id)].filter((changes) => changes.length > 0);
+      if (this.#sources.hosts.get(id) === null)
+        for (const byHost of [this.#hosts, this.#fastpathKeys, this.#tables, this.endpoints]) byHost.delete(id);
       // Usually there is one list, shared by many hosts, which is not copied.
       if (lists.length > 0) hostChanges.set(id, lists.length === 1 ? lists[0]! : noChanges.concat(...lists));
     }
-    this.touchedHosts.clear();
-    this.newHosts.clear();
-    return { muxChanges: this.mux.takeChanges(), hostChanges };
+    this.#touchedHosts.clear();
+    this.#newHosts.clear();
+    return { muxChanges: this.#mux.takeChanges(), hostChanges };
   }
 
   muxItems(): Iterable<MuxItem> {
-    return this.mux.walk(this.muxRanges());
+    return this.#mux.walk(this.#muxRanges());
   }
 
   muxDigest(): string {
-    return formatDigest(this.mux.digest(() => this.muxRanges()));
+    return formatDigest(this.#mux.digest(() => this.#muxRanges()));
   }
 
   /** Returns null when computing the digest needs a pass over the view, for example with `captureMux`. */
   knownMuxDigest(): string | null {
-    const known = this.mux.knownDigest();
+    const known = this.#mux.knownDigest();
     return known === null ? null : formatDigest(known);
   }
 
   /** Captures the current MUX view at `index`. */
   captureMux(index: LogIndex, images: BeforeImages): ViewCapture<MuxItem> {
-    const counted = this.mux.captureDigest();
-    const groups = this.mux.captureGroups();
+    const counted = this.#mux.captureDigest();
+    const groups = this.#mux.captureGroups();
     const reading = images.begin();
-    const spaces = [...this.shownAddresses].flatMap(([vipId, vip]) =>
+    const spaces = [...this.#shownAddresses].flatMap(([vipId, vip]) =>
       SNAT_PROTOCOLS.flatMap((protocol) => {
-        const space = this.sources.snat.space(vip, protocol);
+        const space = this.#sources.snat.space(vip, protocol);
         return space === null ? [] : [{ vipId, space }];
       }),
     );
@@ -238,9 +242,9 @@ export class Projection {
    */
   captureHost(id: HostId, index: LogIndex): ViewCapture<HostItem> {
     const items = [...this.hostItems(id)];
-    const view = this.hosts.get(id);
+    const view = this.#hosts.get(id);
     if (view === undefined) return new ViewCapture({ index, keyOf: hostItemKey, groups: once(items) });
-    const alike = this.sharedDigest(id);
+    const alike = this.#sharedDigest(id);
     const counted = view.captureDigest();
     return new ViewCapture({
       ...{ index, keyOf: hostItemKey, groups: once(items) },
@@ -249,29 +253,29 @@ export class Projection {
   }
 
   *hostItems(id: HostId): Iterable<HostItem> {
-    const view = this.hosts.get(id);
+    const view = this.#hosts.get(id);
     if (view === undefined) return;
-    yield* this.common.walk([]);
-    yield* view.walk(this.hostRanges(id));
-    yield* this.tables.walk(id);
+    yield* this.#common.walk([]);
+    yield* view.walk(this.#hostRanges(id));
+    yield* this.#tables.walk(id);
   }
 
   hostDigest(id: HostId): string {
-    const view = this.hosts.get(id);
+    const view = this.#hosts.get(id);
     if (view === undefined) return formatDigest(EMPTY_DIGEST);
     return formatDigest(
       xorDigests(
-        this.sharedDigest(id),
-        view.digest(() => this.hostRanges(id)),
+        this.#sharedDigest(id),
+        view.digest(() => this.#hostRanges(id)),
       ),
     );
   }
 
   /** Digest of the items that the host shares with others. */
-  private sharedDigest(id: HostId): Digest {
+  #sharedDigest(id: HostId): Digest {
     return xorDigests(
-      this.common.digest(() => []),
-      this.tables.digest(id),
+      this.#common.digest(() => []),
+      this.#tables.digest(id),
     );
   }
 
@@ -281,28 +285,28 @@ export class Projection {
    */
   *rebuild(site: SiteKeys | null): Generator<void, void> {
     if (site !== null) this.setSite(site);
-    const { objects, dips, hosts } = this.sources;
-    this.flushMuxes();
-    this.common.replaceGroup("internal", internalVipItems(objects));
-    yield* this.rebuildEach(objects.allVips(), PER_STEP, ({ vipId }) => this.flushVip(vipId));
-    yield* this.rebuildEach(dips.all(), DIPS_PER_STEP, ({ dipId }) => this.flushDip(dipId));
-    this.dirtyPools.clear(); // all pools are computed below
-    this.dirtyMembers.clear(); // computed with their hosts
-    yield* this.rebuildEach(objects.allPools(), PER_STEP, ({ poolId }) => this.flushPool(poolId));
+    const { objects, dips, hosts } = this.#sources;
+    this.#flushMuxes();
+    this.#common.replaceGroup("internal", internalVipItems(objects));
+    yield* this.#rebuildEach(objects.allVips(), PER_STEP, ({ vipId }) => this.#flushVip(vipId));
+    yield* this.#rebuildEach(dips.all(), DIPS_PER_STEP, ({ dipId }) => this.#flushDip(dipId));
+    this.#dirtyPools.clear(); // all pools are computed below
+    this.#dirtyMembers.clear(); // computed with their hosts
+    yield* this.#rebuildEach(objects.allPools(), PER_STEP, ({ poolId }) => this.#flushPool(poolId));
     for (const { hostId, dips: ofHost } of hosts.all()) {
-      const view = this.view(hostId); // exists for a host without DIPs too
-      yield* this.rebuildEach(ofHost, DIPS_PER_STEP, (id) =>
-        view.load(`dip/${id}`, this.itemsOf(dips.must(id), hostId)),
+      const view = this.#view(hostId); // exists for a host without DIPs too
+      yield* this.#rebuildEach(ofHost, DIPS_PER_STEP, (id) =>
+        view.load(`dip/${id}`, this.#itemsOf(dips.must(id), hostId)),
       );
-      this.flushShared(hostId);
+      this.#flushShared(hostId);
     }
-    this.forgetChanges();
+    this.#forgetChanges();
     // Objects and recalls were marked while they were read. The next entry would otherwise compute them again.
-    for (const marked of [this.dirtyVips, this.dirtyHosts, this.dirtyShared]) marked.clear();
-    this.sources.snat.recalls.takeTouched();
+    for (const marked of [this.#dirtyVips, this.#dirtyHosts, this.#dirtyShared]) marked.clear();
+    this.#sources.snat.recalls.takeTouched();
   }
 
-  private *rebuildEach<Source>(
+  *#rebuildEach<Source>(
     sources: Iterable<Source>,
     perStep: number,
     flush: (source: Source) => void,
@@ -311,162 +315,162 @@ export class Projection {
     for (const source of sources) {
       flush(source);
       if (++count % perStep !== 0) continue;
-      this.forgetChanges();
+      this.#forgetChanges();
       yield;
     }
   }
 
-  private forgetChanges(): void {
-    for (const id of drain(this.dirtyTables)) this.flushTables(id);
-    this.mux.takeChanges();
-    this.common.takeChanges();
-    for (const host of this.touchedHosts) {
-      this.hosts.get(host)?.takeChanges();
-      this.tables.takeChanges(host);
+  #forgetChanges(): void {
+    for (const id of drain(this.#dirtyTables)) this.#flushTables(id);
+    this.#mux.takeChanges();
+    this.#common.takeChanges();
+    for (const host of this.#touchedHosts) {
+      this.#hosts.get(host)?.takeChanges();
+      this.#tables.takeChanges(host);
     }
-    this.touchedHosts.clear();
-    this.newHosts.clear();
+    this.#touchedHosts.clear();
+    this.#newHosts.clear();
   }
 
-  private flushMuxes(): void {
-    this.muxesAreDirty = false;
-    const { muxes, featureLevel } = this.sources;
-    this.mux.replaceGroup("mux", muxItems(muxes.all()));
-    this.common.replaceGroup("mux", hostMuxItems(muxes, featureLevel));
+  #flushMuxes(): void {
+    this.#muxesAreDirty = false;
+    const { muxes, featureLevel } = this.#sources;
+    this.#mux.replaceGroup("mux", muxItems(muxes.all()));
+    this.#common.replaceGroup("mux", hostMuxItems(muxes, featureLevel));
   }
 
-  private flushVip(id: VipId): void {
-    const vip = this.sources.objects.vipById(id);
+  #flushVip(id: VipId): void {
+    const vip = this.#sources.objects.vipById(id);
     const address = vip?.active?.address;
-    const shown = this.shownAddresses.get(id);
+    const shown = this.#shownAddresses.get(id);
     assert(address === undefined || shown === undefined || address === shown, "the address of a VIP never changes");
     if (shown !== undefined && address === undefined) {
-      this.visitRanges(shown, (block, dip) => this.rangesReleased(block, dip));
-      this.shownVips.delete(shown);
-      this.shownAddresses.delete(id);
+      this.#visitRanges(shown, (block, dip) => this.rangesReleased(block, dip));
+      this.#shownVips.delete(shown);
+      this.#shownAddresses.delete(id);
     }
-    this.mux.replaceGroup(`vip/${id}`, vip === null ? [] : vipItems(this.sources, vip));
+    this.#mux.replaceGroup(`vip/${id}`, vip === null ? [] : vipItems(this.#sources, vip));
     if (shown === undefined && address !== undefined) {
-      this.shownVips.set(address, id);
-      this.shownAddresses.set(id, address);
-      this.visitRanges(address, (block, dip) => this.rangesGranted(block, dip));
+      this.#shownVips.set(address, id);
+      this.#shownAddresses.set(id, address);
+      this.#visitRanges(address, (block, dip) => this.rangesGranted(block, dip));
     }
   }
 
-  private flushDip(id: DipId): void {
-    const dip = this.sources.dips.must(id);
-    this.mux.replaceGroup(`dip/${id}`, dipItems(dip));
-    for (const pool of dip.pools) this.dirtyPools.add(pool);
-    for (const pool of this.sources.tables.poolsOf(id)) this.dirtyPools.add(pool);
-    for (const pool of this.sources.drains.poolsLeftBy(id)) this.dirtyPools.add(pool);
-    this.dirtyMembers.add(id);
-    for (const partner of mirrorPartners(this.sources, dip)) this.dirtyMembers.add(partner);
-    const shown = this.shownHosts.get(id) ?? null;
+  #flushDip(id: DipId): void {
+    const dip = this.#sources.dips.must(id);
+    this.#mux.replaceGroup(`dip/${id}`, dipItems(dip));
+    for (const pool of dip.pools) this.#dirtyPools.add(pool);
+    for (const pool of this.#sources.tables.poolsOf(id)) this.#dirtyPools.add(pool);
+    for (const pool of this.#sources.drains.poolsLeftBy(id)) this.#dirtyPools.add(pool);
+    this.#dirtyMembers.add(id);
+    for (const partner of mirrorPartners(this.#sources, dip)) this.#dirtyMembers.add(partner);
+    const shown = this.#shownHosts.get(id) ?? null;
     if (shown === dip.hostId) return;
     if (shown !== null) {
       this.endpoints.set(shown, id, 0);
-      this.view(shown).replaceGroup(`dip/${id}`, []);
-      this.dirtyShared.add(shown);
-      for (const item of this.dipRanges(id)) this.view(shown).rangeRemoved(item);
+      this.#view(shown).replaceGroup(`dip/${id}`, []);
+      this.#dirtyShared.add(shown);
+      for (const item of this.#dipRanges(id)) this.#view(shown).rangeRemoved(item);
     }
-    if (dip.hostId === null) this.shownHosts.delete(id);
+    if (dip.hostId === null) this.#shownHosts.delete(id);
     else {
-      this.shownHosts.set(id, dip.hostId);
-      for (const item of this.dipRanges(id)) this.view(dip.hostId).rangePut(item);
+      this.#shownHosts.set(id, dip.hostId);
+      for (const item of this.#dipRanges(id)) this.#view(dip.hostId).rangePut(item);
     }
   }
 
-  private flushPool(id: PoolId): void {
-    const pool = this.sources.objects.poolById(id);
-    this.mux.replaceGroup(`pool/${id}`, pool === null ? [] : poolItems(this.sources, pool));
-    this.dirtyTables.add(id);
+  #flushPool(id: PoolId): void {
+    const pool = this.#sources.objects.poolById(id);
+    this.#mux.replaceGroup(`pool/${id}`, pool === null ? [] : poolItems(this.#sources, pool));
+    this.#dirtyTables.add(id);
   }
 
-  private flushTables(id: PoolId): void {
-    const { objects, tables, dips } = this.sources;
+  #flushTables(id: PoolId): void {
+    const { objects, tables, dips } = this.#sources;
     const pool = objects.poolById(id);
-    const items = pool === null ? [] : tableItems(this.sources, pool);
+    const items = pool === null ? [] : tableItems(this.#sources, pool);
     const hosts = new Set<HostId>();
     if (items.length > 0)
       for (const dip of tables.owners(id)) {
         const { hostId } = dips.must(dip);
         if (hostId !== null) hosts.add(hostId);
       }
-    for (const host of this.tables.replace(id, items, hosts)) this.view(host);
+    for (const host of this.#tables.replace(id, items, hosts)) this.#view(host);
   }
 
   /** Updates the items about the DIP in its host's view. */
-  private flushMember(id: DipId): void {
-    const dip = this.sources.dips.must(id);
+  #flushMember(id: DipId): void {
+    const dip = this.#sources.dips.must(id);
     const { hostId } = dip;
     if (hostId === null) return;
-    this.view(hostId).replaceGroup(`dip/${id}`, this.itemsOf(dip, hostId));
-    this.dirtyShared.add(hostId); // its security groups
+    this.#view(hostId).replaceGroup(`dip/${id}`, this.#itemsOf(dip, hostId));
+    this.#dirtyShared.add(hostId); // its security groups
   }
 
-  private itemsOf(dip: DipRecord, host: HostId): DipItems {
-    const items = hostDipItems(this.sources, this.memberRows, dip, this.fastpathKey(host));
+  #itemsOf(dip: DipRecord, host: HostId): DipItems {
+    const items = hostDipItems(this.#sources, this.#memberRows, dip, this.#fastpathKey(host));
     this.endpoints.set(host, dip.dipId, items.endpointCount);
     return items;
   }
 
   /** Updates the items that the host's DIPs share. */
-  private flushShared(id: HostId): void {
-    const dips = (this.sources.hosts.get(id)?.dips ?? []).map((dip) => this.sources.dips.must(dip));
-    this.view(id).replaceGroup("shared", hostSharedItems(this.sources, dips));
+  #flushShared(id: HostId): void {
+    const dips = (this.#sources.hosts.get(id)?.dips ?? []).map((dip) => this.#sources.dips.must(dip));
+    this.#view(id).replaceGroup("shared", hostSharedItems(this.#sources, dips));
   }
 
-  private fastpathKey(id: HostId): Uint8Array | null {
-    if (this.muxKey === null) return null;
-    let key = this.fastpathKeys.get(id);
-    if (key === undefined) this.fastpathKeys.set(id, (key = fastpathHostKey(this.muxKey, id)));
+  #fastpathKey(id: HostId): Uint8Array | null {
+    if (this.#muxKey === null) return null;
+    let key = this.#fastpathKeys.get(id);
+    if (key === undefined) this.#fastpathKeys.set(id, (key = fastpathHostKey(this.#muxKey, id)));
     return key;
   }
 
   /** Returns the view of a host whose items change, and creates it if it is new. */
-  private view(id: HostId): View<HostItem> {
-    this.touchedHosts.add(id);
-    let view = this.hosts.get(id);
+  #view(id: HostId): View<HostItem> {
+    this.#touchedHosts.add(id);
+    let view = this.#hosts.get(id);
     if (view === undefined) {
       view = new View<HostItem>(hostItemKey, false); // four of five replicas do not serve the host and need no digest
-      this.hosts.set(id, view);
-      this.newHosts.add(id);
+      this.#hosts.set(id, view);
+      this.#newHosts.add(id);
     }
     return view;
   }
 
-  private viewOfDip(id: DipId): View<HostItem> | null {
-    const host = this.shownHosts.get(id);
-    return host === undefined ? null : this.view(host);
+  #viewOfDip(id: DipId): View<HostItem> | null {
+    const host = this.#shownHosts.get(id);
+    return host === undefined ? null : this.#view(host);
   }
 
-  private commonItems(): readonly HostChange[] {
-    return [...this.common.walkInOrder()].map((item) => ({ op: "upsert", item }));
+  #commonItems(): readonly HostChange[] {
+    return [...this.#common.walkInOrder()].map((item) => ({ op: "upsert", item }));
   }
 
-  private visitRanges(vip: IpAddress, visit: (block: RangeBlock, dip: DipRecord) => void): void {
+  #visitRanges(vip: IpAddress, visit: (block: RangeBlock, dip: DipRecord) => void): void {
     for (const protocol of SNAT_PROTOCOLS) {
-      this.sources.snat.space(vip, protocol)?.visitAllOwned((range, count, dip) => {
-        visit({ vip, protocol, range, count }, this.sources.dips.must(dip));
+      this.#sources.snat.space(vip, protocol)?.visitAllOwned((range, count, dip) => {
+        visit({ vip, protocol, range, count }, this.#sources.dips.must(dip));
       });
     }
   }
 
-  private *muxRanges(): Iterable<MuxItem> {
-    for (const [vipId, vip] of this.shownAddresses)
+  *#muxRanges(): Iterable<MuxItem> {
+    for (const [vipId, vip] of this.#shownAddresses)
       for (const protocol of SNAT_PROTOCOLS) {
-        const space = this.sources.snat.space(vip, protocol);
+        const space = this.#sources.snat.space(vip, protocol);
         if (space !== null) yield* rangeItems(vipId, space);
       }
   }
 
-  private *hostRanges(id: HostId): Iterable<HostItem> {
-    for (const dip of this.sources.hosts.must(id).dips) yield* this.dipRanges(dip);
+  *#hostRanges(id: HostId): Iterable<HostItem> {
+    for (const dip of this.#sources.hosts.must(id).dips) yield* this.#dipRanges(dip);
   }
 
-  private dipRanges(dipId: DipId): readonly HostItem[] {
-    return this.sources.snat.spacesOf(dipId).flatMap((space) => {
-      const vipId = this.shownVips.get(space.vip);
+  #dipRanges(dipId: DipId): readonly HostItem[] {
+    return this.#sources.snat.spacesOf(dipId).flatMap((space) => {
+      const vipId = this.#shownVips.get(space.vip);
       return vipId === undefined ? [] : rangesOfDip(vipId, space, dipId);
     });
   }

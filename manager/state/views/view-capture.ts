@@ -31,32 +31,32 @@ interface CapturedItems<Item> {
 }
 
 export class ViewCapture<Item extends MuxItem | HostItem> {
-  private readonly source: CapturedItems<Item>;
-  private readonly items: Iterator<Item, void>;
-  private sum = EMPTY_DIGEST;
-  private isOver = false;
+  readonly #source: CapturedItems<Item>;
+  readonly #items: Iterator<Item, void>;
+  #sum = EMPTY_DIGEST;
+  #isOver = false;
 
   constructor(source: CapturedItems<Item>) {
-    this.source = source;
-    this.items = itemsOf(source.groups);
+    this.#source = source;
+    this.#items = itemsOf(source.groups);
   }
 
   get index(): LogIndex {
-    return this.source.index;
+    return this.#source.index;
   }
 
   /** Returns the next part with at least one item; null: there is none. */
   next(): readonly Item[] | null {
-    if (this.isOver) return null;
+    if (this.#isOver) return null;
     const part: Item[] = [];
     for (let cost = 0; cost < PART_BYTES;) {
-      const { value: item, done } = this.items.next();
+      const { value: item, done } = this.#items.next();
       if (done === true) {
-        this.source.counted?.(this.sum);
+        this.#source.counted?.(this.#sum);
         this.end();
         break;
       }
-      this.sum = xorDigests(this.sum, digestOf(this.source.keyOf(item), item));
+      this.#sum = xorDigests(this.#sum, digestOf(this.#source.keyOf(item), item));
       part.push(item);
       cost += costOf(item);
     }
@@ -65,14 +65,14 @@ export class ViewCapture<Item extends MuxItem | HostItem> {
 
   /** Digest of the whole view, once `next` has returned null. */
   digest(): string {
-    return formatDigest(this.sum);
+    return formatDigest(this.#sum);
   }
 
   /** Ends the capture. Safe to call twice. */
   end(): void {
-    if (this.isOver) return;
-    this.isOver = true;
-    this.source.ended?.();
+    if (this.#isOver) return;
+    this.#isOver = true;
+    this.#source.ended?.();
   }
 }
 

@@ -19,45 +19,45 @@ const WAITING_MAX = 4_096;
 const UNREQUESTED_MAX = 64;
 
 export class ViewDigest<Item extends MuxItem | HostItem> {
-  private digest: Digest = EMPTY_DIGEST;
-  private waiting: Item[] = [];
-  private unrequested = 0;
+  #digest: Digest = EMPTY_DIGEST;
+  #waiting: Item[] = [];
+  #unrequested = 0;
   /** True when steps were dropped and the digest must be computed from all items. */
-  private isStale = false;
+  #isStale = false;
   /** Pass that will complete `digest`, which has only the later steps; null: none. */
-  private count: object | null = null;
-  private readonly keyOf: (item: Item) => string;
+  #count: object | null = null;
+  readonly #keyOf: (item: Item) => string;
 
   /** `isWanted` is false for views whose digest is usually never requested. The first request then reads all items. */
   constructor(keyOf: (item: Item) => string, isWanted: boolean) {
-    this.keyOf = keyOf;
-    this.isStale = !isWanted;
+    this.#keyOf = keyOf;
+    this.#isStale = !isWanted;
   }
 
   put(item: Item, before: Item | null): void {
-    if (before !== null) this.step(before);
-    this.step(item);
+    if (before !== null) this.#step(before);
+    this.#step(item);
   }
 
   remove(item: Item): void {
-    this.step(item);
+    this.#step(item);
   }
 
   /** Returns null when only a pass over all items can compute the digest. */
   known(): Digest | null {
-    this.unrequested = 0;
-    if (this.isStale || this.count !== null) return null;
-    this.settle();
-    return this.digest;
+    this.#unrequested = 0;
+    if (this.#isStale || this.#count !== null) return null;
+    this.#settle();
+    return this.#digest;
   }
 
   /** `items` returns the whole view. It is read only if necessary. */
   value(items: () => Iterable<Item>): Digest {
     const known = this.known();
     if (known !== null) return known;
-    this.restart(null);
-    for (const item of items()) this.add(item);
-    return this.digest;
+    this.#restart(null);
+    for (const item of items()) this.#add(item);
+    return this.#digest;
   }
 
   /**
@@ -66,48 +66,48 @@ export class ViewDigest<Item extends MuxItem | HostItem> {
   beginCount(): object | null {
     if (this.known() !== null) return null;
     const count = {};
-    this.restart(count);
+    this.#restart(count);
     return count;
   }
 
   counted(count: object, digest: Digest): void {
-    if (this.count !== count) return;
-    this.count = null;
-    this.digest = xorDigests(this.digest, digest);
+    if (this.#count !== count) return;
+    this.#count = null;
+    this.#digest = xorDigests(this.#digest, digest);
   }
 
   /** The next request reads all items. */
   forget(): void {
-    this.restart(null);
-    this.isStale = true;
+    this.#restart(null);
+    this.#isStale = true;
   }
 
-  private restart(count: object | null): void {
-    this.digest = EMPTY_DIGEST;
-    this.waiting = [];
-    this.isStale = false;
-    this.count = count;
+  #restart(count: object | null): void {
+    this.#digest = EMPTY_DIGEST;
+    this.#waiting = [];
+    this.#isStale = false;
+    this.#count = count;
   }
 
-  private step(item: Item): void {
-    if (this.isStale) return;
-    this.waiting.push(item);
-    if (this.waiting.length < WAITING_MAX) return;
-    if (++this.unrequested <= UNREQUESTED_MAX) this.settle();
+  #step(item: Item): void {
+    if (this.#isStale) return;
+    this.#waiting.push(item);
+    if (this.#waiting.length < WAITING_MAX) return;
+    if (++this.#unrequested <= UNREQUESTED_MAX) this.#settle();
     else this.forget();
   }
 
-  private settle(): void {
+  #settle(): void {
     const large = new Set<Item>();
-    for (const item of this.waiting) {
-      if (item.kind !== "pool" && item.kind !== "table") this.add(item);
+    for (const item of this.#waiting) {
+      if (item.kind !== "pool" && item.kind !== "table") this.#add(item);
       else if (!large.delete(item)) large.add(item);
     }
-    for (const item of large) this.add(item);
-    this.waiting = [];
+    for (const item of large) this.#add(item);
+    this.#waiting = [];
   }
 
-  private add(item: Item): void {
-    this.digest = xorDigests(this.digest, digestOfRange(item) ?? digestOf(this.keyOf(item), item));
+  #add(item: Item): void {
+    this.#digest = xorDigests(this.#digest, digestOfRange(item) ?? digestOf(this.#keyOf(item), item));
   }
 }

@@ -144,7 +144,7 @@ export class Site {
     const applied = this.machine.apply(decodeBatch(bytes), this.index as LogIndex);
     this.last = applied;
     assertInvariants(this.machine.inspect());
-    this.follow(applied);
+    this.#follow(applied);
     return applied;
   }
 
@@ -277,7 +277,7 @@ export class Site {
     return [...(view ?? [])].filter(([, item]) => item.kind === kind).map(([key]) => key);
   }
 
-  private follow(applied: AppliedBatch): void {
+  #follow(applied: AppliedBatch): void {
     for (const change of applied.muxChanges) {
       if (change.op === "upsert") this.muxView.set(muxItemKey(change.item), change.item);
       else expect(this.muxView.delete(change.key), `${change.key} was in the MUX view`).toBe(true);

@@ -26,10 +26,10 @@ const seeds = Array.from({ length: LOGS }, (_, at) => SEED + at);
 /** A receiver whose view is updated only by changes. */
 class Receiver<Item extends MuxItem | HostItem> {
   readonly items = new Map<string, Item>();
-  private readonly keyOf: (item: Item) => string;
+  readonly #keyOf: (item: Item) => string;
 
   constructor(keyOf: (item: Item) => string) {
-    this.keyOf = keyOf;
+    this.#keyOf = keyOf;
   }
 
   follow(
@@ -39,7 +39,7 @@ class Receiver<Item extends MuxItem | HostItem> {
     )[],
   ): void {
     for (const change of changes) {
-      if (change.op === "upsert") this.items.set(this.keyOf(change.item), change.item);
+      if (change.op === "upsert") this.items.set(this.#keyOf(change.item), change.item);
       else expect(this.items.delete(change.key), `${change.key} was held when its removal came`).toBe(true);
     }
   }

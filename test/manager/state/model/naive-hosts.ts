@@ -70,7 +70,7 @@ export class NaiveHosts {
     return { value: { kind: "epoch-begun", clusterEpoch: epoch, hosts: hosts.length } };
   }
 
-  private registrationProblem(command: RegisterHostCommand): string | null {
+  #registrationProblem(command: RegisterHostCommand): string | null {
     const before = this.hosts.get(command.name);
     if (before?.isFenced === true && before.bootId === command.bootId) return "STALE_INCARNATION";
     if (before?.formerBoots.includes(command.bootId) === true) return "STALE_INCARNATION";
@@ -93,7 +93,7 @@ export class NaiveHosts {
   }
 
   protected register(command: RegisterHostCommand, index: number): Expected {
-    const problem = this.registrationProblem(command);
+    const problem = this.#registrationProblem(command);
     if (problem !== null) return refusedWith(problem);
     const { name, bootId } = command;
     const before = this.hosts.get(name);
@@ -134,7 +134,7 @@ export class NaiveHosts {
       isExpired: false,
       isFenced: false,
     });
-    if (speaksFirst) this.takeOver(command, speaksFor);
+    if (speaksFirst) this.#takeOver(command, speaksFor);
     this.unsettled?.missing.delete(name);
 
     const host = this.hosts.get(name)!; // it was just stored
@@ -146,7 +146,7 @@ export class NaiveHosts {
     return { value: { kind: "host-registered", hostId: id as HostId, incarnation, dips, refusedRanges } };
   }
 
-  private takeOver(command: RegisterHostCommand, speaksFor: ReadonlySet<NaiveDip>): void {
+  #takeOver(command: RegisterHostCommand, speaksFor: ReadonlySet<NaiveDip>): void {
     for (const { tenant, dip: address, vip, protocol, range, count } of command.heldRanges) {
       const dip = [...speaksFor].find((known) => known.tenant === tenant && known.address === address);
       if (dip === undefined) continue;

@@ -74,8 +74,8 @@ const poolNames = ({ rules, inboundNat, outbound }: VipSpec): readonly string[] 
 
 export class NaiveObjects {
   readonly all = new Map<string, NaiveObject>();
-  private nextPool = 1;
-  private nextVip = 1;
+  #nextPool = 1;
+  #nextVip = 1;
 
   vips(): readonly NaiveVip[] {
     return [...this.all.values()].filter(({ ref }) => ref.kind === "Vip") as NaiveVip[];
@@ -129,13 +129,13 @@ export class NaiveObjects {
     return object !== null && versions(object).some((spec) => takenRanges(spec, protocol).has(range));
   }
 
-  private rows(spec: VipSpec | null): number {
+  #rows(spec: VipSpec | null): number {
     return spec === null ? 0 : takenPorts(spec).length;
   }
 
   ruleCount(): number {
     return this.vips().reduce(
-      (sum, { spec, active, deleting }) => sum + Math.max(deleting ? 0 : this.rows(spec), this.rows(active)),
+      (sum, { spec, active, deleting }) => sum + Math.max(deleting ? 0 : this.#rows(spec), this.#rows(active)),
       0,
     );
   }
@@ -192,8 +192,8 @@ export class NaiveObjects {
       } else if (given.kind === "SecurityGroup") {
         const peers = given.spec.rules.map(({ peer }) => peer).filter((peer) => peer.startsWith("sg:"));
         if (!peers.every((peer) => groupStays(ref.tenant, peer.slice(3)))) codes.add("INVALID_ARGUMENT");
-      } else if (given.kind === "BackendPool") this.poolProblems(object, given.spec, [...wanted.values()], codes);
-      else if (given.kind === "Vip") this.vipProblems(object, given.spec, wanted, site, codes);
+      } else if (given.kind === "BackendPool") this.#poolProblems(object, given.spec, [...wanted.values()], codes);
+      else if (given.kind === "Vip") this.#vipProblems(object, given.spec, wanted, site, codes);
       if (given.kind === "Vip" || given.kind === "BackendPool")
         if (!given.spec.securityGroups.every((name) => groupStays(ref.tenant, name))) codes.add("INVALID_ARGUMENT");
     }
@@ -211,17 +211,17 @@ export class NaiveObjects {
         for (const vip of before === undefined || !changed(object) ? [] : this.usersOf(before)) {
           const vipWanted = wanted.get(keyOf(vip.ref));
           if (vip.deleting || (vipWanted !== undefined && changed(vipWanted))) continue;
-          if (this.natIsShort(vip.spec, (name) => poolAfter(ref.tenant, name))) codes.add("FAILED_PRECONDITION");
+          if (this.#natIsShort(vip.spec, (name) => poolAfter(ref.tenant, name))) codes.add("FAILED_PRECONDITION");
         }
       }
       if (given.kind !== "Vip") continue;
       if (changed(object)) {
         const stored = before as NaiveVip | undefined;
-        const held = stored === undefined ? 0 : Math.max(...versions(stored).map((spec) => this.rows(spec)));
-        const after = Math.max(this.rows(given.spec), this.rows(stored?.active ?? null));
+        const held = stored === undefined ? 0 : Math.max(...versions(stored).map((spec) => this.#rows(spec)));
+        const after = Math.max(this.#rows(given.spec), this.#rows(stored?.active ?? null));
         rules += after - held;
         if (after > held) grows = true;
-        if (this.natIsShort(given.spec, (name) => poolAfter(ref.tenant, name))) codes.add("FAILED_PRECONDITION");
+        if (this.#natIsShort(given.spec, (name) => poolAfter(ref.tenant, name))) codes.add("FAILED_PRECONDITION");
       }
       const maxVips = tenantAfter(ref.tenant)?.maxVips ?? 0;
       if (before !== undefined || maxVips === 0) continue;
@@ -233,16 +233,11 @@ export class NaiveObjects {
     return codes;
   }
 
-  private natIsShort(vip: VipSpec, pool: (name: string) => BackendPoolSpec | null): boolean {
+  #natIsShort(vip: VipSpec, pool: (name: string) => BackendPoolSpec | null): boolean {
     return vip.inboundNat.some((nat) => (pool(nat.pool)?.members.length ?? 0) > portsOf(nat.ports).length);
   }
 
-  private poolProblems(
-    { ref }: ApplyObject,
-    spec: BackendPoolSpec,
-    wanted: readonly ApplyObject[],
-    codes: Set<string>,
-  ): void {
+  #poolProblems({ ref }: ApplyObject, spec: BackendPoolSpec, wanted: readonly ApplyObject[], codes: Set<string>): void {
     const before = this.pool(ref.tenant, ref.name);
     if (before !== null && before.spec.maxMembers !== spec.maxMembers) codes.add("FAILED_PRECONDITION");
     if (new Set(spec.members.map(({ dip }) => dip)).size < spec.members.length) codes.add("INVALID_ARGUMENT");
@@ -251,7 +246,7 @@ export class NaiveObjects {
     if (spec.members.some(({ dip }) => this.vipAt(dip) !== null || becomesVip(dip))) codes.add("FAILED_PRECONDITION");
   }
 
-  private vipProblems(
+  #vipProblems(
     { ref }: ApplyObject,
     spec: VipSpec,
     wanted: ReadonlyMap<string, ApplyObject>,
@@ -287,7 +282,7 @@ export class NaiveObjects {
         const sameSpec = before !== undefined && isDeepStrictEqual(before.spec, object.spec);
         if (sameSpec && isDeepStrictEqual({ ...before.labels }, { ...labels })) continue;
         if (before === undefined) {
-          const id = kind === "BackendPool" ? this.nextPool++ : kind === "Vip" ? this.nextVip++ : 0;
+          const id = kind === "BackendPool" ? this.#nextPool++ : kind === "Vip" ? this.#nextVip++ : 0;
           const fresh = { ref, id, labels, spec: object.spec, active: null, generation: 1, updatedIndex: index };
           this.all.set(keyOf(ref), { ...fresh, deleting: false });
         } else {
@@ -316,7 +311,7 @@ export class NaiveObjects {
       if (expectedGeneration !== null && expectedGeneration !== object.generation) codes.add("GENERATION_CONFLICT");
       const users = [...this.all.values()].filter(
         (other) =>
-          other !== object && !other.deleting && !requested.has(keyOf(other.ref)) && this.names(other, object.ref),
+          other !== object && !other.deleting && !requested.has(keyOf(other.ref)) && this.#names(other, object.ref),
       );
       if (users.length > 0) codes.add("FAILED_PRECONDITION");
     }
@@ -324,7 +319,7 @@ export class NaiveObjects {
   }
 
   /** True when its spec names the object. */
-  private names(user: NaiveObject, { kind, tenant, name }: ObjectRef): boolean {
+  #names(user: NaiveObject, { kind, tenant, name }: ObjectRef): boolean {
     if (user.ref.tenant !== tenant) return false;
     const { spec } = user;
     if (kind === "Tenant") return true;

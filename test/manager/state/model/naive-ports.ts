@@ -133,7 +133,7 @@ export class NaivePorts {
       claims.push(claim);
     }
     this.claims.set(at, claims);
-    this.settle(at, site);
+    this.#settle(at, site);
     return (this.claims.get(at) ?? []).some((claim) => claim.dip === dip);
   }
 
@@ -142,14 +142,14 @@ export class NaivePorts {
     const left = claims.filter(({ untilMs }) => untilMs > site.nowMs);
     if (left.length === claims.length) return;
     this.claims.set(at, left);
-    this.settle(at, site);
+    this.#settle(at, site);
   }
 
   /**
    * Computes the fair shares of all ranges but a sixteenth, by raising a level range by range. DIPs above it are asked
    * to return ranges.
    */
-  private settle(at: string, { members, minRanges, free, canGive }: NaiveClaimants): void {
+  #settle(at: string, { members, minRanges, free, canGive }: NaiveClaimants): void {
     const claims = (this.claims.get(at) ?? []).sort((a, b) => a.sinceMs - b.sinceMs || a.dip - b.dip);
     const owned = new Map<number, number>();
     for (const [name, dip] of this.owners) if (name.startsWith(at)) owned.set(dip, (owned.get(dip) ?? 0) + 1);

@@ -42,26 +42,26 @@ export class NaiveSite extends NaiveHosts {
     for (const at of [...this.ports.claims.keys()]) {
       const [address = "", protocol] = at.split("/");
       const vip = this.objects.vipAt(address as IpAddress);
-      if (vip !== null) this.ports.lapse(at, this.claimants(vip, Number(protocol)));
+      if (vip !== null) this.ports.lapse(at, this.#claimants(vip, Number(protocol)));
     }
     this.withdrawals.advance(this.nowMs);
     this.drains.advance(this.nowMs);
-    for (const pool of this.objects.pools()) this.poolStored(pool); // health of members whose drain record was removed
+    for (const pool of this.objects.pools()) this.#poolStored(pool); // health of members whose drain record was removed
     // one result per command
-    batch.commands.forEach((submitted, at) => this.submitted(submitted, applied.results[at]!, applied.index));
+    batch.commands.forEach((submitted, at) => this.#submitted(submitted, applied.results[at]!, applied.index));
   }
 
-  private submitted({ origin, command }: SubmittedCommand, result: CommandResult, index: number): void {
+  #submitted({ origin, command }: SubmittedCommand, result: CommandResult, index: number): void {
     const verdict = origin === null ? "new" : this.sessions.admit(origin, this.nowMs);
-    if (verdict === "expired") this.compare(refusedWith("SESSION_EXPIRED"), command, result);
+    if (verdict === "expired") this.#compare(refusedWith("SESSION_EXPIRED"), command, result);
     else if (verdict !== "new") expect(result, "a retry gets the answer of the first").toEqual(verdict);
     else {
-      this.compare(this.execute(command, result, index), command, result);
+      this.#compare(this.#execute(command, result, index), command, result);
       if (origin !== null) this.sessions.remember(origin, result);
     }
   }
 
-  private compare(expected: Expected, command: Command, result: CommandResult): void {
+  #compare(expected: Expected, command: Command, result: CommandResult): void {
     const about = `${JSON.stringify(command)} -> ${JSON.stringify(result)}`;
     if (!("value" in expected)) {
       expect(result.ok, `to be refused with ${[...expected].join()}: ${about}`).toBe(false);
@@ -72,7 +72,7 @@ export class NaiveSite extends NaiveHosts {
     if (result.ok && expected.value !== null) expect(result.value, about).toEqual(expected.value);
   }
 
-  private execute(command: Command, result: CommandResult, index: number): Expected {
+  #execute(command: Command, result: CommandResult, index: number): Expected {
     switch (command.kind) {
       case "bootstrap": {
         this.epoch ||= command.clusterEpoch;
@@ -90,13 +90,13 @@ export class NaiveSite extends NaiveHosts {
       case "apply-objects": {
         const problems = this.objects.problems(command.objects, {
           ruleCapacity: Math.min(...this.muxes.live().map(({ rules }) => rules)),
-          addressIsTaken: (address) => this.addressIsTaken(address),
+          addressIsTaken: (address) => this.#addressIsTaken(address),
         });
         const codes = reservesTooMuch(this, command.objects, this.muxes.smallestTable())
           ? [...problems, "FAILED_PRECONDITION"]
           : [...problems];
         if (codes.length > 0) return refusedWith(...codes);
-        for (const pool of this.objects.store(command.objects, index)) this.poolStored(pool);
+        for (const pool of this.objects.store(command.objects, index)) this.#poolStored(pool);
         this.ports.dropClaims((address) => this.objects.vipAt(address));
         return { value: null };
       }
@@ -116,7 +116,7 @@ export class NaiveSite extends NaiveHosts {
           this.verdicts.left(pool.id, before.get(pool.id)?.members ?? [], (dip) =>
             this.getOrCreate(pool.ref.tenant, dip),
           );
-          this.poolStored(pool);
+          this.#poolStored(pool);
         }
         for (const { ref, id } of gone) {
           if (ref.kind === "Vip") this.withdrawals.forget(id);
@@ -128,9 +128,9 @@ export class NaiveSite extends NaiveHosts {
         return none;
       }
       case "withdraw-vip":
-        return this.withdraw(command);
+        return this.#withdraw(command);
       case "restore-vip": {
-        const vip = this.vipNamed(command);
+        const vip = this.#vipNamed(command);
         if (vip === null) return refusedWith("NOT_FOUND");
         return this.withdrawals.restore(vip.id, this.nowMs) ? none : refusedWith("FAILED_PRECONDITION");
       }
@@ -163,9 +163,9 @@ export class NaiveSite extends NaiveHosts {
       case "undrain-mux":
         return answered(this.muxes.drain(command, this.nowMs));
       case "allocate-snat":
-        return this.allocate(command, result);
+        return this.#allocate(command, result);
       case "release-snat":
-        return this.release(command, index);
+        return this.#release(command, index);
       case "tick":
       case "record-action":
       case "raise-level": // the model stays at level 1
@@ -180,13 +180,13 @@ export class NaiveSite extends NaiveHosts {
   // --- configuration -------------------------------------------------------------------------------------------------
 
   /** A DIP gets its id from the first pool or host that names it. */
-  private poolStored(pool: NaivePool): void {
+  #poolStored(pool: NaivePool): void {
     const specs = versions(pool);
     const members = specs.flatMap((spec) => spec.members.map(({ dip }) => this.getOrCreate(pool.ref.tenant, dip).id));
     this.verdicts.settle(pool.id, new Set(members), specs, this.dips);
   }
 
-  private addressIsTaken(address: IpAddress): boolean {
+  #addressIsTaken(address: IpAddress): boolean {
     const owns = (dip: NaiveDip): boolean => [...this.ports.owners.values()].includes(dip.id);
     const isDip = this.dips.some(
       (dip) =>
@@ -196,13 +196,13 @@ export class NaiveSite extends NaiveHosts {
     return isDip || this.muxes.isAt(address);
   }
 
-  private vipNamed({ tenant, name }: { readonly tenant: string; readonly name: string }): NaiveVip | null {
+  #vipNamed({ tenant, name }: { readonly tenant: string; readonly name: string }): NaiveVip | null {
     const vip = this.objects.vips().find(({ ref }) => ref.tenant === tenant && ref.name === name);
     return vip === undefined || vip.deleting ? null : vip;
   }
 
-  private withdraw(command: WithdrawVipCommand): Expected {
-    const vip = this.vipNamed(command);
+  #withdraw(command: WithdrawVipCommand): Expected {
+    const vip = this.#vipNamed(command);
     if (vip === null) return refusedWith("NOT_FOUND");
     if (command.isOverload && this.withdrawals.untilMs.has(vip.id)) return refusedWith("FAILED_PRECONDITION");
     this.withdrawals.withdraw(vip.id, command, vip.spec.overload.restoreAfterSeconds, this.nowMs);
@@ -211,15 +211,15 @@ export class NaiveSite extends NaiveHosts {
 
   // --- SNAT ----------------------------------------------------------------------------------------------------------
 
-  private requester(command: { hostId: number; incarnation: number; dipId: number }): NaiveDip | string {
+  #requester(command: { hostId: number; incarnation: number; dipId: number }): NaiveDip | string {
     const host = this.speaking(command.hostId, command.incarnation);
     if (typeof host === "string") return host;
     const dip = this.dips[command.dipId - 1];
     return dip?.host === host.name ? dip : "PERMISSION_DENIED";
   }
 
-  private release(command: ReleaseSnatCommand, index: number): Expected {
-    const dip = this.requester(command);
+  #release(command: ReleaseSnatCommand, index: number): Expected {
+    const dip = this.#requester(command);
     if (typeof dip === "string") return refusedWith(dip);
     const ranges = command.blocks.flatMap(rangesIn);
     const isOwn = ranges.every((range) => this.ports.owners.get(range) === dip.id);
@@ -229,8 +229,8 @@ export class NaiveSite extends NaiveHosts {
   }
 
   /** VIPs whose outbound names a pool of the DIP, by their newest specs. */
-  private allocate(command: AllocateSnatCommand, result: CommandResult): Expected {
-    const dip = this.requester(command);
+  #allocate(command: AllocateSnatCommand, result: CommandResult): Expected {
+    const dip = this.#requester(command);
     if (typeof dip === "string") return refusedWith(dip);
     const vips = this.objects.waysOut(dip.tenant, dip.address);
     if (vips.length === 0) return refusedWith("SNAT_NOT_CONFIGURED");
@@ -242,10 +242,10 @@ export class NaiveSite extends NaiveHosts {
     if (room < 1) return refusedWith("SNAT_PORTS_EXHAUSTED");
     const forTenant = naiveTableRoom(tenantsOf(this), dip.tenant, this.muxes.smallestTable());
     if (active.length > 1 && active.some((vip) => vip.spec.outbound?.selection === "paired"))
-      active = [this.homeOf(dip, active)];
+      active = [this.#homeOf(dip, active)];
 
     const { protocol } = command;
-    const stocks = active.map((vip) => ({ vip, ...this.ports.stock(vip, protocol, dip.id, this.membersOf(vip)) }));
+    const stocks = active.map((vip) => ({ vip, ...this.ports.stock(vip, protocol, dip.id, this.#membersOf(vip)) }));
     const inTable = ({ vip }: { readonly vip: NaiveVip }): number =>
       Math.min(room, forTenant + lackAt(this, vip, protocol, dip));
     if (stocks.some((stock) => inTable(stock) < stock.most)) tableLimits.count += 1;
@@ -257,7 +257,7 @@ export class NaiveSite extends NaiveHosts {
         const limit = (vip.spec.outbound?.maxPorts ?? 0) / 8;
         if (owned >= limit) continue;
         const at = `${vip.spec.address}/${protocol}/`;
-        if (this.ports.claim(at, dip.id, Math.min(need, limit - owned), this.claimants(vip, protocol))) break;
+        if (this.ports.claim(at, dip.id, Math.min(need, limit - owned), this.#claimants(vip, protocol))) break;
       }
       const isFull = stocks.every(({ vip, owned }) => owned >= (vip.spec.outbound?.maxPorts ?? 0) / 8);
       return refusedWith(isFull ? "SNAT_LIMIT_REACHED" : "SNAT_PORTS_EXHAUSTED");
@@ -268,14 +268,14 @@ export class NaiveSite extends NaiveHosts {
     const most = Math.min(inTable(best), best.most);
     this.ports.grant(at, dip.id, result.value.blocks, { free: best.free, need, most });
     const granted = result.value.blocks.reduce((sum, { count }) => sum + count, 0);
-    this.ports.claim(at, dip.id, -granted, this.claimants(best.vip, protocol));
+    this.ports.claim(at, dip.id, -granted, this.#claimants(best.vip, protocol));
     return { value: null };
   }
 
-  private claimants(vip: NaiveVip, protocol: number): NaiveClaimants {
+  #claimants(vip: NaiveVip, protocol: number): NaiveClaimants {
     return {
       nowMs: this.nowMs,
-      members: this.membersOf(vip),
+      members: this.#membersOf(vip),
       minRanges: (vip.spec.outbound?.minPorts ?? 0) / 8,
       free: this.ports.stock(vip, protocol, 0, new Set()).free.length,
       canGive: (id) => this.dips[id - 1]?.host !== null,
@@ -283,13 +283,13 @@ export class NaiveSite extends NaiveHosts {
   }
 
   /** Ids of the DIPs that may use the VIP for outbound flows. */
-  private membersOf({ ref, spec }: NaiveVip): ReadonlySet<number> {
+  #membersOf({ ref, spec }: NaiveVip): ReadonlySet<number> {
     const pools = (spec.outbound?.pools ?? []).map((name) => this.objects.pool(ref.tenant, name));
     const dips = pools.flatMap((pool) => (pool === null || pool.deleting ? [] : pool.spec.members));
     return new Set(dips.map(({ dip }) => this.getOrCreate(ref.tenant, dip).id));
   }
 
-  private homeOf(dip: NaiveDip, vips: readonly NaiveVip[]): NaiveVip {
+  #homeOf(dip: NaiveDip, vips: readonly NaiveVip[]): NaiveVip {
     const owned = ({ spec }: NaiveVip): number =>
       this.ports.ownedAt(spec.address, 6, dip.id) + this.ports.ownedAt(spec.address, 17, dip.id);
     const home = vips.reduce((best, vip) => (owned(vip) > owned(best) ? vip : best));
