@@ -5,7 +5,7 @@ import { DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 
-/** Place of VIPs that the table has no room for. Their traffic is not counted. */
+/** Index of VIPs that the table has no room for. Their traffic is not counted. */
 export const NO_COUNTER = 0xffff_ffff;
 
 export class HostCounters {
@@ -19,10 +19,10 @@ export class HostCounters {
   readonly dipPackets: Float64Array;
   readonly dipBytes: Float64Array;
   /**
-   * Called when a VIP finds no room. Returns a test for the VIPs that this host still needs, by place and id. Null:
+   * Called when a VIP finds no room. Returns a test for the VIPs that this host still needs, by index and id. Null:
    * nothing has changed since the last call.
    */
-  vipsInUse: () => ((place: number, vipId: VipId) => boolean) | null = () => null;
+  vipsInUse: () => ((index: number, vipId: VipId) => boolean) | null = () => null;
   readonly #vips: RecordTable;
   readonly #vipPackets: Float64Array;
   readonly #vipBytes: Float64Array;
@@ -36,7 +36,7 @@ export class HostCounters {
   }
 
   /**
-   * Place of the VIP's counter, which NAT entries store, or `NO_COUNTER`. Flows with clients of other regions have a
+   * Index of the VIP's counter, which NAT entries store, or `NO_COUNTER`. Flows with clients of other regions have a
    * counter of their own.
    */
   vipPlace(vipId: number, isOtherRegion = false): number {
@@ -50,18 +50,18 @@ export class HostCounters {
   #forgetGone(): boolean {
     const isInUse = this.vipsInUse();
     if (isInUse === null) return false;
-    for (let place = 0; place < this.#vips.capacity; place++) {
-      if (isInUse(place, this.vipId(place))) continue; // all places are taken
-      this.#vips.remove(place);
-      this.#vipPackets[place] = 0;
-      this.#vipBytes[place] = 0;
+    for (let index = 0; index < this.#vips.capacity; index++) {
+      if (isInUse(index, this.vipId(index))) continue; // all indexes are taken
+      this.#vips.remove(index);
+      this.#vipPackets[index] = 0;
+      this.#vipBytes[index] = 0;
     }
     return true;
   }
 
-  /** Id of the VIP whose counter has this place. */
-  vipId(place: number): VipId {
-    return (place === NO_COUNTER ? 0 : this.#vips.keyWord(place, 0)) as VipId;
+  /** Id of the VIP whose counter has this index. */
+  vipId(index: number): VipId {
+    return (index === NO_COUNTER ? 0 : this.#vips.keyWord(index, 0)) as VipId;
   }
 
   /** Counts packets that the kernel translated without the pipeline. */
@@ -89,12 +89,12 @@ export class HostCounters {
 
   vipTraffic(): Map<VipId, TrafficCounter> {
     const traffic = new Map<VipId, TrafficCounter>();
-    this.#vips.visit((place) => {
-      const vipId = this.vipId(place);
+    this.#vips.visit((index) => {
+      const vipId = this.vipId(index);
       const { packets, bytes } = traffic.get(vipId) ?? { packets: 0, bytes: 0 };
       traffic.set(vipId, {
-        packets: packets + this.#vipPackets[place]!,
-        bytes: bytes + this.#vipBytes[place]!,
+        packets: packets + this.#vipPackets[index]!,
+        bytes: bytes + this.#vipBytes[index]!,
       });
     });
     return traffic;
@@ -103,9 +103,9 @@ export class HostCounters {
   /** Bytes of flows with clients of other regions, by VIP. */
   otherRegionBytes(): readonly { readonly vipId: VipId; readonly bytes: number }[] {
     const found: { vipId: VipId; bytes: number }[] = [];
-    this.#vips.visit((place) => {
-      if (this.#vips.keyWord(place, 1) === 0) return;
-      found.push({ vipId: this.vipId(place), bytes: this.#vipBytes[place]! });
+    this.#vips.visit((index) => {
+      if (this.#vips.keyWord(index, 1) === 0) return;
+      found.push({ vipId: this.vipId(index), bytes: this.#vipBytes[index]! });
     });
     return found;
   }

@@ -92,17 +92,17 @@ export class HostFragments {
 
   /** Sends a later fragment, or lets it wait for the first one. */
   later(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { batch, inner, slot, isFromVm } = packet;
+    const { batch, inner, slot, isFromMachine } = packet;
     if (inner.protocol === PROTOCOL_TCP && (inner.fragment & FRAGMENT_OFFSET_MASK) * 8 < TCP_HEADER_BYTES)
       return FAULT.bad_transport_header; // (G2)
     const scope = scopeOf(packet);
     const value = this.#table.find(this.#hash, scope, this.#id, this.#source);
     if (value !== NOT_FOUND) return this.#send(packet, value, out);
-    const queue = isFromVm ? this.#queueOf(packet) : REORDERED;
-    const group = slot * 2 + (isFromVm ? 1 : 0);
-    const place = this.#table.hold(this.#hash, scope, this.#id, this.#source, batch, inner, nowMs, queue, group);
-    if (place === NOT_FOUND) return DROP.fragment_table_full;
-    writeEcn(this.#table.store.view, this.#table.heldOffset(place), packet.ecn); // the outer header is not kept
+    const queue = isFromMachine ? this.#queueOf(packet) : REORDERED;
+    const group = slot * 2 + (isFromMachine ? 1 : 0);
+    const index = this.#table.hold(this.#hash, scope, this.#id, this.#source, batch, inner, nowMs, queue, group);
+    if (index === NOT_FOUND) return DROP.fragment_table_full;
+    writeEcn(this.#table.store.view, this.#table.heldOffset(index), packet.ecn); // the outer header is not kept
     return HELD;
   }
 
@@ -121,10 +121,10 @@ export class HostFragments {
     const value = table.find(this.#hash, scope, this.#id, this.#source);
     packet.batch = table.store;
     for (;;) {
-      const place = table.nextHeld(this.#hash, scope, this.#id, this.#source);
-      if (place === NOT_FOUND) return;
+      const index = table.nextHeld(this.#hash, scope, this.#id, this.#source);
+      if (index === NOT_FOUND) return;
       // It was parsed before it was put there, so it has no fault.
-      parseIpHeader(table.store.view, table.heldOffset(place), table.heldLength(place), packet.inner);
+      parseIpHeader(table.store.view, table.heldOffset(index), table.heldLength(index), packet.inner);
       let verdict: Verdict = DROP.bad_ip_address;
       if (addresses.resolve(packet)) {
         packet.ecn = packet.inner.tos & ECN_MASK;
@@ -132,7 +132,7 @@ export class HostFragments {
         addresses.unresolve(packet);
       }
       if (isDrop(verdict)) counters.drops[verdict]!++;
-      table.free(place);
+      table.free(index);
     }
   }
 
@@ -144,14 +144,14 @@ export class HostFragments {
   /** Sends a fragment. `value`: the note about its first fragment. */
   #send(packet: HostPacket, value: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
-    const { source, destination, slot, dipId, isFromVm } = packet;
-    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromVm ? WIRE_LINK : dipId, out);
+    const { source, destination, slot, dipId, isFromMachine } = packet;
+    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromMachine ? WIRE_LINK : dipId, out);
     if (!nat.isLive(value) || nat.dipSlot(value) !== slot || nat.protocol(value) !== packet.inner.protocol)
       return DROP.fragment_unmatched; // (G1)
     const isHairpin = reserved.isHairpin(nat.remote(value));
     const counter = nat.counter[value] ?? NO_COUNTER;
-    nat.history.countFragment(value, isFromVm ? MACHINE : REMOTE);
-    if (isFromVm) {
+    nat.history.countFragment(value, isFromMachine ? MACHINE : REMOTE);
+    if (isFromMachine) {
       if (nat.dip(value) !== source || nat.remote(value) !== destination) return DROP.fragment_unmatched;
       const newDestination = isHairpin ? tables.address[slot]! : NO_ADDRESS;
       return this.#sender.fragment(packet, isHairpin ? dipId : WIRE_LINK, nat.vip(value), newDestination, counter, out);
@@ -163,4 +163,4 @@ export class HostFragments {
 }
 
 /** Part of the key that separates the fragments of both directions of a machine. */
-const scopeOf = ({ isFromVm, slot }: HostPacket): number => (isFromVm ? ~slot : slot);
+const scopeOf = ({ isFromMachine, slot }: HostPacket): number => (isFromMachine ? ~slot : slot);

@@ -16,7 +16,7 @@ import { NatFlow } from "./flows/nat-flow.js";
 
 // Values of `HostPacket.origin`.
 /** A machine of this host sent the packet. */
-export const FROM_VM = 0;
+export const FROM_MACHINE = 0;
 /** Not encapsulated: another machine inside sent the packet, or a router. */
 export const FROM_FABRIC = 1;
 export const FROM_MUX = 2;
@@ -36,7 +36,7 @@ export class HostPacket {
   outer = createPacketHeader();
   /** Header of the packet that the machine sends or receives. */
   inner = createPacketHeader();
-  origin = FROM_VM;
+  origin = FROM_MACHINE;
   source = NO_ADDRESS;
   destination = NO_ADDRESS;
   /** Slot and id of the DIP whose machine sends or receives the packet. */
@@ -59,8 +59,8 @@ export class HostPacket {
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 
-  get isFromVm(): boolean {
-    return this.origin === FROM_VM;
+  get isFromMachine(): boolean {
+    return this.origin === FROM_MACHINE;
   }
 
   /** The header that was parsed as the outer one turns out to be the only one. */

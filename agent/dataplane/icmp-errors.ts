@@ -3,7 +3,7 @@
  * receiver knows the addresses of the error and of the packet that it quotes (RFC 5508 §4.2).
  *
  *     from the wire   to VIP, quotes VIP:port -> remote         becomes   to DIP, quotes DIP:dipPort -> remote
- *     from a VM       from DIP, quotes remote -> DIP:dipPort    becomes   from VIP, quotes remote -> VIP:port
+ *     from a machine  from DIP, quotes remote -> DIP:dipPort    becomes   from VIP, quotes remote -> VIP:port
  *     from a router   to DIP, quotes DIP:port -> machine inside    stays as it is
  *
  * A quoted ping has an identifier instead of ports. Checksums are updated by the difference (RFC 1624), so that earlier
@@ -78,13 +78,13 @@ export class IcmpErrors {
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
     if (fault !== NO_FAULT) return fault;
     if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
-    const verdict = this.#toVm(packet, nowMs, out);
+    const verdict = this.#toMachine(packet, nowMs, out);
     addresses.unresolve(quoted);
     return verdict;
   }
 
   /** Forwards an error of a machine to the outside. `icmp_unmatched`: it is about no flow with a NAT entry. */
-  fromVm(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+  fromMachine(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { addresses } = this.#parts;
     const quoted = this.#quoted;
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
@@ -118,7 +118,7 @@ export class IcmpErrors {
     return tables.isInternal(destination, slot) && (isIcmp(inner) || tables.groupsOf(slot).length === 0);
   }
 
-  #toVm(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+  #toMachine(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { nat, counters } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     if (source !== packet.destination) return DROP.icmp_unmatched; // the receiver did not send the quoted packet

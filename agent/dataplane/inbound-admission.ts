@@ -103,7 +103,7 @@ export function admissionOf(tables: HostTables, dipId: DipId, tuple: FiveTuple):
     if (endpoints.isEnded(endpoint)) return { port, drop: "drain_ended" };
     const packet = { slot, source, isHairpin: source === own, inner: { protocol, destinationPort } };
     const refusal = refusalOf(tables, packet, endpoint);
-    return { port, drop: isDrop(refusal) ? DROP_REASONS[refusal]! : null }; // a place in the list
+    return { port, drop: isDrop(refusal) ? DROP_REASONS[refusal]! : null }; // an index in the list
   } finally {
     for (const number of [source, vip]) if (number !== NO_ADDRESS) addresses.release(number);
   }

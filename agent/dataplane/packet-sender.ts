@@ -59,7 +59,7 @@ export class PacketSender {
   }
 
   /** Sends the packet to its machine, with `address:port` as destination. */
-  toVm(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
+  toMachine(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
     const at = this.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;
     this.#setDestination(out.view, at, packet.inner, address, port);
@@ -165,7 +165,7 @@ export class PacketSender {
   hairpinIn(packet: HostPacket, dipPort: number, sourcePort: number, counter: number, out: PacketBatch): Verdict {
     const { tables, reserved } = this.#parts;
     const own = tables.address[packet.slot]!; // a slot in use
-    const verdict = this.toVm(packet, own, dipPort, counter, out);
+    const verdict = this.toMachine(packet, own, dipPort, counter, out);
     return verdict === DONE ? this.replaceSource(packet, reserved.hairpinFor(own), sourcePort, out) : verdict;
   }
 
@@ -173,7 +173,7 @@ export class PacketSender {
   hairpinOut(packet: HostPacket, vip: number, vipPort: number, counter: number, out: PacketBatch): Verdict {
     const { tables, nat } = this.#parts;
     const own = tables.address[packet.slot]!; // a slot in use
-    const verdict = this.toVm(packet, own, nat.remotePort(packet.entry), counter, out);
+    const verdict = this.toMachine(packet, own, nat.remotePort(packet.entry), counter, out);
     return verdict === DONE ? this.replaceSource(packet, vip, vipPort, out) : verdict;
   }
 

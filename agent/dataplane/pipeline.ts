@@ -1,9 +1,9 @@
 /**
  * Path of a packet through a Host Agent (Ananta §3.4). Its origin decides the way:
  *
- *     from the wire  (from-wire.ts)   decapsulate, DNAT                           -> to a VM
- *     from a VM      (from-vm.ts)     reverse NAT, or SNAT (outbound.ts)          -> to the wire
- *     from the host  (here)           health probes                               -> to a VM
+ *     from the wire  (from-wire.ts)     decapsulate, DNAT                           -> to a machine
+ *     from a machine (from-machine.ts)  reverse NAT, or SNAT (outbound.ts)          -> to the wire
+ *     from the host  (here)             health probes                               -> to a machine
  *
  * Replies go straight to the router and not through a MUX: direct server return (Ananta §3.4.1).
  *
@@ -12,8 +12,8 @@
  * Invariants
  *  (P1) No packet leaves for the outside with a DIP as its source: without translation it waits or is dropped. A VIP
  *       that the machine calls is inside.
- *  (P2) A packet from a VM has the VM's own address as its source, or a VIP that it holds with floating IP. It is not
- *       encapsulated.
+ *  (P2) A packet from a machine has the machine's own address as its source, or a VIP that it holds with floating IP.
+ *       It is not encapsulated.
  *  (P3) Encapsulated packets are accepted from
  *         MUXes that the Managers named
  *         the host that a MUX named as the other end of a flow, for this flow (`fastpath.ts`)
@@ -34,7 +34,7 @@ import { HostFastpath } from "./fastpath.js";
 import { DisownedFlows } from "./flows/disowned-flows.js";
 import { FlowLife } from "./flows/flow-life.js";
 import { HostFragments } from "./fragments.js";
-import { FromVm } from "./from-vm.js";
+import { FromMachine } from "./from-machine.js";
 import { FromWire } from "./from-wire.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -75,7 +75,7 @@ export class HostPipeline {
   readonly #life: FlowLife;
   readonly #outbound: Outbound;
   readonly #fromWire: FromWire;
-  readonly #fromVm: FromVm;
+  readonly #fromMachine: FromMachine;
   readonly #inherited: InheritedFlows;
   /** Generation of the tables when waiting packets were last tried. */
   #generation = 0;
@@ -105,7 +105,7 @@ export class HostPipeline {
       chance: this.chance,
       disowned: this.disowned,
     });
-    this.#fromVm = new FromVm(parts, { sender, life, icmp, outbound, fastpath: this.fastpath, fragments });
+    this.#fromMachine = new FromMachine(parts, { sender, life, icmp, outbound, fastpath: this.fastpath, fragments });
   }
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
@@ -144,7 +144,7 @@ export class HostPipeline {
       const verdict =
         packet.dipId === WIRE_LINK
           ? this.#fromWire.process(packet, offset, length, nowMs, out)
-          : this.#fromVm.process(packet, offset, length, nowMs, out);
+          : this.#fromMachine.process(packet, offset, length, nowMs, out);
       if (isDrop(verdict)) this.#dropped(verdict, nowMs);
     }
     known.flush();
@@ -153,8 +153,8 @@ export class HostPipeline {
   #dropped(verdict: Verdict, nowMs: number): void {
     const { counters, nat, droppedFlows, endedFlows } = this.#parts;
     counters.drops[verdict]!++;
-    const { entry, inner, isFromVm, dipId } = this.#packet;
-    if (entry === NOT_FOUND) droppedFlows.note(inner, verdict, isFromVm, dipId, nowMs + endedFlows.wallAheadMs);
+    const { entry, inner, isFromMachine, dipId } = this.#packet;
+    if (entry === NOT_FOUND) droppedFlows.note(inner, verdict, isFromMachine, dipId, nowMs + endedFlows.wallAheadMs);
     else if (nat.isLive(entry)) nat.history.dropped(entry);
   }
 
@@ -203,8 +203,8 @@ export class HostPipeline {
   }
 
   /** Creates entries for flows in the copy of the former process, as soon as the tables have their DIPs. */
-  inherit(places: readonly number[]): void {
-    this.#inherited.addCopied(places);
+  inherit(indexes: readonly number[]): void {
+    this.#inherited.addCopied(indexes);
   }
 
   /** Updates the known flows before the next packet. */
@@ -213,7 +213,7 @@ export class HostPipeline {
     this.#inherited.tablesChanged(nowMs);
   }
 
-  /** Removes a NAT entry for a reason outside the packet path. `end`: place in `FLOW_ENDS`. */
+  /** Removes a NAT entry for a reason outside the packet path. `end`: index in `FLOW_ENDS`. */
   endFlow(entry: number, end: number, nowMs: number): void {
     this.#life.end(entry, end, nowMs);
   }
@@ -249,7 +249,7 @@ export class HostPipeline {
       const next = held.newer(record);
       packet.batch = held.store;
       packet.dipId = tables.dipId(held.dipSlot[record]!);
-      const verdict = this.#fromVm.process(packet, held.offset(record), held.lengths[record]!, nowMs, out);
+      const verdict = this.#fromMachine.process(packet, held.offset(record), held.lengths[record]!, nowMs, out);
       if (verdict !== HELD) {
         if (isDrop(verdict)) this.#dropped(verdict, nowMs);
         held.remove(record);

@@ -4,7 +4,7 @@
  *     DONE        the packet left, or it was a message for this host
  *     HELD        the packet waits for a SNAT port, or for its first fragment
  *     CONTINUE    the stage does not decide: the next stage does
- *     0 and up    the packet is dropped; the number is the reason's place in `DROP_REASONS`
+ *     0 and up    the packet is dropped; the number is the reason's index in `DROP_REASONS`
  *
  * Parsers return `NO_FAULT` or a fault. Faults are drop reasons, so a stage can return one as its verdict.
  */

@@ -60,7 +60,7 @@ export class DipsOfPort {
   }
 }
 
-const isSame = (a: readonly number[], b: readonly number[]): boolean => a.every((word, place) => word === b[place]);
+const isSame = (a: readonly number[], b: readonly number[]): boolean => a.every((word, index) => word === b[index]);
 
 function isSource(view: DataView, offset: number, { isIpv6, words }: Dip): boolean {
   if (!isIpv6) return view.getInt32(offset + IPV4_SOURCE) === words[3];

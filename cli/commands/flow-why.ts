@@ -67,8 +67,8 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const { response } = await client.read(operator.findFlows, { flow, ...(period ?? {}) });
   const records = response.flows.map(recordOf);
   const silent = silentHosts(response);
-  const place = placeOfNewest(records);
-  const found = records[place];
+  const index = indexOfNewest(records);
+  const found = records[index];
   // MUXes count the packets of all connections with the same ports, and know the newest one.
   const all = period === null ? response : (await client.read(operator.findFlows, { flow, limit: 2 })).response;
   const isNewest = (all.flows[0]?.firstPacketAtMs ?? 0) <= (found?.firstPacketAtMs ?? 0);
@@ -83,7 +83,7 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const ledger = isOnly ? ledgerOf(record, muxes) : null;
   const verdict = resetByMux(muxes) ?? verdictOn(record);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));
-  return { flow, record, verdict, timer, muxes, ledger, others: records.length - place - 1, silent, path: null };
+  return { flow, record, verdict, timer, muxes, ledger, others: records.length - index - 1, silent, path: null };
 }
 
 /** An open flow goes on while MUXes are asked: without newer counts of its host, those packets would seem lost. */
@@ -94,13 +94,13 @@ async function readAgain(client: Client, record: FlowRecord): Promise<FlowRecord
 }
 
 /**
- * Returns the place of the newest connection's record. If the host ends a connection, later segments of it make records
+ * Returns the index of the newest connection's record. If the host ends a connection, later segments of it make records
  * of their own, in which the handshake is missing.
  */
-function placeOfNewest(records: readonly FlowRecord[]): number {
-  const place = records.findIndex(({ openedAtMs, firstPacketAtMs }) => openedAtMs !== firstPacketAtMs);
-  const whole = records[place];
-  return whole !== undefined && ENDED_BY_HOST.includes(verdictOn(whole).cause) ? place : 0;
+function indexOfNewest(records: readonly FlowRecord[]): number {
+  const index = records.findIndex(({ openedAtMs, firstPacketAtMs }) => openedAtMs !== firstPacketAtMs);
+  const whole = records[index];
+  return whole !== undefined && ENDED_BY_HOST.includes(verdictOn(whole).cause) ? index : 0;
 }
 
 function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, nowMs: number): readonly MuxRecord[] {

@@ -103,7 +103,7 @@ export class Demo {
       {
         ...common,
         direction: "outbound",
-        sources: fabric.vms,
+        sources: fabric.machines,
         destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
       },
       env.random.fork(),

@@ -1,9 +1,10 @@
 /**
- * The network of the embedded site, in one process: the router, the external clients and servers behind it, and the VMs
- * with their network cards. MUXes and Host Agents are other processes; datagrams on loopback are the cables between.
+ * The network of the embedded site, in one process: the router, the external clients and servers behind it, and the
+ * machines with their network cards. MUXes and Host Agents are other processes; datagrams on loopback are the cables
+ * between.
  *
- *     client -> router -> MUX -> router -> host -> VM                  inbound: to a VIP
- *     client <- router <------------------ host <- VM                  and back, past the MUX (Ananta §3.2.2)
+ *     client -> router -> MUX -> router -> host -> machine             inbound: to a VIP
+ *     client <- router <------------------ host <- machine             and back, past the MUX (Ananta §3.2.2)
  *
  * One loop drives all endpoints and generators. Nothing here decides anything about flows: it only carries packets.
  */
@@ -47,7 +48,7 @@ export class Fabric {
   readonly servers: readonly Endpoint[];
   readonly clientsIpv6: readonly Endpoint[];
   readonly serversIpv6: readonly Endpoint[];
-  readonly vms: readonly Endpoint[];
+  readonly machines: readonly Endpoint[];
   onRouterEvent: (event: RouterEvent) => void = () => undefined;
   readonly #env: Env;
   readonly #rtoMinMs: number | undefined;
@@ -78,7 +79,7 @@ export class Fabric {
     const routes = new Map<IpAddress, RouterPort>();
     for (const host of plan.hosts) {
       const port: RouterPort = { kind: "host", name: host.name, address: host.wire };
-      for (const { dip, locator } of host.vms) routes.set(locator ?? dip, port);
+      for (const { dip, locator } of host.machines) routes.set(locator ?? dip, port);
     }
     // MUXes relay packets to each other by their own addresses.
     for (const { name, address, addressIpv6, wire } of plan.muxes) {
@@ -97,16 +98,20 @@ export class Fabric {
     });
     this.clients = plan.clients.map((address) => this.#local(address, random));
     this.servers = plan.servers.map((address) => this.#local(address, random));
-    const vmPlans = plan.hosts.flatMap((host) => host.vms.map((vm) => ({ ...vm, gateway: host.vmListen })));
-    // one socket per VM
-    this.vms = vmPlans.map((vm, index) => this.#machine(vm.dip, random, this.#nics[index]!, vm.gateway));
+    const machinePlans = plan.hosts.flatMap((host) =>
+      host.machines.map((machine) => ({ ...machine, gateway: host.vmListen })),
+    );
+    // one socket per machine
+    this.machines = machinePlans.map((machine, index) =>
+      this.#machine(machine.dip, random, this.#nics[index]!, machine.gateway),
+    );
     this.clientsIpv6 = plan.clientsIpv6.map((address) => this.#local(address, random));
     this.serversIpv6 = plan.serversIpv6.map((address) => this.#local(address, random));
     for (const server of [...this.servers, ...this.serversIpv6]) server.listen(SERVER_PORT, new IdentityServer());
     this.#routerSocket.listen((bytes, from) => this.#fromWire(bytes, from));
   }
 
-  /** Binds the router's and the VMs' sockets. Rejects with FAILED_PRECONDITION when a port is taken. */
+  /** Binds the router's and the machines' sockets. Rejects with FAILED_PRECONDITION when a port is taken. */
   static async start(env: Env, plan: SitePlan, options: FabricOptions): Promise<Fabric> {
     const bound: DatagramSocket[] = [];
     const bind = async (address: string): Promise<DatagramSocket> => {
@@ -117,7 +122,7 @@ export class Fabric {
     try {
       const router = await bind(plan.router);
       const nics: DatagramSocket[] = [];
-      for (const host of plan.hosts) for (const vm of host.vms) nics.push(await bind(vm.nic));
+      for (const host of plan.hosts) for (const machine of host.machines) nics.push(await bind(machine.nic));
       const fabric = new Fabric(env, plan, { router, nics }, options);
       fabric.#schedule();
       return fabric;
@@ -168,7 +173,7 @@ export class Fabric {
   }
 
   get #endpoints(): readonly Endpoint[] {
-    return [...this.#locals.values(), ...this.vms];
+    return [...this.#locals.values(), ...this.machines];
   }
 
   #local(address: IpAddress, random: Random): Endpoint {
@@ -179,15 +184,15 @@ export class Fabric {
 
   #machine(dip: IpAddress, random: Random, nic: DatagramSocket, gateway: string): Endpoint {
     const transmit = (packet: Uint8Array): void => nic.send(this.#framer.frame(packet), gateway);
-    const vm = new Endpoint(dip, random.fork(), transmit, this.#rtoMinMs);
-    vm.listen(BACKEND_PORT, new IdentityServer());
-    vm.listen(BULK_PORT, new HashServer());
-    vm.listenUdp(BACKEND_UDP_PORT, identityEcho);
+    const machine = new Endpoint(dip, random.fork(), transmit, this.#rtoMinMs);
+    machine.listen(BACKEND_PORT, new IdentityServer());
+    machine.listen(BULK_PORT, new HashServer());
+    machine.listenUdp(BACKEND_UDP_PORT, identityEcho);
     nic.listen((bytes) => {
       const frame = decodeFrame(bytes);
-      if (frame?.kind === "packet") vm.receive(frame.packet, this.#env.clock.nowMs());
+      if (frame?.kind === "packet") machine.receive(frame.packet, this.#env.clock.nowMs());
     });
-    return vm;
+    return machine;
   }
 
   #fromWire(bytes: Uint8Array, from: string): void {

@@ -1,6 +1,6 @@
 /**
  * `npm start`: the whole site on this machine with a live view, or the demo (`--demo`). This process is the launcher,
- * the router, the clients and the VMs. Managers, MUXes and Host Agents are its children.
+ * the router, the clients and the machines. Managers, MUXes and Host Agents are its children.
  *
  * Exit codes: 0 ended as asked, 1 something failed (one line says what), 2 wrong arguments, 130 the demo was
  * interrupted.
@@ -107,7 +107,7 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
       opensPerSecond: 3,
       requestIntervalMs: 1_000,
       lifetimeMs: 30_000,
-      sources: fabric.vms,
+      sources: fabric.machines,
       destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
     },
     env.random.fork(),

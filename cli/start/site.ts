@@ -5,8 +5,8 @@
  *
  *     base + 1..5    managers, API        base + 11..15  managers, Raft      base + 21..25  managers, metrics, health
  *     base + 31..32  MUXes, packets       base + 41..42  MUXes, metrics
- *     base + 51..53  hosts, packets       base + 61..63  hosts, towards VMs  base + 71..73  hosts, metrics
- *     base + 80      router               base + 91..96  VMs                 base + 97..99  VMs of IPv6
+ *     base + 51..53  hosts, packets       base + 61..63  hosts, inwards      base + 71..73  hosts, metrics
+ *     base + 80      router               base + 91..96  machines            base + 97..99  the same, IPv6
  *     base + 81..85  managers, DNS            base + 86..90  visitors
  */
 import { type AddressFamily, familyOf } from "../../lib/core/address.js";
@@ -41,7 +41,7 @@ export interface SitePlan {
     readonly wire: string;
     readonly vmListen: string;
     readonly ops: string;
-    readonly vms: readonly VmPlan[];
+    readonly machines: readonly MachinePlan[];
   }[];
   readonly router: string;
   /** Addresses of the external clients and servers. */
@@ -54,7 +54,7 @@ export interface SitePlan {
   readonly visitors: readonly { readonly addresses: readonly IpAddress[]; readonly wire: string }[];
 }
 
-export interface VmPlan {
+export interface MachinePlan {
   readonly dip: IpAddress;
   /** Address of the DIP's host in the fabric, of either family; default: the DIP. */
   readonly locator?: IpAddress;
@@ -97,7 +97,7 @@ export type LocatorFamily = "ipv4" | "ipv6";
 export interface PlanOptions {
   /** Address family of the outer headers; default "ipv4". */
   readonly locators?: LocatorFamily;
-  /** True: each host also has an IPv6 VM. Default: false. */
+  /** True: each host also has an IPv6 machine. Default: false. */
   readonly ipv6Machines?: boolean;
 }
 
@@ -126,10 +126,10 @@ export function planSite(portBase: number, { locators = "ipv4", ipv6Machines = f
       wire: at(50 + n),
       vmListen: at(60 + n),
       ops: at(70 + n),
-      vms: upTo(ipv6Machines ? 3 : 2).map((vm) => ({
-        dip: address(vm === 3 ? `fd00:1:${n}::1` : `10.1.${n}.${vm}`),
-        locator: address(locators === "ipv6" ? `2001:db8:1:${n}::${vm}` : `10.1.${n}.${vm}`),
-        nic: at(vm === 3 ? 96 + n : 90 + (n - 1) * 2 + vm),
+      machines: upTo(ipv6Machines ? 3 : 2).map((machine) => ({
+        dip: address(machine === 3 ? `fd00:1:${n}::1` : `10.1.${n}.${machine}`),
+        locator: address(locators === "ipv6" ? `2001:db8:1:${n}::${machine}` : `10.1.${n}.${machine}`),
+        nic: at(machine === 3 ? 96 + n : 90 + (n - 1) * 2 + machine),
       })),
     })),
     router: at(80),
@@ -211,7 +211,7 @@ export function childPlans(plan: SitePlan, site: SiteSettings): readonly ChildPl
         clusterId,
         managers,
         dataFolder: folder(host.name),
-        dips: host.vms.map(({ dip, locator, nic }) => ({ tenant: "default", address: dip, locator, nic })),
+        dips: host.machines.map(({ dip, locator, nic }) => ({ tenant: "default", address: dip, locator, nic })),
         io: { kind: "fabric", listen: host.wire, router: plan.router, vmListen: host.vmListen },
         opsAddress: host.ops,
         ...tlsOf(host.name),
@@ -242,17 +242,17 @@ export function portsOf(
       udp(dns, `${name}, DNS`),
     ]),
     ...plan.muxes.flatMap(({ name, wire, ops }) => [udp(wire, `${name}, packets`), tcp(ops, `${name}, metrics`)]),
-    ...plan.hosts.flatMap(({ name, wire, vmListen, ops, vms }) => [
+    ...plan.hosts.flatMap(({ name, wire, vmListen, ops, machines }) => [
       udp(wire, `${name}, packets`),
       udp(vmListen, `${name}, its VMs`),
       tcp(ops, `${name}, metrics`),
-      ...vms.map((vm) => udp(vm.nic, `VM ${vm.dip}`)),
+      ...machines.map((machine) => udp(machine.nic, `VM ${machine.dip}`)),
     ]),
     udp(plan.router, "the router"),
   ];
 }
 
-/** VIPs of the hash service, in front of the VMs of `exampleObjects`. */
+/** VIPs of the hash service, in front of the machines of `exampleObjects`. */
 export function bulkObjects(): readonly ApiObject[] {
   const bulk = (name: string, vip: IpAddress, pool: string): ApiObject => ({
     metadata: { tenant: "default", name },
@@ -265,11 +265,11 @@ export function bulkObjects(): readonly ApiObject[] {
 }
 
 /**
- * Objects of a first start: one VIP per address family in front of all VMs of that family, for connections in both
+ * Objects of a first start: one VIP per address family in front of all machines of that family, for connections in both
  * directions.
  */
 export function exampleObjects(plan: SitePlan): readonly ApiObject[] {
-  const dips = plan.hosts.flatMap((host) => host.vms.map((vm) => vm.dip));
+  const dips = plan.hosts.flatMap((host) => host.machines.map((machine) => machine.dip));
   const of = (family: AddressFamily): readonly IpAddress[] => dips.filter((dip) => familyOf(dip) === family);
   return [
     ...service("demo", DEMO_VIP, DEMO_POOL, of("ipv4")),

@@ -2,13 +2,13 @@
  * Limits the answers that packets cause, such as "too big", per sender. A sender of many packets therefore does not use
  * up the answers of others. Senders are counted by a hash of their address, so a few may share a limit.
  *
- * Each place stores the time at which the sender's answers so far are within the limit again (generic cell rate
+ * Each index stores the time at which the sender's answers so far are within the limit again (generic cell rate
  * algorithm). Nothing is allocated per packet.
  */
 import { mixWords } from "./flow-hash.js";
 import type { PacketHeader } from "../packet/header.js";
 
-/** Number of places, a power of two. Each has 8 bytes. */
+/** Number of indexes, a power of two. Each has 8 bytes. */
 const PLACES = 4_096;
 
 export class AnswerLimit {
@@ -26,13 +26,13 @@ export class AnswerLimit {
 
   /** Returns true if the sender of the packet may get an answer now. */
   take({ source0, source1, source2, source3 }: PacketHeader, nowMs: number): boolean {
-    const place = mixWords(source0 ^ this.#seed, source1, source2, source3) & (PLACES - 1);
-    const paidUntilMs = Math.max(nowMs, this.#paidUntilMs[place]!);
+    const index = mixWords(source0 ^ this.#seed, source1, source2, source3) & (PLACES - 1);
+    const paidUntilMs = Math.max(nowMs, this.#paidUntilMs[index]!);
     // `nowMs` may be modulo 2^32. A time far in the future was therefore stored before the clock wrapped.
     const isStale = paidUntilMs - nowMs > 2 * this.#burstMs;
     const untilMs = (isStale ? nowMs : paidUntilMs) + this.#intervalMs;
     if (untilMs - nowMs > this.#burstMs) return false;
-    this.#paidUntilMs[place] = untilMs;
+    this.#paidUntilMs[index] = untilMs;
     return true;
   }
 }

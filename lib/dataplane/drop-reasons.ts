@@ -1,5 +1,5 @@
 /**
- * Reasons for dropping packets. Each reason has a counter, named `drop_<reason>` in metrics. Its number is its place in
+ * Reasons for dropping packets. Each reason has a counter, named `drop_<reason>` in metrics. Its number is its index in
  * a typed array of counters, so new reasons are only appended once a release has shipped.
  *
  * A reason names what was found, not the cause: "no_rule" may be a port scan, or a rule that arrives late.

@@ -1,5 +1,5 @@
 /**
- * The flow hash, which selects the DIP of a new flow and the place of a flow in a table. It has a key, so that nobody
+ * The flow hash, which selects the DIP of a new flow and the index of a flow in a table. It has a key, so that nobody
  * outside can choose packets with colliding hashes. All MUXes of a site have the same key, so each of them selects the
  * same DIP.
  *

@@ -95,7 +95,7 @@ export class FragmentTable {
   }
 
   /**
-   * Holds a copy of the parsed fragment until the first one arrives. Returns its place, or `NOT_FOUND` if there is no
+   * Holds a copy of the parsed fragment until the first one arrives. Returns its index, or `NOT_FOUND` if there is no
    * room.
    */
   hold(
@@ -110,43 +110,43 @@ export class FragmentTable {
     group = 0,
   ): number {
     if (totalBytes > HELD_BYTES || this.#perGroup[group]! >= this.#perGroupMax) return NOT_FOUND;
-    const place = this.#held.add(queue, nowMs);
-    if (place === NO_RECORD) return NOT_FOUND;
-    this.#heldGroups[place] = group;
+    const index = this.#held.add(queue, nowMs);
+    if (index === NO_RECORD) return NOT_FOUND;
+    this.#heldGroups[index] = group;
     this.#perGroup[group]!++;
-    this.#heldKeys[place * 4] = hash;
-    this.#heldKeys[place * 4 + 1] = scope;
-    this.#heldKeys[place * 4 + 2] = fragmentId;
-    this.#heldKeys[place * 4 + 3] = source3;
-    this.#heldLengths[place] = totalBytes;
-    this.store.copyIn(batch, offset, place * HELD_BYTES, totalBytes);
-    return place;
+    this.#heldKeys[index * 4] = hash;
+    this.#heldKeys[index * 4 + 1] = scope;
+    this.#heldKeys[index * 4 + 2] = fragmentId;
+    this.#heldKeys[index * 4 + 3] = source3;
+    this.#heldLengths[index] = totalBytes;
+    this.store.copyIn(batch, offset, index * HELD_BYTES, totalBytes);
+    return index;
   }
 
-  /** Returns the place of a held fragment of this packet, or `NOT_FOUND`. Call `free` after using it. */
+  /** Returns the index of a held fragment of this packet, or `NOT_FOUND`. Call `free` after using it. */
   nextHeld(hash: number, scope: number, fragmentId: number, source3: number): number {
     const keys = this.#heldKeys;
     for (let queue = 0; queue < this.#held.sizes.length; queue++) {
-      for (let place = this.#held.oldest(queue); place !== NO_RECORD; place = this.#held.newer(place)) {
-        const at = place * 4;
+      for (let index = this.#held.oldest(queue); index !== NO_RECORD; index = this.#held.newer(index)) {
+        const at = index * 4;
         if (keys[at] === hash && keys[at + 1] === scope && keys[at + 2] === fragmentId && keys[at + 3] === source3)
-          return place;
+          return index;
       }
     }
     return NOT_FOUND;
   }
 
-  heldOffset(place: number): number {
-    return place * HELD_BYTES;
+  heldOffset(index: number): number {
+    return index * HELD_BYTES;
   }
 
-  heldLength(place: number): number {
-    return this.#heldLengths[place]!;
+  heldLength(index: number): number {
+    return this.#heldLengths[index]!;
   }
 
-  free(place: number): void {
-    this.#perGroup[this.#heldGroups[place]!]!--;
-    this.#held.free(place);
+  free(index: number): void {
+    this.#perGroup[this.#heldGroups[index]!]!--;
+    this.#held.free(index);
   }
 
   /** Drops fragments that were held for too long, and returns their number. */
@@ -154,8 +154,8 @@ export class FragmentTable {
     let count = 0;
     const held = this.#held;
     for (let queue = 0; queue < held.sizes.length; queue++) {
-      for (let place = held.expired(queue, nowMs); place !== NO_RECORD; place = held.expired(queue, nowMs)) {
-        this.free(place);
+      for (let index = held.expired(queue, nowMs); index !== NO_RECORD; index = held.expired(queue, nowMs)) {
+        this.free(index);
         count++;
       }
     }

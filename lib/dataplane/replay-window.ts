@@ -28,9 +28,9 @@ export class ReplayWindow {
       this.#seen.set(muxId, seen);
     }
     if (sequence < 1 || sequence <= seen.highest - WINDOW) return "stale";
-    const place = sequence % WINDOW;
-    if (seen.marks[place] === sequence) return "replayed";
-    seen.marks[place] = sequence;
+    const index = sequence % WINDOW;
+    if (seen.marks[index] === sequence) return "replayed";
+    seen.marks[index] = sequence;
     seen.highest = Math.max(seen.highest, sequence);
     return "fresh";
   }

@@ -29,7 +29,8 @@ export function sipHash128(key: Uint8Array, bytes: Uint8Array, out: Uint8Array, 
   state[6] = 0x79746573 ^ k2;
   state[7] = 0x74656462 ^ k3;
   const whole = bytes.length & ~7;
-  for (let place = 0; place < whole; place += 8) compress(littleEndian(bytes, place), littleEndian(bytes, place + 4));
+  for (let offset = 0; offset < whole; offset += 8)
+    compress(littleEndian(bytes, offset), littleEndian(bytes, offset + 4));
   // The last word has the rest of the message, and the message's length in its top byte.
   compress(littleEndian(bytes, whole), (littleEndian(bytes, whole + 4) & 0xff_ffff) | (bytes.length << 24));
   state[4] ^= 0xee;

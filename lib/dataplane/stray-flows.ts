@@ -65,8 +65,8 @@ export function writeStrayFlows(
   view.setUint32(0, areDisowned ? DISOWNED_MAGIC : MAGIC);
   view.setUint32(4, dipId);
   view.setUint32(8, flows.length);
-  flows.forEach(({ remote, vip, remotePort, vipPort, protocol }, place) => {
-    const at = HEAD_BYTES + place * FLOW_BYTES;
+  flows.forEach(({ remote, vip, remotePort, vipPort, protocol }, index) => {
+    const at = HEAD_BYTES + index * FLOW_BYTES;
     for (let word = 0; word < 4; word++) {
       view.setInt32(at + word * 4, remote[word]!); // four words, as below
       view.setInt32(at + 16 + word * 4, vip[word]!);
@@ -103,8 +103,8 @@ export function readStrayFlows(bytes: Uint8Array, hostKey: Uint8Array): readonly
   sipHash128(hostKey, bytes.subarray(0, bodyBytes), tag, 0);
   if (!isEqualTag(bytes, bodyBytes, tag)) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  return Array.from({ length: view.getUint32(8) }, (_, place): StrayFlow => {
-    const at = HEAD_BYTES + place * FLOW_BYTES;
+  return Array.from({ length: view.getUint32(8) }, (_, index): StrayFlow => {
+    const at = HEAD_BYTES + index * FLOW_BYTES;
     return {
       remote: wordsAt(view, at),
       vip: wordsAt(view, at + 16),

@@ -66,6 +66,6 @@ export function hasAddress(
 /** Connections that the kernel dropped because an accept queue was full. `netstat`: content of the table of this name. */
 export function listenOverflows(netstat: string): number {
   const [names, values] = netstat.split("\n").filter((line) => line.startsWith("TcpExt:"));
-  const place = (names ?? "").split(" ").indexOf("ListenOverflows");
-  return place < 0 ? 0 : Number((values ?? "").split(" ")[place] ?? 0);
+  const index = (names ?? "").split(" ").indexOf("ListenOverflows");
+  return index < 0 ? 0 : Number((values ?? "").split(" ")[index] ?? 0);
 }

@@ -53,10 +53,10 @@ export class Lease {
 
   /** Handles a heartbeat of any replica. */
   beat(
-    beat: { readonly confirmedRenewal: number; readonly quorumAgeMs: number; readonly leaderInOfficeMs: number },
+    beat: { readonly confirmedRenewal: number; readonly quorumAgeMs: number; readonly leadingMs: number },
     nowMs: number,
   ): void {
-    if (beat.leaderInOfficeMs >= this.#leaseMs) {
+    if (beat.leadingMs >= this.#leaseMs) {
       this.#quorumSeenAtMs = Math.max(this.#quorumSeenAtMs, nowMs - beat.quorumAgeMs); // (L2)
     }
     const { confirmedRenewal } = beat;

@@ -4,7 +4,7 @@
  *
  *     vipBuckets   hash of the address           -> id and slot of the VIP
  *     ruleBuckets  hash of VIP id and service    -> pool, distribution
- *     pools        per pool                      -> place and size of its Maglev table
+ *     pools        per pool                      -> index and size of its Maglev table
  *     maglev       per slot of these tables      -> member
  *     members      per member                    -> DIP (`MemberTable.dipSlot`)
  *
@@ -32,7 +32,7 @@ interface PlacedPool {
   uses: number;
   /** False for a pool that does not exist, or for which there was no room when it was added. */
   hasTable: boolean;
-  /** Place and size of its part of `maglev`. */
+  /** Index and size of its part of `maglev`. */
   first: number;
   size: number;
 }
@@ -45,7 +45,7 @@ export class KernelBalancer {
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
   readonly #placed = new Map<number, PlacedPool>();
-  /** Pool of each rule, by the rule's place in `#rules`. */
+  /** Pool of each rule, by the rule's index in `#rules`. */
   readonly #poolOfRule = new Map<number, number>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
@@ -83,7 +83,7 @@ export class KernelBalancer {
   }
 
   putVip(address: AddressWords, vipId: number, slot: number): void {
-    const at = placeIn(this.#vips, VIP.words, hashOf(address), (place) => this.#isVip(place, address), VIP.id);
+    const at = placeIn(this.#vips, VIP.words, hashOf(address), (index) => this.#isVip(index, address), VIP.id);
     if (at === NOT_FOUND) return;
     const words = this.#vips;
     words[at + VIP.id] = 0;
@@ -93,13 +93,13 @@ export class KernelBalancer {
   }
 
   removeVip(address: AddressWords): void {
-    const at = placeIn(this.#vips, VIP.words, hashOf(address), (place) => this.#isVip(place, address), NOT_FOUND);
+    const at = placeIn(this.#vips, VIP.words, hashOf(address), (index) => this.#isVip(index, address), NOT_FOUND);
     if (at !== NOT_FOUND) this.#vips[at + VIP.id] = 0;
   }
 
   #isVip(at: number, address: AddressWords): boolean {
     const words = this.#vips;
-    return words[at + VIP.id] !== 0 && address.every((word, place) => words[at + VIP.address + place] === word);
+    return words[at + VIP.id] !== 0 && address.every((word, index) => words[at + VIP.address + index] === word);
   }
 
   /** Stores a rule for one TCP port. The pipeline handles all other rules. */
@@ -125,7 +125,7 @@ export class KernelBalancer {
     this.#poolOfRule.delete(at);
   }
 
-  /** Returns the place of a stored rule. Otherwise that of a free record, if `free` is the word that shows it. */
+  /** Returns the index of a stored rule. Otherwise that of a free record, if `free` is the word that shows it. */
   #ruleAt(item: Pick<MuxRuleItem, "vipId" | "protocol" | "port">, free: number): number {
     const service = serviceOf(item);
     const words = this.#rules;
@@ -162,7 +162,7 @@ export class KernelBalancer {
     this.#release(poolId);
   }
 
-  // ---- places ----
+  // ---- indexes ----
 
   #use(poolId: number): PlacedPool | null {
     let placed = this.#placed.get(poolId);

@@ -351,17 +351,17 @@ export class KernelTables {
     const words = this.#newFlows;
     for (let queue = 0; queue < this.memory.queueCount; queue++) {
       const counterAt = SHARED.queues + queue * QUEUE.words + QUEUE.new_flows + kind * 2;
-      const place = queue * NEW_FLOW_KINDS + kind;
-      let number = this.#newFlowsRead[place]!;
+      const index = queue * NEW_FLOW_KINDS + kind;
+      let number = this.#newFlowsRead[index]!;
       const written = this.memory.ordered.load(this.#shared, counterAt);
       if (number === written) continue;
       if (((written - number) | 0) > NEW_FLOWS_PER_QUEUE / 2) number = (written - NEW_FLOWS_PER_QUEUE / 2) | 0;
       for (; number !== written; number = (number + 1) | 0) {
         // the program may have replaced the record meanwhile
         if (((this.#shared[counterAt]! - number) | 0) >= NEW_FLOWS_PER_QUEUE) continue;
-        take(words, (place * NEW_FLOWS_PER_QUEUE + (number & (NEW_FLOWS_PER_QUEUE - 1))) * NEW_FLOW.words);
+        take(words, (index * NEW_FLOWS_PER_QUEUE + (number & (NEW_FLOWS_PER_QUEUE - 1))) * NEW_FLOW.words);
       }
-      this.#newFlowsRead[place] = written;
+      this.#newFlowsRead[index] = written;
     }
   }
 

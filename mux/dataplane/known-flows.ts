@@ -19,7 +19,7 @@ import { KERNEL_LAYOUT, type KernelTables } from "./kernel-tables.js";
  * towards the server.
  */
 const NOTE_AFTER = 6;
-/** Size of the table of counted flows, a power of two. Two flows with the same place reset each other's count. */
+/** Size of the table of counted flows, a power of two. Two flows with the same index reset each other's count. */
 const COUNTED = 65_536;
 /** Maximum number of flows of one family per event-loop turn. Further flows are listed with a later packet. */
 const NOTES = 1_024;
@@ -47,7 +47,7 @@ export class FlowNotes {
 export class KnownFlows {
   readonly ipv4 = new FlowNotes(KEY.sizeof);
   readonly ipv6 = new FlowNotes(KEY_IPV6.sizeof);
-  /** Upper half of the flow's hash, and its number of packets, per place. */
+  /** Upper half of the flow's hash, and its number of packets, per index. */
   readonly #counts = new Int32Array(COUNTED);
   readonly #tables: KernelTables;
   /** Slots of VIPs and DIPs whose flows stay with the pipeline, because they are captured. */
@@ -80,7 +80,7 @@ export class KnownFlows {
   }
 
   /**
-   * Records that the packet in `header`, of UDP or of TCP without SYN, was sent to a DIP. `entry` is its place in the
+   * Records that the packet in `header`, of UDP or of TCP without SYN, was sent to a DIP. `entry` is its index in the
    * flow table or `NOT_FOUND`. `isMapped` is true if a Maglev table selected the DIP of a flow without an entry.
    */
   see(
@@ -92,21 +92,21 @@ export class KnownFlows {
     isMapped: boolean,
     nowMs: number,
   ): void {
-    const place = hash & (COUNTED - 1);
+    const index = hash & (COUNTED - 1);
     const counts = this.#counts;
-    const count = counts[place]!;
+    const count = counts[index]!;
     if ((count ^ hash) >>> 16 !== 0) {
-      counts[place] = (hash & 0xffff_0000) | 1;
+      counts[index] = (hash & 0xffff_0000) | 1;
       return;
     }
     if ((count & 0xffff) + 1 < NOTE_AFTER) {
-      counts[place] = count + 1;
+      counts[index] = count + 1;
       return;
     }
     if (this.isWatched(vipSlot, dipSlot)) return;
     const notes = header.family === 4 ? this.ipv4 : this.ipv6;
     if (notes.count === NOTES) return;
-    counts[place] = hash & 0xffff_0000;
+    counts[index] = hash & 0xffff_0000;
     writeKey(notes.keys, notes.count, header);
     const { values } = notes;
     const tables = this.#tables;

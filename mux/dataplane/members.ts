@@ -92,7 +92,7 @@ export class MemberTable {
 
   /**
    * Returns a slot for the DIP that belongs to no pool, or `NOT_FOUND` if the table is full. `dipSlot` is the DIP's
-   * place in the DIP table.
+   * index in the DIP table.
    */
   pin(dipId: number, dipSlot: number): number {
     let slot = this.#slots.find(NO_POOL, dipId);

@@ -181,7 +181,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   const takeSamples = (): void => {
     const { source, vip } = KERNEL_LAYOUT.sample;
     kernel?.drainSamples((words, at) => {
-      const word = (place: number): number => words[at + source + place]!;
+      const word = (index: number): number => words[at + source + index]!;
       hitters.add(tables.vips.vipId(words[at + vip]!), word(0), word(1), word(2), word(3));
     });
   };

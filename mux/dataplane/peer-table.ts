@@ -28,31 +28,31 @@ export class PeerTable {
     this.#sort();
   }
 
-  /** Returns the place of the MUX with this address, or -1. */
+  /** Returns the index of the MUX with this address, or -1. */
   find(word0: number, word1: number, word2: number, word3: number): number {
     const words = this.words;
-    for (let place = 0; place < this.count; place++) {
-      const at = place * 4;
+    for (let index = 0; index < this.count; index++) {
+      const at = index * 4;
       if (words[at + 3] === word3 && words[at + 2] === word2 && words[at + 1] === word1 && words[at] === word0)
-        return place;
+        return index;
     }
     return -1;
   }
 
-  /** Returns the place of the MUX with this IPv4 address (a signed 32-bit number), or -1. */
+  /** Returns the index of the MUX with this IPv4 address (a signed 32-bit number), or -1. */
   findIpv4(address: number): number {
     return this.find(0, 0, MAPPED_WORD, address);
   }
 
   /** Returns the MUX with this IPv4 address, or null if it is not in the pool. */
   self(address: number): MuxPeerItem | null {
-    const place = this.findIpv4(address);
-    return place < 0 ? null : (this.#items.get(this.#order[place]!) ?? null); // one id per place
+    const index = this.findIpv4(address);
+    return index < 0 ? null : (this.#items.get(this.#order[index]!) ?? null); // one id per index
   }
 
-  /** Returns the id of the MUX at a place below `count`. */
-  muxIdAt(place: number): number {
-    return this.#order[place]!;
+  /** Returns the id of the MUX at an index below `count`. */
+  muxIdAt(index: number): number {
+    return this.#order[index]!;
   }
 
   members(): readonly MuxPeerItem[] {
@@ -70,7 +70,7 @@ export class PeerTable {
     this.count = sorted.length;
     this.#order = sorted.map(([muxId]) => muxId);
     this.words = new Int32Array(sorted.length * 4);
-    sorted.forEach(([, words], place) => this.words.set(words, place * 4));
+    sorted.forEach(([, words], index) => this.words.set(words, index * 4));
   }
 }
 

@@ -267,8 +267,8 @@ export class MuxPipeline {
     if ((header.fragment & FRAGMENT_OFFSET_MASK) !== 0) {
       const dipSlot = this.fragments.find(hash, vipId, fragmentId, source3);
       if (dipSlot !== NOT_FOUND) return this.#encapsulate(batch, dipSlot, hash, now, out);
-      const place = this.fragments.hold(hash, vipId, fragmentId, source3, batch, header, now);
-      return place === NOT_FOUND ? DROP.fragment_table_full : NO_FAULT;
+      const index = this.fragments.hold(hash, vipId, fragmentId, source3, batch, header, now);
+      return index === NOT_FOUND ? DROP.fragment_table_full : NO_FAULT;
     }
     const fault = parseFirstFragment(batch.view, header);
     if (fault !== NO_FAULT && fault !== FAULT.unsupported_protocol) return fault;
@@ -295,13 +295,13 @@ export class MuxPipeline {
   ): void {
     const fragments = this.fragments;
     for (;;) {
-      const place = fragments.nextHeld(hash, vipId, fragmentId, source3);
-      if (place === NOT_FOUND) return;
-      const at = fragments.heldOffset(place);
-      parseIpHeader(fragments.store.view, at, fragments.heldLength(place), this.#header);
+      const index = fragments.nextHeld(hash, vipId, fragmentId, source3);
+      if (index === NOT_FOUND) return;
+      const at = fragments.heldOffset(index);
+      parseIpHeader(fragments.store.view, at, fragments.heldLength(index), this.#header);
       const drop = this.#encapsulate(fragments.store, dipSlot, hash, now, out);
       if (drop !== NO_FAULT) this.drops[drop]!++;
-      fragments.free(place);
+      fragments.free(index);
     }
   }
 

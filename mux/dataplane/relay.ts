@@ -63,7 +63,7 @@ export class Relay {
   }
 
   /**
-   * Returns the place of the peer that collects fragments between the packet's two addresses. -1: this MUX does. The
+   * Returns the index of the peer that collects fragments between the packet's two addresses. -1: this MUX does. The
    * next one does the work of a peer that has fallen silent: while the Managers are down, it stays in the pool.
    */
   fragmentCollector(header: PacketHeader): number {
@@ -71,10 +71,10 @@ export class Relay {
     if (peers.count < 2) return -1;
     const self = peers.findIpv4(this.#encapsulator.address);
     if (self < 0) return -1;
-    let place = (hasher!.header(header, 0, header.protocol, FRAGMENT_HASH) >>> 0) % peers.count; // tables are loaded
-    while (place !== self && this.#channel.isSilent(peers.muxIdAt(place), this.#numbers[NOW_MS]!))
-      place = (place + 1) % peers.count;
-    return place === self ? -1 : place;
+    let index = (hasher!.header(header, 0, header.protocol, FRAGMENT_HASH) >>> 0) % peers.count; // tables are loaded
+    while (index !== self && this.#channel.isSilent(peers.muxIdAt(index), this.#numbers[NOW_MS]!))
+      index = (index + 1) % peers.count;
+    return index === self ? -1 : index;
   }
 
   /**
@@ -85,12 +85,19 @@ export class Relay {
     const { peers } = this.#tables;
     const self = peers.findIpv4(this.#encapsulator.address);
     if (peers.count < 2 || self < 0 || !this.#limit.take(now)) return DROP.no_rule;
-    const place = relayTarget(peers, self, hash, this.#isLeased, this.#numbers[NOW_MS]!);
-    return place < 0 ? DROP.no_rule : this.send(batch, header, place, hash, now, out);
+    const index = relayTarget(peers, self, hash, this.#isLeased, this.#numbers[NOW_MS]!);
+    return index < 0 ? DROP.no_rule : this.send(batch, header, index, hash, now, out);
   }
 
-  /** Sends the packet to the peer at `place`. Returns `NO_FAULT` or the number of a drop reason. */
-  send(batch: PacketBatch, header: PacketHeader, place: number, hash: number, now: number, out: PacketBatch): number {
+  /** Sends the packet to the peer at `index`. Returns `NO_FAULT` or the number of a drop reason. */
+  send(
+    batch: PacketBatch,
+    header: PacketHeader,
+    position: number,
+    hash: number,
+    now: number,
+    out: PacketBatch,
+  ): number {
     this.#numbers[RELAYED_OUT]!++;
     const { peers, dips } = this.#tables;
     const first = out.count;
@@ -98,7 +105,7 @@ export class Relay {
       batch,
       header,
       peers.words,
-      place * 4,
+      position * 4,
       false,
       dips.tunnels.ofOthers,
       hash,

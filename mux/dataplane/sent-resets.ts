@@ -34,7 +34,7 @@ export class SentResets {
     const oldest = Math.max(0, this.#written - RESETS);
     for (let n = this.#written - 1; n >= oldest; n--) {
       const at = (n % RESETS) * WORDS;
-      if (FIELDS.every((field, place) => this.#words[at + place] === header[field]))
+      if (FIELDS.every((field, index) => this.#words[at + index] === header[field]))
         return ((nowMs | 0) - this.#words[at + AT]!) >>> 0;
     }
     return null;

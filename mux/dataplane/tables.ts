@@ -243,7 +243,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.hasher = new FlowHasher(item.hashKey);
         this.balancer?.setKey(item.hashKey);
         // A new FastPath key alone does not affect flows.
-        if (before?.kind !== "site" || !before.hashKey.every((byte, place) => byte === item.hashKey[place]))
+        if (before?.kind !== "site" || !before.hashKey.every((byte, index) => byte === item.hashKey[index]))
           this.hasherGeneration++;
         this.muxKey = item.muxKey ?? null;
         return;

@@ -256,7 +256,7 @@ export class HostProbes {
 
   #heard(arena: Uint8Array, at: number, format: TunnelFormat, nowMs: number): void {
     const message = readHostProbe(arena, at, HOST_PROBE_BYTES);
-    if (message === null || !message.muxMark.every((byte, place) => byte === this.#options.mark[place])) return;
+    if (message === null || !message.muxMark.every((byte, index) => byte === this.#options.mark[index])) return;
     const host = this.#hosts.get(message.hostId);
     if (host === undefined) return;
     const mark = hex(message.agentMark);

@@ -48,8 +48,8 @@ export class Attachment {
       // The socket comes first: from then on the tc program drops what only this process handles.
       this.tc = new TcPort(link.index, object.program("hears_mux"));
       this.#undo.push(() => this.tc.close());
-      for (const place of ["ingress", "egress"] as const) {
-        const attached = attachTc(object, place, link, hooks);
+      for (const side of ["ingress", "egress"] as const) {
+        const attached = attachTc(object, side, link, hooks);
         this.#programs.push(attached);
         this.#undo.push(attached.detach);
       }

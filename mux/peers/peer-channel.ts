@@ -49,7 +49,7 @@ export interface OwnStatus extends Progress {
   readonly isAnnouncing: boolean;
 }
 
-/** Place of this MUX among the others. */
+/** Index of this MUX among the others. */
 export interface Standing {
   /** True if it lags behind the pool, and must not announce (staleness.ts). */
   readonly isStale: boolean;
@@ -165,9 +165,9 @@ export class PeerChannel {
     )
       return;
     const { muxId, incarnation } = this.#self.item;
-    for (const [place, { item, address, mark }] of [...this.#peers, ...this.#former].entries()) {
+    for (const [index, { item, address, mark }] of [...this.#peers, ...this.#former].entries()) {
       const known = this.#staleness.statusOf(item.muxId, nowMs)?.lapse ?? NO_LAPSE;
-      const lapses = { lapse: this.#lapse, knownLapse: place < this.#peers.length ? known : NOT_A_MEMBER };
+      const lapses = { lapse: this.#lapse, knownLapse: index < this.#peers.length ? known : NOT_A_MEMBER };
       const message = { ...own, ...lapses, from: muxId, to: item.muxId, incarnation, sequence: ++this.#sequence };
       writePeerMessage(this.#payload, message, mark, this.#key);
       const fields = {
@@ -260,7 +260,7 @@ export class PeerChannel {
     };
     const before = this.#peers;
     const self = this.#pool.self();
-    // This process sends nothing before its own join, or after another process has taken its place. Signed with the
+    // This process sends nothing before its own join, or after another process has taken its index. Signed with the
     // other process's incarnation, its messages would make that process's messages look stale or replayed.
     this.#self = self === null || self.bootId !== bootId ? null : peerOf(self);
     const hasJoined = this.#addressee?.item.bootId === bootId;

@@ -42,7 +42,7 @@ export const FIRST_SHOP: Shop = {
 
 /** DIPs of a pool: the first machine of each host is blue, the second one green. */
 export const dipsOf = (plan: SitePlan, pool: Shop["pool"]): readonly IpAddress[] =>
-  plan.hosts.map(({ vms }) => vms[pool === "blue" ? 0 : 1]!.dip); // each host has two machines of IPv4
+  plan.hosts.map(({ machines }) => machines[pool === "blue" ? 0 : 1]!.dip); // each host has two machines of IPv4
 
 /** DIPs that get new connections to the shop. */
 export const servingDips = (plan: SitePlan, { pool, blue }: Shop): readonly IpAddress[] =>

@@ -157,8 +157,8 @@ describe("packets from host to host", () => {
   it("never come from a machine, which cannot send to hosts", () => {
     const site = new FastpathSite();
     const to = `${formatIpv4((FASTPATH_ADDRESS >>> 0) as Ipv4)}:${FASTPATH_PORT}`;
-    site.vm("client", udp(`${IPV4.client}:${FASTPATH_PORT}`, to));
-    site.vm(
+    site.fromMachine("client", udp(`${IPV4.client}:${FASTPATH_PORT}`, to));
+    site.fromMachine(
       "client",
       packetOf(`ipip ${IPV4.client} > ${IPV4.serverLocator} ( tcp 203.0.113.20:1 > 203.0.113.10:80 A )`),
     );

@@ -228,9 +228,9 @@ export class FastpathSite {
   // ---- events ----
 
   /** Sends a packet from a machine, and processes everything that follows from it. */
-  vm(name: HostName, packet: Uint8Array): void {
+  fromMachine(name: HostName, packet: Uint8Array): void {
     const dipId = name === "client" ? CLIENT_DIP : SERVER_DIP;
-    this.#turn(name, (out) => this.hosts[name].processFromVm(dipId, batchOf(packet), this.nowMs, out));
+    this.#turn(name, (out) => this.hosts[name].processFromMachine(dipId, batchOf(packet), this.nowMs, out));
   }
 
   /** Puts a packet on the wire. */
@@ -315,24 +315,24 @@ export class Connection {
   /** Sends SYN, SYN-ACK and ACK. */
   open(): this {
     const { inbox } = this.#site;
-    this.#site.vm("client", this.fromClient("S"));
+    this.#site.fromMachine("client", this.fromClient("S"));
     const syn = inbox.server.at(-1)!.packet;
     this.vipPort = new DataView(syn.buffer, syn.byteOffset).getUint16(
       this.#site.addresses.client.includes(":") ? 40 : 20,
     );
-    this.#site.vm("server", this.fromServer("SA"));
-    this.#site.vm("client", this.fromClient("A"));
+    this.#site.fromMachine("server", this.fromServer("SA"));
+    this.#site.fromMachine("client", this.fromClient("A"));
     return this;
   }
 
   /** Sends a segment. Returns whether it arrived correctly. */
   client(segment: string): boolean {
-    this.#site.vm("client", this.fromClient(segment));
+    this.#site.fromMachine("client", this.fromClient(segment));
     return this.#site.inbox.server.at(-1)?.hex === toHex(this.toServer(segment));
   }
 
   server(segment: string): boolean {
-    this.#site.vm("server", this.fromServer(segment));
+    this.#site.fromMachine("server", this.fromServer(segment));
     return this.#site.inbox.client.at(-1)?.hex === toHex(this.toClient(segment));
   }
 

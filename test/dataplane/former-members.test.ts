@@ -68,7 +68,7 @@ class Site {
     for (let left = seconds * 5; left > 0; left--) {
       const [sent] = this.mux.send(udp(CLIENT, `${VIP}:53`));
       member = sent![19]!; // last byte of the locator
-      if (member === 1) this.#deliver(this.host.bench.wire(sent!).toVm);
+      if (member === 1) this.#deliver(this.host.bench.wire(sent!).toMachine);
       this.pass(200);
     }
     return member;
@@ -90,7 +90,7 @@ class Site {
       const answer =
         this.machine === "answers" ? udp(to, from) : this.host.error({ 4: [3, 3], 6: [1, 4] }, agentKit.DIP, packet);
       const out = new PacketBatch();
-      bench.agent.processFromVm(dip(1), batchOf(answer), bench.nowMs, out);
+      bench.agent.processFromMachine(dip(1), batchOf(answer), bench.nowMs, out);
       if (from !== CLIENT) this.health.receive(out, 0, 1, bench.nowMs);
     }
   }

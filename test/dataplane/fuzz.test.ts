@@ -242,7 +242,7 @@ describe("damaged packets", () => {
       const outside = [DIP, DIP6, VIP, OTHER_VIP, VIP6];
       const out = new PacketBatch({ packets: BATCH * 20 });
       const batch = new PacketBatch({ packets: BATCH });
-      const counts = { toWire: 0, toVm: 0 };
+      const counts = { toWire: 0, toMachine: 0 };
       let nowMs = 1_000;
       for (let sent = 0; sent < PACKETS; sent += BATCH) {
         batch.clear();
@@ -264,7 +264,7 @@ describe("damaged packets", () => {
           const why = hostFault(out, i, machines, outside);
           if (why !== null) throw new Error(`seed ${SEED}: ${why}: ${toHex(out.packet(i))}`);
           if (out.links[i] === WIRE_LINK) counts.toWire++;
-          else counts.toVm++;
+          else counts.toMachine++;
         }
       }
       const { received, drops } = agent.telemetry.counters();
@@ -278,7 +278,7 @@ describe("damaged packets", () => {
         "includes paths with a small MTU",
       ).toBeGreaterThan(0);
       expect(Object.values(drops).filter((count) => count > 0).length).toBeGreaterThan(15);
-      expect(Math.min(counts.toWire, counts.toVm)).toBeGreaterThan(PACKETS / 50);
+      expect(Math.min(counts.toWire, counts.toMachine)).toBeGreaterThan(PACKETS / 50);
       for (let i = 0; i < 20; i++) {
         out.clear(); // idle flows end only when there is room for their resets
         agent.tick((nowMs += 10_000_000), out);

@@ -274,7 +274,7 @@ export class PoolSite {
 
   #answer(agent: AgentDataplane, dipId: DipId, packet: Uint8Array, { client }: Flow): void {
     this.#fill(packet);
-    agent.processFromVm(dipId, this.#batch, this.#nowMs, this.#out);
+    agent.processFromMachine(dipId, this.#batch, this.#nowMs, this.#out);
     const [answer] = packetsOf(this.#out);
     if (answer === undefined || formatIpv4(sourceOf(answer)) !== VIP) throw new Error(`no answer to ${client}`);
   }

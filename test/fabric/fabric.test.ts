@@ -20,7 +20,7 @@ function rewritten(packet: Uint8Array, change: Partial<Tuple>): Uint8Array {
   return writeTcp({ ...read.tuple, ...change }, read.segment);
 }
 
-/** A MUX without tables: the client port decides to which VM a flow of the VIP goes. */
+/** A MUX without tables: the client port decides to which machine a flow of the VIP goes. */
 class FakeMux {
   sequence = 0;
   announcing = true;
@@ -29,7 +29,7 @@ class FakeMux {
   async start(world: VirtualWorld, index: number): Promise<void> {
     const mux = plan.muxes[index]!;
     const env = world.env(mux.name);
-    const vms = plan.hosts.flatMap((host) => host.vms);
+    const machines = plan.hosts.flatMap((host) => host.machines);
     const socket = await env.datagrams.bind(mux.wire);
     this.#socket = socket;
     socket.listen((bytes) => {
@@ -37,7 +37,7 @@ class FakeMux {
       if (frame?.kind !== "packet") return;
       const read = readPacket(frame.packet);
       const port = read.kind === "tcp" ? read.tuple.sourcePort : 0;
-      const destination = vms[port % vms.length]!.dip;
+      const destination = machines[port % machines.length]!.dip;
       socket.send(framer.frame(rewritten(frame.packet, { destination, destinationPort: BACKEND_PORT })), plan.router);
     });
     const beat = (): void => {
@@ -64,7 +64,7 @@ async function startFakeHosts(world: VirtualWorld): Promise<void> {
     const { datagrams } = world.env(host.name);
     const wire = await datagrams.bind(host.wire);
     const vmListen = await datagrams.bind(host.vmListen);
-    const nics = new Map(host.vms.map((vm) => [vm.dip, vm.nic]));
+    const nics = new Map(host.machines.map((machine) => [machine.dip, machine.nic]));
     wire.listen((bytes) => {
       const frame = decodeFrame(bytes);
       if (frame?.kind !== "packet") return;
@@ -113,7 +113,9 @@ describe("the network of the embedded site", () => {
     await world.advance(3_000);
     const { answeredOnce, brokenCount, spread } = flows.statistics();
     expect({ answeredOnce, brokenCount }).toEqual({ answeredOnce: 60, brokenCount: 0 });
-    expect([...spread.keys()].sort()).toEqual(plan.hosts.flatMap((host) => host.vms.map((vm) => vm.dip)));
+    expect([...spread.keys()].sort()).toEqual(
+      plan.hosts.flatMap((host) => host.machines.map((machine) => machine.dip)),
+    );
     const counters = fabric.counters();
     expect([...counters.badPackets]).toEqual([]);
     expect(counters.misdelivered).toBe(0);

@@ -1,5 +1,5 @@
 /**
- * The demo on virtual time: five Managers, two MUXes, three hosts with their VMs, flows in both directions and a
+ * The demo on virtual time: five Managers, two MUXes, three hosts with their machines, flows in both directions and a
  * third-party client that gets ports, while a leader or a MUX dies.
  */
 import { afterEach, describe, expect, it } from "vitest";
@@ -110,7 +110,7 @@ class Story {
     const outbound: FlowPlan = {
       ...common,
       direction: "outbound",
-      sources: fabric.vms,
+      sources: fabric.machines,
       destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
     };
     this.inbound = new FlowGenerator(inbound, world.env("fabric").random.fork());
@@ -120,7 +120,7 @@ class Story {
   }
 
   async #startAgent(index: number): Promise<void> {
-    const { name, wire, vmListen, vms } = this.plan.hosts[index]!;
+    const { name, wire, vmListen, machines } = this.plan.hosts[index]!;
     const agent = createAgent(
       this.world.env(name),
       agentConfig({
@@ -128,7 +128,7 @@ class Story {
         clusterId: CLUSTER_ID,
         managers: this.managers.apiAddresses,
         dataFolder: `/data/${name}`,
-        dips: vms.map(({ dip, locator, nic }) => ({ address: dip, ...given({ locator }), nic })),
+        dips: machines.map(({ dip, locator, nic }) => ({ address: dip, ...given({ locator }), nic })),
         io: { kind: "fabric", listen: wire, router: this.plan.router, vmListen },
       }),
       { failed: (error) => this.managers.failures.push(`${name}: ${error.message}`), layout: AGENT_LAYOUT },

@@ -149,7 +149,7 @@ class HostKernel {
 interface Host {
   wire(packet: Uint8Array): Sent;
   wireTo(dipId: DipId, packet: Uint8Array): Sent;
-  vmOf(dipId: DipId, packet: Uint8Array): Sent;
+  fromMachineOf(dipId: DipId, packet: Uint8Array): Sent;
   elapse(ms: number): Sent;
   change(change: HostChange): unknown;
 }
@@ -174,16 +174,16 @@ class KernelHost extends AgentBench implements Host {
 
   override wireTo(dipId: DipId, packet: Uint8Array): Sent {
     const sent = this.#kernel.take(packet, "wire");
-    if (sent !== null) return { toWire: [], toVm: [sent] };
+    if (sent !== null) return { toWire: [], toMachine: [sent] };
     this.#catchUp();
     return super.wireTo(dipId, packet);
   }
 
-  override vmOf(dipId: DipId, packet: Uint8Array): Sent {
+  override fromMachineOf(dipId: DipId, packet: Uint8Array): Sent {
     const sent = this.#kernel.take(packet, "machine");
-    if (sent !== null) return { toWire: [sent], toVm: [] };
+    if (sent !== null) return { toWire: [sent], toMachine: [] };
     this.#catchUp();
-    return super.vmOf(dipId, packet);
+    return super.fromMachineOf(dipId, packet);
   }
 }
 
@@ -260,8 +260,8 @@ function randomChange(random: Random): HostChange {
   return changes[random.below(changes.length)]!;
 }
 
-const text = ({ toWire, toVm }: Sent): string =>
-  [toWire, toVm].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
+const text = ({ toWire, toMachine }: Sent): string =>
+  [toWire, toMachine].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
 
 it.skipIf(!isRoot)(`the agent decides about a client with the ports of a connection that the machine has begun`, () => {
   const kernel = new HostKernel();
@@ -270,7 +270,7 @@ it.skipIf(!isRoot)(`the agent decides about a client with the ports of a connect
     const client = "198.51.100.7:40017";
     const sent = hosts.map((host) => {
       host.elapse(20); // the kernel learns the endpoints
-      host.vmOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, "S"));
+      host.fromMachineOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, "S"));
       return text(host.wire(encapsulate(tcp(client, `${VIP}:443`, "S"), MUX, DIP)));
     });
     expect(sent[0]).toBe(sent[1]);
@@ -290,7 +290,7 @@ it.skipIf(!isRoot)(
       const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
         host.wire(encapsulate(tcp(client, `${VIP}:443`, flags, { sequence, acknowledgement }), MUX, DIP));
       const fromMachine = (flags: string, sequence: number, acknowledgement: number): Sent =>
-        host.vmOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, flags, { sequence, acknowledgement }));
+        host.fromMachineOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, flags, { sequence, acknowledgement }));
       host.elapse(20); // the kernel learns the endpoints
       fromClient("S", 100, 0);
       fromMachine("SA", 500, 101);
@@ -337,7 +337,7 @@ it.skipIf(!isRoot)(`kernel and pipeline of a host send the same bytes (${needsRo
       const tunnelled = encapsulate(packet, MUX, locator, ecn);
       const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
       const { toWire } = same(`packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`, (host) =>
-        from === "machine" ? host.vmOf(dipId, packet) : host.wireTo(dipId, fromMux),
+        from === "machine" ? host.fromMachineOf(dipId, packet) : host.wireTo(dipId, fromMux),
       );
       flow.packets++;
       if (flow.vip === null && toWire[0] !== undefined)

@@ -119,10 +119,10 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
 
   it("passes an upload on at full speed when its VIP leads to another machine now", async () => {
     agent = await start("tcx");
-    const [container, vm] = PLACES;
-    const [vip, port] = [vm!.vips.ipv4, 80];
+    const [container, machine] = PLACES;
+    const [vip, port] = [machine!.vips.ipv4, 80];
     const poolId = 1 as PoolId;
-    const owners = [vm!, container!].flatMap(({ dips: { ipv4: locator } }, revision): readonly HostItem[] => {
+    const owners = [machine!, container!].flatMap(({ dips: { ipv4: locator } }, revision): readonly HostItem[] => {
       const dipId = dipIdOf(locator);
       return [
         { kind: "table", poolId, revision: revision + 1, maxMembers: 1, members: [{ dipId, weight: 1 }] },
@@ -131,14 +131,14 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     });
     agent.apply([
       ...items(),
-      { kind: "rule", poolId, vipId: dipIdOf(vm!.dips.ipv4) as number as VipId, vip, port },
+      { kind: "rule", poolId, vipId: dipIdOf(machine!.dips.ipv4) as number as VipId, vip, port },
       ...owners,
     ]);
     const call = await site.call(site.outside, vip, port);
     site.lead(vip, container!.dips.ipv4);
     expect(await call.hashOfEcho(BYTES)).toBe(HASH);
     expect(agent.dataplane.secondChance().found).toBeGreaterThan(0);
-    site.lead(vip, vm!.dips.ipv4);
+    site.lead(vip, machine!.dips.ipv4);
   });
 
   it("without it, the server's own traffic continues, and nothing leaves with a machine's address", async () => {

@@ -1,6 +1,6 @@
 /**
- * Connects two tap devices, like a hypervisor between a tap device and the network card of its VM. Each frame keeps its
- * header (IFF_VNET_HDR), so that 64 KiB segments pass complete.
+ * Connects two tap devices, like a hypervisor between a tap device and the network card of its machine. Each frame
+ * keeps its header (IFF_VNET_HDR), so that 64 KiB segments pass complete.
  */
 import { constants, openSync } from "node:fs";
 import { checked, close, ioctl, onReadable, read, write } from "../../lib/linux/system.js";

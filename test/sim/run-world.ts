@@ -139,7 +139,7 @@ function startFlows(site: SimSite): void {
       {
         ...common,
         direction: "outbound",
-        sources: fabric.vms,
+        sources: fabric.machines,
         destinations: fabric.servers.map(({ address }) => ({ address, port: SERVER_PORT })),
       },
       random,

@@ -1,6 +1,7 @@
 /**
  * The whole site in one virtual world: Manager replicas, MUXes, Host Agents, the router with its clients, servers and
- * VMs. All of them run the product's own code. Each process has a supervisor that starts it again, as in `npm start`.
+ * machines. All of them run the product's own code. Each process has a supervisor that starts it again, as in `npm
+ * start`.
  */
 import { createAgent, type Agent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
@@ -212,7 +213,7 @@ export class SimSite {
         clusterId: CLUSTER_ID,
         managers: this.apiAddresses,
         dataFolder: `/data/${one.name}`,
-        dips: planned.vms.map((vm) => ({ address: vm.dip, nic: vm.nic })),
+        dips: planned.machines.map((machine) => ({ address: machine.dip, nic: machine.nic })),
         io: { kind: "fabric", listen: planned.wire, router: this.layout.router, vmListen: planned.vmListen },
       }),
       { failed: (error) => this.#endedByItself(one, start, error), layout: SMALL_HOST },

@@ -34,7 +34,7 @@ export interface WorldPlan {
     readonly portsMax: number;
     readonly objects: number;
     readonly operatorPauseMs: number;
-    /** Number of flows that VMs keep open to the internet. */
+    /** Number of flows that machines keep open to the internet. */
     readonly flows: number;
   };
   /** Time in ms during which faults occur. */

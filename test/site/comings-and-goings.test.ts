@@ -33,7 +33,12 @@ describe("the ports of a machine return by themselves", () => {
       "its running agent drops it",
       () =>
         site.agents[0]!.setDips([
-          { tenant: "default", address: address(STAYS), locator: address(STAYS), nic: site.plan.hosts[0]!.vms[0]!.nic },
+          {
+            tenant: "default",
+            address: address(STAYS),
+            locator: address(STAYS),
+            nic: site.plan.hosts[0]!.machines[0]!.nic,
+          },
         ]),
     ],
     ["its agent starts without it", () => site.stopHost(1).then(() => site.startHost(1, 1))],

@@ -60,7 +60,7 @@ it(
         clusterId: CLUSTER_ID,
         managers: managers.apiAddresses,
         dataFolder: `/data/${host.name}`,
-        dips: host.vms.map((vm) => ({ address: vm.dip, nic: vm.nic })),
+        dips: host.machines.map((machine) => ({ address: machine.dip, nic: machine.nic })),
         io: { kind: "fabric", listen: host.wire, router: plan.router, vmListen: host.vmListen },
       }),
       { failed: (error) => managers.failures.push(error.message) },
@@ -75,7 +75,7 @@ it(
     const session = api.newSession();
     const apply = async (rules: readonly number[]): Promise<void> => {
       const objects = [
-        { metadata: { name: "web" }, backendPool: { members: [{ dip: host.vms[0]!.dip }] } },
+        { metadata: { name: "web" }, backendPool: { members: [{ dip: host.machines[0]!.dip }] } },
         {
           metadata: { name: "web" },
           vip: {
@@ -90,7 +90,7 @@ it(
     const converse = (): Conversation => {
       const reader = new LineReader();
       const talk = { port: 0, answers: 0, ended: null as string | null };
-      const handle = fabric.vms[0]!.connect(
+      const handle = fabric.machines[0]!.connect(
         plan.servers[0]!,
         SERVER_PORT,
         {

@@ -110,7 +110,7 @@ function sitePlan({ hosts, clients = 20, clientsIpv6 = 6, muxes = MUXES }: Whole
       wire: `host-${at + 1}:8000`,
       vmListen: `host-${at + 1}:8001`,
       ops: "",
-      vms: machines.map(planOf).map(({ dip, tenant, locator }, n) => ({
+      machines: machines.map(planOf).map(({ dip, tenant, locator }, n) => ({
         dip: address(dip),
         locator: locator as IpAddress,
         nic: `machine-${at + 1}-${n + 1}-${tenant}:8002`,
@@ -240,7 +240,7 @@ export class WholeSite {
     this.muxes[n - 1] = this.muxes.pop()!;
   }
 
-  /** Kills the host's machine with its VMs. */
+  /** Kills the host's server with its machines. */
   killHost(n: number): void {
     this.#agents.delete(n);
     this.world.crash(`host-${n}`);
@@ -260,7 +260,7 @@ export class WholeSite {
 
   /** Starts host n of the plan, counted from 1, with the first `machineCount` of its machines; default all. */
   async startHost(n: number, machineCount?: number): Promise<void> {
-    const { name, wire, vmListen, vms } = this.plan.hosts[n - 1]!;
+    const { name, wire, vmListen, machines: planned } = this.plan.hosts[n - 1]!;
     const machines = this.#options.hosts[n - 1]!.map(planOf).slice(0, machineCount);
     const config = agentConfig({
       name,
@@ -271,7 +271,7 @@ export class WholeSite {
         tenant,
         address: dip as IpAddress,
         locator: locator as IpAddress,
-        nic: vms[at]!.nic,
+        nic: planned[at]!.nic,
       })),
       io: { kind: "fabric", listen: wire, router: this.plan.router, vmListen },
     });
@@ -326,8 +326,8 @@ export class WholeSite {
 
   /** The nth machine of a host, both counted from 1. */
   machine(host: number, n = 1): Endpoint {
-    const before = this.plan.hosts.slice(0, host - 1).reduce((sum, { vms }) => sum + vms.length, 0);
-    return this.#fabric.vms[before + n - 1]!; // the plan has this host and machine
+    const before = this.plan.hosts.slice(0, host - 1).reduce((sum, { machines }) => sum + machines.length, 0);
+    return this.#fabric.machines[before + n - 1]!; // the plan has this host and machine
   }
 
   /** Number of MUXes over which the router spreads the VIP. */

@@ -4,7 +4,7 @@
  *
  *     NAT entries --ticks compare a part with--> copy --changed records--> file --next start--> NAT entries
  *
- * The copy has one record for each NAT entry, at the same place. A record without DIP is empty.
+ * The copy has one record for each NAT entry, at the same index. A record without DIP is empty.
  *
  * (O1) The packet path does not know of the copy. Each entry is compared once per second, so flows of the last second
  *      may be missing.
@@ -78,7 +78,7 @@ export class FlowCopy {
 
   /**
    * Begins a copy over the bytes in the file. `seed`: a number for the format and the cluster (O2). Returns the flows
-   * of the former process as places for `read`. They are kept until `forgetFormer`.
+   * of the former process as indexes for `read`. They are kept until `forgetFormer`.
    */
   begin(bytes: Uint8Array, seed: number): readonly number[] {
     const records = Math.max(this.#parts.nat.capacity, Math.ceil(bytes.length / (WORDS * WORD_BYTES)));

@@ -198,7 +198,7 @@ export class FlowLife {
     const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePort, protocol, flow.slot);
     if (other !== NOT_FOUND) {
       if (nat.isClosed(other) || this.#isUnansweredDatagram(other)) nat.detach(other);
-      else if (packet.origin === FROM_FABRIC || packet.isFromVm || !this.#chooseOtherPort(packet))
+      else if (packet.origin === FROM_FABRIC || packet.isFromMachine || !this.#chooseOtherPort(packet))
         return DROP.flow_conflict;
     }
     if (protocol === PROTOCOL_TCP) {
@@ -279,28 +279,28 @@ export class FlowLife {
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
     const { nat, known } = this.#parts;
-    const { entry, inner, isFromVm, batch } = packet;
+    const { entry, inner, isFromMachine, batch } = packet;
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
       // number of a RST is compared with the last acknowledgement.
       if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) known.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       trackTcp(nat, packet, nowMs);
-      const side = isFromVm ? MACHINE : REMOTE;
+      const side = isFromMachine ? MACHINE : REMOTE;
       nat.history.count(entry, side, inner, batch.view, nowMs);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       known.follow(entry, inner);
       return;
     }
-    nat.history.count(entry, isFromVm ? MACHINE : REMOTE, inner, batch.view, nowMs);
+    nat.history.count(entry, isFromMachine ? MACHINE : REMOTE, inner, batch.view, nowMs);
     const isAnswer =
-      !isFromVm &&
+      !isFromMachine &&
       nat.direction[entry] === OUTBOUND &&
       inner.sourcePort === DNS_PORT &&
       inner.protocol === PROTOCOL_UDP &&
       nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
     const state = nat.state(entry);
-    const wasAnswered = isFromVm || state !== UDP_UNANSWERED;
+    const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
     const queue = isAnswer ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
@@ -312,13 +312,13 @@ export class FlowLife {
    */
   #trackSyn(packet: HostPacket, nowMs: number): void {
     const { nat, direct } = this.#parts;
-    const { entry, inner, isFromVm } = packet;
+    const { entry, inner, isFromMachine } = packet;
     if (startsTcpFlow(inner)) direct.forget(entry); // MUXes may send a new connection elsewhere
     const isOpen = nat.queues.queueOf[entry] !== HALF_OPEN && !nat.isClosed(entry);
-    const isOfInitiator = isFromVm === (nat.direction[entry] === OUTBOUND);
+    const isOfInitiator = isFromMachine === (nat.direction[entry] === OUTBOUND);
     const begins = startsTcpFlow(inner)
-      ? isOfInitiator && (nat.isClosed(entry) || isFromVm)
-      : !isOfInitiator && isFromVm && !repeatsSynAck(nat, packet);
+      ? isOfInitiator && (nat.isClosed(entry) || isFromMachine)
+      : !isOfInitiator && isFromMachine && !repeatsSynAck(nat, packet);
     if (begins && (isOpen || nat.isClosed(entry))) this.restart(entry, nowMs);
   }
 
@@ -381,7 +381,7 @@ export class FlowLife {
     this.end(entry, endOf(nat, entry), nowMs);
   }
 
-  /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: place in `FLOW_ENDS`. */
+  /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: index in `FLOW_ENDS`. */
   abort(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
@@ -413,16 +413,16 @@ export class FlowLife {
       return CONTINUE;
     }
     // The kernel may have forwarded a segment just before the abort. It may be the last one of its sender.
-    const { inner, isFromVm, isHairpin, dipId, wasSent } = packet;
+    const { inner, isFromMachine, isHairpin, dipId, wasSent } = packet;
     const outbox = wasSent ? this.#resets : out;
     if (!knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
       learnSequences(nat, packet);
       sendResets(this.#parts, entry, outbox);
-    } else answerReset(packet, isFromVm || isHairpin ? dipId : WIRE_LINK, outbox);
+    } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, outbox);
     return wasSent ? DONE : DROP.flow_aborted;
   }
 
-  /** Removes a NAT entry and releases its port. `end`: place in `FLOW_ENDS`. */
+  /** Removes a NAT entry and releases its port. `end`: index in `FLOW_ENDS`. */
   end(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     known.forget(entry);

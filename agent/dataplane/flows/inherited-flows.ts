@@ -42,7 +42,7 @@ export class InheritedFlows {
   readonly #flow = new NatFlow();
   /** Flows of the kernel that have no entry yet. */
   #flows: readonly InheritedFlow[];
-  /** Flows of the copy that have no entry yet, as places in it. */
+  /** Flows of the copy that have no entry yet, as indexes in it. */
   #copied: readonly number[] = NONE;
   /** Outbound entries whose range is not in the tables yet. */
   #withoutPort: readonly number[] = NONE;
@@ -54,9 +54,9 @@ export class InheritedFlows {
     this.#flows = parts.known.inherited;
   }
 
-  /** Adds the flows of the copy, as places in it. */
-  addCopied(places: readonly number[]): void {
-    this.#copied = places;
+  /** Adds the flows of the copy, as indexes in it. */
+  addCopied(indexes: readonly number[]): void {
+    this.#copied = indexes;
   }
 
   /** Call this after each change of the tables, before the next packet. */
@@ -67,7 +67,7 @@ export class InheritedFlows {
     const left = this.#flows.filter((flow) => !this.#adoptKnown(flow, nowMs));
     if (isManagersView) known.disown(left);
     this.#flows = isManagersView ? [] : left;
-    const leftCopied = this.#copied.filter((place) => !this.#adoptCopied(place, nowMs));
+    const leftCopied = this.#copied.filter((index) => !this.#adoptCopied(index, nowMs));
     this.#copied = isManagersView ? NONE : leftCopied;
     if (this.#copied.length === 0) copy.forgetFormer();
     this.#withoutPort = this.#withoutPort.filter((entry) => this.#lacksPort(entry) && !this.#takePort(entry, nowMs));
@@ -105,19 +105,19 @@ export class InheritedFlows {
   }
 
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
-  #adoptCopied(place: number, nowMs: number): boolean {
+  #adoptCopied(index: number, nowMs: number): boolean {
     const { addresses, copy } = this.#parts;
     const flow = this.#flow;
-    const direction = copy.read(place, flow);
+    const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return false;
     const isPlain = flow.vip === flow.dip;
     const entry = this.#create(direction, nowMs);
     addresses.release(flow.remote);
     addresses.release(flow.vip);
     if (entry === NOT_FOUND) return true; // the kernel had it, too, or there is no room
-    copy.adopt(place, entry);
+    copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
-    if (copy.isUnanswered(place)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
+    if (copy.isUnanswered(index)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
     return true;
   }
 
@@ -194,7 +194,7 @@ export class InheritedFlows {
     this.#flow.protocol = protocol;
   }
 
-  /** True if the entry still exists and has no port. Its place may have another flow by now. */
+  /** True if the entry still exists and has no port. Its index may have another flow by now. */
   #lacksPort(entry: number): boolean {
     const { nat } = this.#parts;
     return nat.isLive(entry) && nat.direction[entry] === OUTBOUND && !nat.hasPort(entry);

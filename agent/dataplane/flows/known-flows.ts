@@ -133,9 +133,9 @@ export class KnownFlows {
       return;
     }
     if (this.#isYoung[entry] === 1 || this.#youngCount === YOUNG_MAX) return;
-    const place = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
-    this.#young[place] = entry;
-    this.#youngSinceMs[place] = nowMs;
+    const index = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
+    this.#young[index] = entry;
+    this.#youngSinceMs[index] = nowMs;
     this.#isYoung[entry] = 1;
   }
 
@@ -233,11 +233,11 @@ export class KnownFlows {
     this.#tickedMs = nowMs;
     if (nowMs >= this.#endpoints.dueMs) this.#updateEndpoints();
     for (let left = ADDED_MAX; left > 0 && this.#youngCount > 0; left--) {
-      const place = this.#youngFirst;
-      if (nowMs - this.#youngSinceMs[place]! < YOUNG_MS) break;
-      this.#youngFirst = (place + 1) % YOUNG_MAX;
+      const index = this.#youngFirst;
+      if (nowMs - this.#youngSinceMs[index]! < YOUNG_MS) break;
+      this.#youngFirst = (index + 1) % YOUNG_MAX;
       this.#youngCount--;
-      const entry = this.#young[place]!;
+      const entry = this.#young[index]!;
       this.#isYoung[entry] = 0;
       if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
     }
@@ -386,9 +386,9 @@ export class KnownFlows {
     let low = words[at]!;
     if (words[at + 1] !== high) [low, high] = [words[at]!, words[at + 1]!]; // the low word has just overflowed
     const now = high * HIGH + low;
-    const place = record * 4 + counter;
-    const before = this.#read[place]!;
-    this.#read[place] = now;
+    const index = record * 4 + counter;
+    const before = this.#read[index]!;
+    this.#read[index] = now;
     return now - before;
   }
 

@@ -114,7 +114,7 @@ export class NatState {
    */
   readonly range: Uint32Array;
   readonly use: Uint32Array;
-  /** Place of the VIP's traffic counter, or `NO_COUNTER`. */
+  /** Index of the VIP's traffic counter, or `NO_COUNTER`. */
   readonly counter: Uint32Array;
   readonly #detached: Uint8Array;
   readonly #hasPort: Uint8Array;

@@ -94,8 +94,8 @@ export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
 }
 
 /** Takes the numbers of both ends from one segment with ACK. Its receiver expects it, if nothing else is on the way. */
-export function learnSequences(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket): void {
-  const [ofSender, ofReceiver] = isFromVm ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
+export function learnSequences(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket): void {
+  const [ofSender, ofReceiver] = isFromMachine ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
   ofSender[entry] = batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
   ofReceiver[entry] = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
   nat.acks[entry]! |= ACK_INSIDE | ACK_OUTSIDE;
@@ -158,7 +158,7 @@ export function trackKnownAcks(nat: NatState, entry: number, inside: number, out
 
 /** Updates the packet's NAT entry from its TCP segment. */
 export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void {
-  const { entry, inner, isFromVm } = packet;
+  const { entry, inner, isFromMachine } = packet;
   const { view } = packet.batch;
   const { queues } = nat;
   const queue = nat.state(entry);
@@ -169,18 +169,18 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     return;
   }
   if (flags === 0 && (segment & TCP_SYN) === 0) nat.history.opened(entry, nowMs, false); // the handshake was before
-  if (isFromVm) {
+  if (isFromMachine) {
     nat.window[entry] = view.getUint16(inner.transportOffset + TCP_WINDOW);
     if ((segment & TCP_SYN) !== 0)
       nat.windowScale[entry] = readWindowScale(view, inner.transportOffset, inner.payloadOffset);
   }
-  flags |= isFromVm ? SEEN_INSIDE : SEEN_OUTSIDE;
+  flags |= isFromMachine ? SEEN_INSIDE : SEEN_OUTSIDE;
   const isFin = (segment & TCP_FIN) !== 0;
   if (isFin && (flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0) nat.history.closed(entry, nowMs);
   if (isFin) flags = noteFin(nat, packet, flags);
   if ((segment & TCP_ACK) !== 0) {
     const ack = view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
-    if (isFromVm) {
+    if (isFromMachine) {
       nat.ackInside[entry] = ack;
       nat.acks[entry] = (nat.acks[entry]! & ~FOREIGN) | ACK_INSIDE;
       if ((flags & FIN_OUTSIDE) !== 0 && ack === nat.finOutside[entry]) flags |= FIN_OUTSIDE_ACKED;
@@ -200,7 +200,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   }
   // Entries of a flood of FINs stay half-open, where their number is limited.
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== 0 && (queue !== HALF_OPEN || (flags & SEEN_INSIDE) !== 0)) {
-    const mayAnswerKeepalive = isFromVm && nat.lingers(entry) && !hasTcpData(inner);
+    const mayAnswerKeepalive = isFromMachine && nat.lingers(entry) && !hasTcpData(inner);
     if (!mayAnswerKeepalive) nat.keepClosing(entry, nowMs);
     return;
   }
@@ -210,7 +210,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   }
   if (queue === HOLD_RESET) {
     const resetByRemote = (flags & RESET_BY_REMOTE) !== 0;
-    if (resetByRemote === isFromVm && (segment & TCP_SYN) === 0) queues.move(entry, nat.idleQueue[entry]!, nowMs);
+    if (resetByRemote === isFromMachine && (segment & TCP_SYN) === 0) queues.move(entry, nat.idleQueue[entry]!, nowMs);
     return;
   }
   const bothSeen = (flags & (SEEN_INSIDE | SEEN_OUTSIDE)) === (SEEN_INSIDE | SEEN_OUTSIDE);
@@ -222,33 +222,33 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
 }
 
 /** Updates the state after a RST, see the top of this file. */
-function trackReset(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket, nowMs: number): void {
+function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket, nowMs: number): void {
   const { queues } = nat;
   const queue = queues.queueOf[entry]!; // the entry is in use, also below
   const flags = nat.tcpFlags[entry]!;
   if (queue === HOLD_OWN || queue === HOLD_REMOTE) return;
   let next = HOLD_RESET;
-  if (!isFromVm && (nat.acks[entry]! & ACK_INSIDE) !== 0) {
+  if (!isFromMachine && (nat.acks[entry]! & ACK_INSIDE) !== 0) {
     const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
     const distance = (sequence - nat.ackInside[entry]!) | 0;
     const window = Math.max(1, nat.window[entry]! << nat.windowScale[entry]!);
     if (distance < 0 || distance >= window) return;
     if (distance !== 0 && sequence !== endOfRemote(nat, entry)) next = CLOSING;
   }
-  nat.tcpFlags[entry] = isFromVm ? flags & ~RESET_BY_REMOTE : flags | RESET_BY_REMOTE;
+  nat.tcpFlags[entry] = isFromMachine ? flags & ~RESET_BY_REMOTE : flags | RESET_BY_REMOTE;
   if (queue !== HOLD_RESET) nat.history.closed(entry, nowMs);
   queues.move(entry, next, nowMs);
 }
 
 /** Notes a FIN: the acknowledgement that will cover it, and who closed first. Returns the new flags. */
-function noteFin(nat: NatState, { batch, inner, entry, isFromVm }: HostPacket, flags: number): number {
+function noteFin(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket, flags: number): number {
   const { view } = batch;
   const { transportOffset, payloadOffset } = inner;
   const payloadBytes = inner.offset + inner.totalBytes - payloadOffset;
   const end = (view.getInt32(transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
   const hasAck = (inner.tcpFlags & TCP_ACK) !== 0;
   const ack = hasAck ? view.getInt32(transportOffset + TCP_ACKNOWLEDGEMENT) : 0;
-  if (isFromVm) {
+  if (isFromMachine) {
     nat.finInside[entry] = end;
     const timestamp = readTimestamp(view, transportOffset, payloadOffset);
     if (timestamp >= 0) nat.timestamp[entry] = timestamp;

@@ -9,7 +9,7 @@ import type { PacketHeader } from "../../../lib/packet/header.js";
 import { addToDropped, isSameDropped, RECORD_WORDS, writeDropped } from "./flow-record.js";
 
 const RECORDS = 4_096;
-/** Places of recent records by hash, so that a repeated packet changes the record of the first one. */
+/** Indexes of recent records by hash, so that a repeated packet changes the record of the first one. */
 const RECENT = 4_096;
 
 /** Reasons that concern a flow, and not one malformed or misdirected packet. */
@@ -39,21 +39,21 @@ export class DroppedFlows {
     if (isOn) for (const reason of REASONS) this.#isNoted[DROP[reason]] = 1;
   }
 
-  /** Notes a dropped packet. `reason`: place in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
-  note(header: PacketHeader, reason: number, isFromVm: boolean, dipId: number, wallMs: number): void {
+  /** Notes a dropped packet. `reason`: index in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
+  note(header: PacketHeader, reason: number, isFromMachine: boolean, dipId: number, wallMs: number): void {
     if (this.#isNoted[reason] === 0) return;
-    const place = hashOf(header) & (RECENT - 1);
-    const recent = this.#recent[place]!;
-    if (recent >= 0 && isSameDropped(this.words, recent, header, reason, isFromVm)) {
-      addToDropped(this.words, recent, header, isFromVm, wallMs);
+    const index = hashOf(header) & (RECENT - 1);
+    const recent = this.#recent[index]!;
+    if (recent >= 0 && isSameDropped(this.words, recent, header, reason, isFromMachine)) {
+      addToDropped(this.words, recent, header, isFromMachine, wallMs);
       return;
     }
     const at = (this.#written++ % RECORDS) * RECORD_WORDS;
-    writeDropped(this.words, at, header, reason, isFromVm, dipId, wallMs);
-    this.#recent[place] = at;
+    writeDropped(this.words, at, header, reason, isFromMachine, dipId, wallMs);
+    this.#recent[index] = at;
   }
 
-  /** Visits the places of the records in `words`. */
+  /** Visits the indexes of the records in `words`. */
   walk(visit: (at: number) => void): void {
     const oldest = Math.max(0, this.#written - RECORDS);
     for (let n = this.#written - 1; n >= oldest; n--) visit((n % RECORDS) * RECORD_WORDS);

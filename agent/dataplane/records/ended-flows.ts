@@ -10,7 +10,7 @@ const PART_MAX = 256;
 const RECORD_BYTES = RECORD_WORDS * 4;
 
 export class EndedFlows {
-  /** Ended flows since the start, by place in `FLOW_ENDS`. */
+  /** Ended flows since the start, by index in `FLOW_ENDS`. */
   readonly counts = new Float64Array(FLOW_ENDS.length);
   /** Difference between the time since 1970 and the clock of the data plane, in ms. */
   wallAheadMs = 0;
@@ -30,7 +30,7 @@ export class EndedFlows {
     this.words = new Int32Array(capacity * RECORD_WORDS);
   }
 
-  /** Records a NAT entry that is about to be removed or to begin a new connection. `end`: place in `FLOW_ENDS`. */
+  /** Records a NAT entry that is about to be removed or to begin a new connection. `end`: index in `FLOW_ENDS`. */
   push(entry: number, end: number, nowMs: number): void {
     this.counts[end]!++;
     if (this.#capacity === 0) return;
@@ -43,7 +43,7 @@ export class EndedFlows {
     return Math.min(this.#written, this.#capacity);
   }
 
-  /** Places of the records in `words`, newest first, as long as `visit` returns true. */
+  /** Indexes of the records in `words`, newest first, as long as `visit` returns true. */
   walk(nowMs: number, visit: (at: number) => boolean): void {
     const sinceMs = nowMs + this.wallAheadMs - this.ageMaxMs;
     const oldest = this.#written - this.size;
@@ -60,11 +60,11 @@ export class EndedFlows {
     this.#seed = seed;
     const former = new Int32Array(Math.floor(bytes.length / RECORD_BYTES) * RECORD_WORDS);
     new Uint8Array(former.buffer).set(bytes.subarray(0, former.length * 4));
-    const places: number[] = [];
+    const indexes: number[] = [];
     for (let at = 0; at < former.length; at += RECORD_WORDS)
-      if (former[at + CHECKSUM] === checksum(former, at, seed)) places.push(at);
-    places.sort((a, b) => endedAtMs(former, a) - endedAtMs(former, b));
-    for (const at of places.slice(Math.max(0, places.length - this.#capacity)))
+      if (former[at + CHECKSUM] === checksum(former, at, seed)) indexes.push(at);
+    indexes.sort((a, b) => endedAtMs(former, a) - endedAtMs(former, b));
+    for (const at of indexes.slice(Math.max(0, indexes.length - this.#capacity)))
       this.words.set(former.subarray(at, at + RECORD_WORDS), this.#written++ * RECORD_WORDS);
   }
 
@@ -72,12 +72,12 @@ export class EndedFlows {
   changes(): { readonly offset: number; readonly bytes: Uint8Array } | null {
     if (this.#copied === this.#written) return null;
     const from = Math.max(this.#copied, this.#written - this.#capacity);
-    const place = from % this.#capacity;
-    const count = Math.min(this.#written - from, this.#capacity - place, PART_MAX);
-    const part = this.words.slice(place * RECORD_WORDS, (place + count) * RECORD_WORDS);
+    const index = from % this.#capacity;
+    const count = Math.min(this.#written - from, this.#capacity - index, PART_MAX);
+    const part = this.words.slice(index * RECORD_WORDS, (index + count) * RECORD_WORDS);
     for (let at = 0; at < part.length; at += RECORD_WORDS) part[at + CHECKSUM] = checksum(part, at, this.#seed);
     this.#copied = from + count;
-    return { offset: place * RECORD_BYTES, bytes: new Uint8Array(part.buffer) };
+    return { offset: index * RECORD_BYTES, bytes: new Uint8Array(part.buffer) };
   }
 }
 

@@ -31,7 +31,7 @@ export const FLOW_ENDS = [
 
 export type FlowEnd = (typeof FLOW_ENDS)[number];
 
-// Places in `FLOW_ENDS`.
+// Indexes in `FLOW_ENDS`.
 export const END_OWN_CLOSE = 0;
 export const END_REMOTE_CLOSE = 1;
 export const END_OWN_RESET = 2;

@@ -100,7 +100,7 @@ const BYTES = 15; // four words
 const REPEATED = 19;
 const UNANSWERED = 21;
 const DROPPED = 23;
-/** `protocol | direction << 8 | end << 16 | tcpFlags << 24`; `end` is a place in `FLOW_ENDS` plus 1, or 0. */
+/** `protocol | direction << 8 | end << 16 | tcpFlags << 24`; `end` is an index in `FLOW_ENDS` plus 1, or 0. */
 const STATE = 24;
 const QUEUE = 25;
 const LIFETIME = 26;
@@ -125,7 +125,7 @@ export interface RecordTime {
   readonly nowMs: number;
   /** The same time in ms since 1970. */
   readonly wallMs: number;
-  /** Place in `FLOW_ENDS`; -1: the flow is open. */
+  /** Index in `FLOW_ENDS`; -1: the flow is open. */
   readonly end: number;
 }
 
@@ -260,11 +260,11 @@ export function writeDropped(
   at: number,
   header: PacketHeader,
   reason: number,
-  isFromVm: boolean,
+  isFromMachine: boolean,
   dipId: number,
   wallMs: number,
 ): void {
-  const side = isFromVm ? MACHINE : REMOTE;
+  const side = isFromMachine ? MACHINE : REMOTE;
   words.fill(0, at, at + RECORD_WORDS);
   words[at + FIRST] = Math.floor(wallMs / HIGH);
   words[at + FIRST + 1] = wallMs;
@@ -275,23 +275,23 @@ export function writeDropped(
   words[at + BYTES + side * 2 + 1] = header.totalBytes;
   words[at + UNANSWERED + side] = 1;
   words[at + DROPPED] = 1;
-  words[at + STATE] = droppedState(header, isFromVm);
+  words[at + STATE] = droppedState(header, isFromMachine);
   words[at + QUEUE] = reason;
   words[at + DIP_ID] = dipId;
   const { source0, source1, source2, source3, destination0, destination1, destination2, destination3 } = header;
-  const [source, destination] = isFromVm ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
+  const [source, destination] = isFromMachine ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
   [words[at + source], words[at + source + 1]] = [source0, source1];
   [words[at + source + 2], words[at + source + 3]] = [source2, source3];
   [words[at + destination], words[at + destination + 1]] = [destination0, destination1];
   [words[at + destination + 2], words[at + destination + 3]] = [destination2, destination3];
   words.copyWithin(at + DIP_ADDRESS, at + VIP_ADDRESS, at + VIP_ADDRESS + 4);
-  words[at + REMOTE_PORTS] = twice(isFromVm ? header.destinationPort : header.sourcePort);
-  words[at + OWN_PORTS] = twice(isFromVm ? header.sourcePort : header.destinationPort);
+  words[at + REMOTE_PORTS] = twice(isFromMachine ? header.destinationPort : header.sourcePort);
+  words[at + OWN_PORTS] = twice(isFromMachine ? header.sourcePort : header.destinationPort);
 }
 
 const twice = (port: number): number => (port << 16) | port;
-const droppedState = ({ protocol }: PacketHeader, isFromVm: boolean): number =>
-  protocol | ((isFromVm ? OUTBOUND : INBOUND) << 8) | ((END_DROPPED + 1) << 16);
+const droppedState = ({ protocol }: PacketHeader, isFromMachine: boolean): number =>
+  protocol | ((isFromMachine ? OUTBOUND : INBOUND) << 8) | ((END_DROPPED + 1) << 16);
 
 /** True if the record is of this packet's flow, and of the same reason. */
 export function isSameDropped(
@@ -299,14 +299,14 @@ export function isSameDropped(
   at: number,
   header: PacketHeader,
   reason: number,
-  isFromVm: boolean,
+  isFromMachine: boolean,
 ): boolean {
-  const [source, destination] = isFromVm ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
-  const [ownPort, port] = isFromVm
+  const [source, destination] = isFromMachine ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
+  const [ownPort, port] = isFromMachine
     ? [header.sourcePort, header.destinationPort]
     : [header.destinationPort, header.sourcePort];
   return (
-    words[at + STATE] === droppedState(header, isFromVm) &&
+    words[at + STATE] === droppedState(header, isFromMachine) &&
     words[at + QUEUE] === reason &&
     words[at + source + 3] === header.source3 &&
     words[at + source + 2] === header.source2 &&
@@ -326,10 +326,10 @@ export function addToDropped(
   words: Int32Array,
   at: number,
   { protocol, totalBytes }: PacketHeader,
-  isFromVm: boolean,
+  isFromMachine: boolean,
   wallMs: number,
 ): void {
-  const side = isFromVm ? MACHINE : REMOTE;
+  const side = isFromMachine ? MACHINE : REMOTE;
   const sinceMs = Math.max(0, Math.round(wallMs - firstAtMs(words, at)));
   words[at + ENDED] = sinceMs;
   words[at + LAST + side] = sinceMs;

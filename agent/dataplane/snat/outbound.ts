@@ -79,8 +79,8 @@ export class Outbound {
    */
   #homeVip({ slot, dipId, inner }: HostPacket, vips: readonly OutboundVip[]): number {
     const { mappings, ports } = this.#parts;
-    for (let place = 0; place < vips.length; place++)
-      if (mappings.has(slot, inner.sourcePort, vips[place]!.vip)) return place; // place < length
+    for (let index = 0; index < vips.length; index++)
+      if (mappings.has(slot, inner.sourcePort, vips[index]!.vip)) return index; // index < length
     return homeOf(ports, dipId, vips);
   }
 

@@ -34,12 +34,12 @@ export interface DemandParts {
 
 /** Index of the VIP for a DIP that uses one VIP for all destinations: the one with most of its ports. */
 export function homeOf(ports: SnatPorts, dipId: number, vips: readonly OutboundVip[]): number {
-  const rangesAt = (place: number): number => {
-    const { vip } = vips[place]!; // place < length
+  const rangesAt = (index: number): number => {
+    const { vip } = vips[index]!; // index < length
     return ports.rangesOf(dipId, vip, PROTOCOL_TCP) + ports.rangesOf(dipId, vip, PROTOCOL_UDP);
   };
   let home = dipId % vips.length;
-  for (let place = 0; place < vips.length; place++) if (rangesAt(place) > rangesAt(home)) home = place;
+  for (let index = 0; index < vips.length; index++) if (rangesAt(index) > rangesAt(home)) home = index;
   return home;
 }
 

@@ -59,17 +59,17 @@ export class PortSearch {
   oldestFree(taken: TakenPorts, usable: readonly number[], flow: NatFlow, nowMs: number): number {
     let oldest = NO_PORT;
     let longestMs = -1;
-    for (let place = 0; place < usable.length * RANGE_PORTS; place++) {
-      const at = usable[place >>> RANGE_SHIFT]! * RANGE_PORTS + (place & (RANGE_PORTS - 1));
+    for (let index = 0; index < usable.length * RANGE_PORTS; index++) {
+      const at = usable[index >>> RANGE_SHIFT]! * RANGE_PORTS + (index & (RANGE_PORTS - 1));
       const unusedMs = ((nowMs | 0) - this.#usedMs[at]!) >>> 0;
-      if (unusedMs <= longestMs || taken.isTaken(flow, this.#portAt(usable, place))) continue;
+      if (unusedMs <= longestMs || taken.isTaken(flow, this.#portAt(usable, index))) continue;
       longestMs = unusedMs;
-      oldest = this.#portAt(usable, place);
+      oldest = this.#portAt(usable, index);
     }
     return oldest;
   }
 
-  /** First port that can be reclaimed, from a random place on. */
+  /** First port that can be reclaimed, from a random index on. */
   nextReclaimed(taken: TakenPorts, usable: readonly number[], flow: NatFlow): number {
     const ports = usable.length * RANGE_PORTS;
     const first = this.#random.below(ports);
@@ -84,9 +84,9 @@ export class PortSearch {
     return this.#portAt(usable, this.#random.below(usable.length * RANGE_PORTS));
   }
 
-  /** `place` is below the number of ports in `usable`. */
-  #portAt(usable: readonly number[], place: number): number {
-    const range = this.#ranges.keyWord(usable[place >>> RANGE_SHIFT]!, 1) & 0xffff;
-    return (range << RANGE_SHIFT) | (place & (RANGE_PORTS - 1));
+  /** `index` is below the number of ports in `usable`. */
+  #portAt(usable: readonly number[], index: number): number {
+    const range = this.#ranges.keyWord(usable[index >>> RANGE_SHIFT]!, 1) & 0xffff;
+    return (range << RANGE_SHIFT) | (index & (RANGE_PORTS - 1));
   }
 }

@@ -360,7 +360,7 @@ export class SnatPorts {
     );
     set.chosen.splice(0, Infinity, ...all.slice(0, wanted));
     set.usable.splice(0, Infinity, ...all.slice(wanted));
-    for (const [place, record] of all.entries()) this.#isUsable[record] = place < wanted ? 0 : 1;
+    for (const [index, record] of all.entries()) this.#isUsable[record] = index < wanted ? 0 : 1;
     if (set.usable.some((record) => before.has(record))) set.gains++; // (S4)
   }
 
@@ -400,12 +400,12 @@ export class SnatPorts {
     const demands = queries.map(({ dipId, protocol }): PortDemand => {
       return { dipId, protocol, portsOwned: 0, portsFree: 0, newFlowsPerSecond: 0 };
     });
-    const places = new Map(queries.map(({ dipId, protocol }, place) => [`${dipId}/${protocol}`, place]));
+    const indexes = new Map(queries.map(({ dipId, protocol }, index) => [`${dipId}/${protocol}`, index]));
     this.#sets.forEach((set, setRecord) => {
-      const place = set === undefined ? undefined : places.get(`${set.dipId}/${set.protocol}`);
-      // each place belongs to a query
-      if (set === undefined || place === undefined || !queries[place]!.vips.includes(set.vip)) return;
-      const demand = demands[place]!; // one per query
+      const index = set === undefined ? undefined : indexes.get(`${set.dipId}/${set.protocol}`);
+      // each index belongs to a query
+      if (set === undefined || index === undefined || !queries[index]!.vips.includes(set.vip)) return;
+      const demand = demands[index]!; // one per query
       const ports = set.usable.length * RANGE_PORTS;
       demand.portsOwned += ports;
       demand.portsFree += Math.max(0, ports - busiest[setRecord]!);
@@ -444,9 +444,9 @@ export class SnatPorts {
     const { usable, chosen } = this.#sets[this.#setOf[record]!]!;
     this.#isUsable[record] = 0;
     for (const records of [usable, chosen]) {
-      const place = records.indexOf(record);
-      if (place < 0) continue;
-      records[place] = records[records.length - 1]!;
+      const index = records.indexOf(record);
+      if (index < 0) continue;
+      records[index] = records[records.length - 1]!;
       records.pop();
     }
   }

@@ -50,7 +50,7 @@ export class Addresses {
     this.#kept = new Uint32Array(capacity);
     this.#hasher = new FlowHasher(key);
     this.#free = new Int32Array(capacity);
-    for (let place = 0; place < capacity; place++) this.#free[place] = capacity - place;
+    for (let index = 0; index < capacity; index++) this.#free[index] = capacity - index;
     this.#freeCount = capacity;
   }
 
@@ -155,8 +155,8 @@ export class Addresses {
   /** Like `find`, for an address in four words. */
   findWords(a: number, b: number, c: number, d: number): number {
     if (isIpv4Words(a, b, c)) return isIpv6Number(d) ? NO_ADDRESS : d;
-    const place = this.#index.find(this.#hash(a, b, c, d), a, b, c, d);
-    return place === NOT_FOUND ? NO_ADDRESS : place + 1;
+    const index = this.#index.find(this.#hash(a, b, c, d), a, b, c, d);
+    return index === NOT_FOUND ? NO_ADDRESS : index + 1;
   }
 
   format(number: number): IpAddress {
@@ -183,8 +183,8 @@ export class Addresses {
   /** Number of the address. A new one is not kept yet. */
   #numberOf(a: number, b: number, c: number, d: number): number {
     const hash = this.#hash(a, b, c, d);
-    const place = this.#index.find(hash, a, b, c, d);
-    if (place !== NOT_FOUND) return place + 1;
+    const index = this.#index.find(hash, a, b, c, d);
+    if (index !== NOT_FOUND) return index + 1;
     if (this.#freeCount === 0) return NO_ADDRESS;
     const number = this.#free[--this.#freeCount]!; // freeCount was > 0
     this.#kept[number - 1] = 0;

@@ -122,7 +122,7 @@ export class SlotOwners {
     return this.#pools.get(poolId)?.passes.take(nowMs) ?? false;
   }
 
-  /** Place of the DIP among the first `count` of `owners`, or -1. */
+  /** Index of the DIP among the first `count` of `owners`, or -1. */
   placeOf(dipId: number, count: number): number {
     for (let at = 0; at < count; at++) if (this.owners[at] === dipId) return at;
     return -1;

@@ -1,6 +1,6 @@
 /**
  * [pure] Service of the fabric's machines. Every answer names the machine and the client address that it saw. A client
- * thus notices when another DIP answers within its flow, and a VM learns its VIP and port.
+ * thus notices when another DIP answers within its flow, and a machine learns its VIP and port.
  *
  *     request         "<anything>\n"
  *     answer, IPv4    "by=10.1.1.1 saw=198.51.100.7:40123 <anything>\n"

@@ -1,6 +1,6 @@
 /**
  * Next hops of a MUX's routes, in memory that the process shares with the programs (`struct route` in `mux.h`). Each
- * route has 16 places, which its next hops share by weight. The low bits of a flow's hash select one.
+ * route has 16 indexes, which its next hops share by weight. The low bits of a flow's hash select one.
  */
 import { MUX_BPF } from "../../dataplane/kernel-layouts.js";
 import { MAC_BYTES, macOf } from "../network/neighbour.js";
@@ -63,13 +63,13 @@ export class HopTable {
   /** `hops` is not empty. A packet that a program forwards at this instant may get a mixed header, and be lost. */
   set(route: number, hops: readonly Hop[]): void {
     const total = hops.reduce((sum, { weight }) => sum + weight, 0);
-    let place = 0;
+    let index = 0;
     let weights = 0;
     for (const hop of hops) {
       const addresses = Uint8Array.of(...macOf(hop.to), ...macOf(hop.from)).subarray(0, 2 * MAC_BYTES);
       weights += hop.weight;
-      for (; place < Math.round((PLACES * weights) / total); place++) {
-        const at = this.hopAt(route, place);
+      for (; index < Math.round((PLACES * weights) / total); index++) {
+        const at = this.hopAt(route, index);
         this.#bytes.set(addresses, at + HOP.macs);
         this.view.setUint32(at + HOP.interface, hop.interface, true);
         this.view.setUint32(at + HOP.way, hop.way | (hop.hasFarEnd ? HAS_FAR_END : 0), true);

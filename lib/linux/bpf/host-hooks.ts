@@ -1,7 +1,7 @@
 /** Keeps the programs of one object at tc hooks, in front of those of other software. They outlive this process. */
 import { interfaceIndex, interfaceNames } from "../network/interfaces.js";
 import type { BpfObject } from "./bpf.js";
-import { type Direction, HOOK_KINDS, type HookKind, type PlaceAtHook, TcHook } from "./tc-hook.js";
+import { type Direction, HOOK_KINDS, type HookKind, type PositionAtHook, TcHook } from "./tc-hook.js";
 
 /** Programs of one object that are attached to interfaces. */
 export interface ProgramFamily {
@@ -44,7 +44,7 @@ export class HookKeeper {
    * Puts the program first at its hook, in place of others of the family. Returns where other software had left it;
    * "first" for a new attachment. May be called again at any time, also after it has thrown.
    */
-  keep(index: number, name: string): PlaceAtHook {
+  keep(index: number, name: string): PositionAtHook {
     const { family, hooks } = this.#options;
     const direction = family.directions[name]!; // callers name programs of the family
     const hook = new TcHook(index, direction, hooks, family.handle);

@@ -10,7 +10,7 @@ import type { AddressWords } from "../../packet/ipv6.js";
 import { type BpfMap, BpfObject, programFile } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
-import { type HookKind, hookKind, type PlaceAtHook, TcHook } from "./tc-hook.js";
+import { type HookKind, hookKind, type PositionAtHook, TcHook } from "./tc-hook.js";
 import { kernelFeatures } from "./features.js";
 
 /**
@@ -84,7 +84,7 @@ export class HostPrograms {
    * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and drops
    * its own copies of packets that only the agent handles.
    */
-  keep(interfaceIndex: number, side: Side): PlaceAtHook {
+  keep(interfaceIndex: number, side: Side): PositionAtHook {
     return this.#keeper.keep(interfaceIndex, `ananta_${side}`);
   }
 

@@ -50,11 +50,11 @@ export class HostRouteMaps {
   readonly #hops: BpfMap;
   readonly #entryCards: BpfMap;
   readonly #state: Uint32Array;
-  /** Places of the stored routes' hops, as text, by prefix. */
+  /** Indexes of the stored routes' hops, as text, by prefix. */
   #stored = new Map<string, string>();
-  /** Places in `hops` by the name of the hop. */
+  /** Indexes in `hops` by the name of the hop. */
   readonly #places = new Map<string, number>();
-  /** Unused places. The one that has been free longest is taken first, since programs may still read a recent one. */
+  /** Unused indexes. The one that has been free longest is taken first, since programs may still read a recent one. */
   readonly #free = Array.from({ length: MAPS.hops.entries - 1 }, (_, at) => at + 1);
   readonly #counted = LOSSES.map(() => 0);
   #intoServer = "";
@@ -85,18 +85,18 @@ export class HostRouteMaps {
     const used = new Set<number>();
     let hasChanged = false;
     for (const [prefix, hops] of routes) {
-      const places = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
-      for (const place of places) used.add(place);
-      stored.set(prefix, places.join());
-      if (before.get(prefix) === places.join()) continue;
-      this.#writeRoute(prefix, places);
+      const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
+      for (const index of indexes) used.add(index);
+      stored.set(prefix, indexes.join());
+      if (before.get(prefix) === indexes.join()) continue;
+      this.#writeRoute(prefix, indexes);
       hasChanged = true;
     }
     const gone = [...before.keys()].filter((prefix) => !stored.has(prefix));
     for (const prefix of gone) this.#routes.delete(prefixKey(prefix));
     this.#stored = stored;
     if (hasChanged || gone.length > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
-    for (const [name, place] of this.#places) if (!used.has(place) && this.#places.delete(name)) this.#free.push(place);
+    for (const [name, index] of this.#places) if (!used.has(index) && this.#places.delete(name)) this.#free.push(index);
   }
 
   /** Adds the packets that the programs have dropped since the last call. */
@@ -121,34 +121,34 @@ export class HostRouteMaps {
   #placeOf(hop: Hop): number | undefined {
     if (hop.kind === "into-server") return HOP_TO_SERVER;
     const name = nameOf(hop);
-    const place = this.#places.get(name) ?? this.#free.shift();
-    if (place === undefined || this.#places.has(name)) return place;
-    this.#writeHop(place, hop);
-    this.#places.set(name, place);
-    return place;
+    const index = this.#places.get(name) ?? this.#free.shift();
+    if (index === undefined || this.#places.has(name)) return index;
+    this.#writeHop(index, hop);
+    this.#places.set(name, index);
+    return index;
   }
 
-  #writeHop(place: number, hop: Hop): void {
+  #writeHop(index: number, hop: Hop): void {
     const value = new DataView(new ArrayBuffer(HOP.sizeof));
     writeAddress(value, HOP.to, hop.to);
     value.setUint32(HOP.interface, hop.interface, true);
     value.setUint32(HOP.kind, HOP_KINDS[hop.kind], true);
     value.setUint32(HOP.mtu, hop.mtuBytes, true);
     value.setUint32(HOP.is_forced, hop.isForced === true ? 1 : 0, true);
-    this.#hops.set(Uint32Array.of(place), value);
+    this.#hops.set(Uint32Array.of(index), value);
   }
 
-  #writeRoute(prefix: string, places: readonly number[]): void {
+  #writeRoute(prefix: string, indexes: readonly number[]): void {
     const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
-    value.setUint32(ROUTE.count, places.length, true);
-    places.forEach((place, at) => value.setUint16(ROUTE.hops + 2 * at, place, true));
+    value.setUint32(ROUTE.count, indexes.length, true);
+    indexes.forEach((index, at) => value.setUint16(ROUTE.hops + 2 * at, index, true));
     this.#routes.set(prefixKey(prefix), value);
   }
 }
 
 const nameOf = (hop: Hop): string => [hop.kind, hop.interface, hop.to, hop.mtuBytes, hop.isForced].join();
 
-/** Repeats each hop in proportion to its weight, and at least once, as far as a route has places. */
+/** Repeats each hop in proportion to its weight, and at least once, as far as a route has indexes. */
 function byWeight(all: readonly Hop[]): readonly Hop[] {
   const hops = all.slice(0, HOPS_PER_ROUTE);
   const total = hops.reduce((sum, { weight }) => sum + weight, 0);

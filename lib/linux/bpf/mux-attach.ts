@@ -34,25 +34,25 @@ interface Place {
   readonly priority: number;
 }
 
-export type TcPlace = keyof typeof PLACES;
+export type TcDirection = keyof typeof PLACES;
 
 /** Returns the names of the programs that `attachTc` loads. */
-export const programsAt = (place: TcPlace, kind: HookKind): readonly string[] =>
-  kind === "tcx" ? [PLACES[place].program] : [PLACES[place].program, PLACES[place].stub];
+export const programsAt = (side: TcDirection, kind: HookKind): readonly string[] =>
+  kind === "tcx" ? [PLACES[side].program] : [PLACES[side].program, PLACES[side].stub];
 
 const filterAt = (link: number, { direction, handle, priority }: Place): TcHook =>
   new TcHook(link, direction, "classic", handle, priority);
 
 /** Throws FAILED_PRECONDITION if the kernel refuses. */
-export function attachTc(object: BpfObject, place: TcPlace, link: Link, kind: HookKind): Attached {
-  const { program, direction, stub, jump } = PLACES[place];
+export function attachTc(object: BpfObject, side: TcDirection, link: Link, kind: HookKind): Attached {
+  const { program, direction, stub, jump } = PLACES[side];
   try {
     if (kind === "tcx") {
       const attach = direction === "ingress" ? attachTcx : attachTcxEgress;
       return { isThere: () => true, detach: attach(object.program(program), link.name) };
     }
     object.map("jumps").set(Uint32Array.of(jump), Uint32Array.of(object.program(program)));
-    const hook = filterAt(link.index, PLACES[place]);
+    const hook = filterAt(link.index, PLACES[side]);
     hook.attach(object.program(stub), stub);
     return { isThere: () => hook.hasFilter, detach: () => void hook.removeFilter() };
   } catch (caught) {
@@ -66,7 +66,7 @@ export function attachTc(object: BpfObject, place: TcPlace, link: Link, kind: Ho
 /** Removes the stubs that killed processes have left. Returns one line for each interface. */
 export const removeStubs = (): readonly string[] =>
   HostNetwork.shared.view.links
-    .filter(({ index }) => Object.values(PLACES).filter((place) => filterAt(index, place).removeFilter()).length > 0)
+    .filter(({ index }) => Object.values(PLACES).filter((side) => filterAt(index, side).removeFilter()).length > 0)
     .map(({ name }) => `filters of a MUX at ${name}`);
 
 /** Returns a function that detaches the XDP program; null: the driver refuses native mode. */

@@ -48,7 +48,7 @@ export type Direction = "ingress" | "egress";
 const OURS = "ananta_";
 
 /** Position of a program: "first" before all programs of other software, "behind" one of them, or "gone". */
-export type PlaceAtHook = "first" | "behind" | "gone";
+export type PositionAtHook = "first" | "behind" | "gone";
 
 const TCX_TYPES = { ingress: 46, egress: 47 };
 const BPF_F_BEFORE = 1 << 3;
@@ -129,12 +129,12 @@ export class TcHook {
     return quietly(() => detachFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority))) === 0;
   }
 
-  placeOf(name: string): PlaceAtHook {
+  placeOf(name: string): PositionAtHook {
     const programs = this.#programs();
     for (const { fd } of programs) close(fd);
-    const place = programs.findIndex((program) => program.name === name);
-    if (place < 0) return "gone";
-    return programs.slice(0, place).every((program) => program.name.startsWith(OURS)) ? "first" : "behind";
+    const index = programs.findIndex((program) => program.name === name);
+    if (index < 0) return "gone";
+    return programs.slice(0, index).every((program) => program.name.startsWith(OURS)) ? "first" : "behind";
   }
 
   /** Descriptors of the program's maps by name. Empty if the program is not attached. */

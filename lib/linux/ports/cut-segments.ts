@@ -61,10 +61,10 @@ export function cutSegments(from: PacketBatch, index: number, how: Segmentation,
     if (outerBytes > 0) setLength(view, at, transport + transportBytes);
     if (outerBytes > outerIpBytes) view.setUint16(at + outerIpBytes + UDP_LENGTH, headerBytes + bytes - outerIpBytes);
     const addresses = isIpv4 ? sumWords(view, ip + IPV4_SOURCE, 8) : sumWords(view, ip + IPV6_SOURCE, 32);
-    const place = transport + (isTcp ? TCP_CHECKSUM : UDP_CHECKSUM);
-    view.setUint16(place, 0);
+    const position = transport + (isTcp ? TCP_CHECKSUM : UDP_CHECKSUM);
+    view.setUint16(position, 0);
     const sum = ~foldSum(addresses + protocol + transportBytes + foldSum(sumWords(view, transport, transportBytes)));
-    view.setUint16(place, (sum & 0xffff) === 0 && !isTcp ? 0xffff : sum & 0xffff); // 0 means "none" in UDP
+    view.setUint16(position, (sum & 0xffff) === 0 && !isTcp ? 0xffff : sum & 0xffff); // 0 means "none" in UDP
   }
   return true;
 }

@@ -24,10 +24,10 @@ const UDP_HEADER_BYTES = 8;
 export function finishChecksum(view: DataView, at: number, packets: DataView, offset: number, end: number): void {
   if ((view.getUint8(at) & NEEDS_CHECKSUM) === 0) return;
   const start = offset + view.getUint16(at + 6, true) - ETHERNET_BYTES;
-  const place = start + view.getUint16(at + 8, true);
-  if (start < offset || place + 2 > end) return; // the packet was cut short
+  const position = start + view.getUint16(at + 8, true);
+  if (start < offset || position + 2 > end) return; // the packet was cut short
   const sum = ~foldSum(sumWords(packets, start, end - start)) & 0xffff;
-  packets.setUint16(place, sum === 0 ? 0xffff : sum); // 0 means "none" in UDP; in TCP both are the same number
+  packets.setUint16(position, sum === 0 ? 0xffff : sum); // 0 means "none" in UDP; in TCP both are the same number
 }
 
 /** True if the packet at `offset` consists of the segments that `how` describes. ICMP errors about them do not. */

@@ -58,10 +58,10 @@ async function askHosts(
   const { state } = replica;
   const others = otherPorts(pool, flow.destinationPort);
   const asked = members.slice(0, MEMBERS_MAX).map(({ dip, port }) => {
-    const place = state.dipAt(pool.ref.tenant, dip);
+    const record = state.dipAt(pool.ref.tenant, dip);
     const ports = flow.protocol === PROTOCOL_TCP ? [...new Set([port, ...others])] : [];
-    const check: FlowCheck = { dipId: place?.dipId ?? 0, flow, connectPorts: ports };
-    return { dip, hostId: place?.hostId ?? null, ports, check };
+    const check: FlowCheck = { dipId: record?.dipId ?? 0, flow, connectPorts: ports };
+    return { dip, hostId: record?.hostId ?? null, ports, check };
   });
   const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer>();
   const hosts = new Set(asked.flatMap(({ hostId }) => hostId ?? []));

@@ -21,13 +21,13 @@ export async function dipSockets(
   const tenant = request.tenant || "default";
   const address = parseIpAddress(request.dip);
   if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${request.dip}" is not an IP address`);
-  const place = state.dipAt(tenant, address);
-  if (place === null) throw new AnantaError("NOT_FOUND", `DIP ${tenant}/${address} is not known`);
+  const record = state.dipAt(tenant, address);
+  if (record === null) throw new AnantaError("NOT_FOUND", `DIP ${tenant}/${address} is not known`);
   const served = servedPorts(state, tenant, address).map((port) => ({ ...port }));
-  const host = place.hostId === null ? null : state.host(place.hostId);
+  const host = record.hostId === null ? null : state.host(record.hostId);
   if (host === null) return { host: "", served };
   const answers = await gather(replica, SOCKETS, request, {
-    here: answerOf(host.name, await agentStreams.socketsOf(host.hostId, place.dipId)),
+    here: answerOf(host.name, await agentStreams.socketsOf(host.hostId, record.dipId)),
     isComplete: (here) => here.has(host.name),
   });
   const sockets = answers.get(host.name);

@@ -29,8 +29,8 @@ export async function explainFlow(
   const { state } = replica;
   const { steps, dipId } = decideFlow(state, flow);
   const dip = dipId === null ? null : state.dip(dipId);
-  const place = dip === null ? null : state.dipAt(dip.tenant, dip.address);
-  const hostId = place?.hostId ?? null;
+  const record = dip === null ? null : state.dipAt(dip.tenant, dip.address);
+  const hostId = record?.hostId ?? null;
   const host = hostId === null ? null : state.host(hostId);
   const hop =
     host === null
@@ -38,7 +38,7 @@ export async function explainFlow(
       : [
           {
             what: "host",
-            found: `${host.name} (${place?.locator ?? ""}) takes the outer header off and hands it over`,
+            found: `${host.name} (${record?.locator ?? ""}) takes the outer header off and hands it over`,
           },
         ];
   const live = state.muxes().filter((mux) => mux.state === "live");

@@ -256,15 +256,15 @@ export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
     return [{ dip: dip.address, host, ...draining(why, drain, state.clusterTimeMs) }];
   });
   const members = pool.spec.members.map(({ dip, adminState, weight }): Member => {
-    const place = state.dipAt(pool.ref.tenant, dip);
-    const host = place === null || place.hostId === null ? null : state.host(place.hostId);
-    if (place === null || host === null)
+    const record = state.dipAt(pool.ref.tenant, dip);
+    const host = record === null || record.hostId === null ? null : state.host(record.hostId);
+    if (record === null || host === null)
       return { dip, host: "", health: "no-host", reason: "no host has registered it" };
-    const down = state.memberHealth(pool.poolId, place.dipId);
+    const down = state.memberHealth(pool.poolId, record.dipId);
     const is = (health: string, reason: string): Member => ({ dip, host: host.name, health, reason });
     if (adminState === "down") return is("down", "adminState is down");
     if (weight === 0) {
-      const drain = drains.get(place.dipId) ?? null;
+      const drain = drains.get(record.dipId) ?? null;
       return { dip, host: host.name, ...draining("its weight is 0", drain, state.clusterTimeMs) };
     }
     if (host.isExpired) return is("silent", silentText(state.silentSinceMs(host.hostId)));

@@ -18,7 +18,7 @@ function abortAll(bench: AgentBench): void {
 
 function connect(bench: AgentBench): void {
   bench.fromMux(tcp(CLIENT, SERVICE, "S"));
-  bench.vm(tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
+  bench.fromMachine(tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
   bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
 }
 
@@ -32,12 +32,12 @@ function abortedInbound(): AgentBench {
 describe("a connection that the host has aborted", () => {
   it("answers an end that has missed the reset with one that it accepts, and tells the other end nothing", () => {
     const bench = abortedInbound();
-    const fromMachine = bench.vm(tcp(MACHINE, CLIENT, "PA", { sequence: 101, acknowledgement: 501 }));
-    expect(segments(fromMachine.toVm)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    const fromMachine = bench.fromMachine(tcp(MACHINE, CLIENT, "PA", { sequence: 101, acknowledgement: 501 }));
+    expect(segments(fromMachine.toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
     expect(fromMachine.toWire).toEqual([]);
     const fromClient = bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 501, acknowledgement: 901 }));
     expect(segments(fromClient.toWire)).toEqual([`${SERVICE} > ${CLIENT} R 901`]);
-    expect(fromClient.toVm).toEqual([]);
+    expect(fromClient.toMachine).toEqual([]);
     expect(bench.drops()).toEqual({ flow_aborted: 2 });
     expect(bench.agent.openConnections()).toBe(0);
   });
@@ -47,14 +47,14 @@ describe("a connection that the host has aborted", () => {
     const logged = new PacketBatch({ packets: 1 });
     logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
     bench.agent.track(logged, bench.nowMs);
-    expect(segments(bench.elapse(1).toVm)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    expect(segments(bench.elapse(1).toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
     expect(bench.drops()).toEqual({});
   });
 
   it("does not answer resets", () => {
     const bench = abortedInbound();
-    expect(bench.vm(tcp(MACHINE, CLIENT, "R"))).toEqual({ toVm: [], toWire: [] });
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "R"))).toEqual({ toVm: [], toWire: [] });
+    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "R"))).toEqual({ toMachine: [], toWire: [] });
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "R"))).toEqual({ toMachine: [], toWire: [] });
   });
 
   it("has one record, before and after its entry is removed", () => {
@@ -69,36 +69,38 @@ describe("a connection that the host has aborted", () => {
 
   it("leaves its ports to a new connection, which needs an endpoint like any other", () => {
     const bench = abortedInbound();
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toHaveLength(1);
-    expect(bench.vm(tcp(MACHINE, CLIENT, "SA")).toWire).toHaveLength(1);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toMachine).toHaveLength(1);
+    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "SA")).toWire).toHaveLength(1);
     bench.fromMux(tcp(CLIENT, SERVICE, "A"));
     abortAll(bench);
     bench.change(remove("endpoint/1/6/80/1"));
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toVm).toEqual([]);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toMachine).toEqual([]);
     expect(bench.drops()).toEqual({ no_endpoint: 1 });
   });
 
   it("resets both ends of SNAT, and lets the machine use its port again", () => {
     const [own, server] = [`${DIP}:50000`, "198.51.100.9:443"];
     const bench = new AgentBench([...HOST, rangeItem(200)]);
-    const [outside = ""] = read(bench.vm(tcp(own, server, "S")).toWire[0]!).flow.split(" > ");
+    const [outside = ""] = read(bench.fromMachine(tcp(own, server, "S")).toWire[0]!).flow.split(" > ");
     abortAll(bench);
     const fromServer = bench.fromMux(tcp(server, outside, "SA", { sequence: 100, acknowledgement: 1 }));
     expect(segments(fromServer.toWire)).toEqual([`${outside} > ${server} R 1`]);
-    expect(segments(bench.vm(tcp(own, server, "A", { acknowledgement: 7 })).toVm)).toEqual([`${server} > ${own} R 7`]);
-    expect(bench.vm(tcp(own, server, "S")).toWire.map(read)).toMatchObject([{ flags: "S" }]);
+    expect(segments(bench.fromMachine(tcp(own, server, "A", { acknowledgement: 7 })).toMachine)).toEqual([
+      `${server} > ${own} R 7`,
+    ]);
+    expect(bench.fromMachine(tcp(own, server, "S")).toWire.map(read)).toMatchObject([{ flags: "S" }]);
     expect(bench.agent.openConnections()).toBe(1);
   });
 
   it("resets the calling end of a machine that reaches itself through the VIP", () => {
     const caller = `${DIP}:50000`;
     const bench = new AgentBench();
-    const seen = read(bench.fromMux(tcp(caller, SERVICE, "S")).toVm[0]!).flow.split(" > ")[0]!;
-    bench.vm(tcp(MACHINE, seen, "SA", { sequence: 100, acknowledgement: 1 }));
+    const seen = read(bench.fromMux(tcp(caller, SERVICE, "S")).toMachine[0]!).flow.split(" > ")[0]!;
+    bench.fromMachine(tcp(MACHINE, seen, "SA", { sequence: 100, acknowledgement: 1 }));
     bench.fromMux(tcp(caller, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
     abortAll(bench);
-    const { toVm, toWire } = bench.fromMux(tcp(caller, SERVICE, "A", { acknowledgement: 101 }));
-    expect(segments(toVm)).toEqual([`${SERVICE} > ${caller} R 101`]);
+    const { toMachine, toWire } = bench.fromMux(tcp(caller, SERVICE, "A", { acknowledgement: 101 }));
+    expect(segments(toMachine)).toEqual([`${SERVICE} > ${caller} R 101`]);
     expect(toWire).toEqual([]);
   });
 
@@ -111,15 +113,15 @@ describe("a connection that the host has aborted", () => {
     bench.change(...HOST.map(upsert));
     bench.elapse(1);
     bench.agent.flows.reset({}, (count) => expect(count).toBe(1));
-    expect(bench.elapse(1).toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${MACHINE}`, flags: "A" }]);
-    const { toVm, toWire } = bench.vm(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 1 }));
-    expect(segments([...toVm, ...toWire])).toEqual([`${CLIENT} > ${MACHINE} R 1`, `${SERVICE} > ${CLIENT} R 101`]);
+    expect(bench.elapse(1).toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${MACHINE}`, flags: "A" }]);
+    const { toMachine, toWire } = bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 1 }));
+    expect(segments([...toMachine, ...toWire])).toEqual([`${CLIENT} > ${MACHINE} R 1`, `${SERVICE} > ${CLIENT} R 101`]);
   });
 
   it("leaves no entry if it was half-open, so that a SYN flood cannot fill the table", () => {
     const bench = new AgentBench();
     bench.fromMux(tcp(CLIENT, SERVICE, "S"));
-    bench.vm(tcp(MACHINE, CLIENT, "SA"));
+    bench.fromMachine(tcp(MACHINE, CLIENT, "SA"));
     abortAll(bench);
     expect(bench.agent.telemetry.gauges().flows).toBe(0);
   });

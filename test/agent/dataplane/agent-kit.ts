@@ -75,7 +75,7 @@ export const remove = (key: string): HostChange => ({ op: "remove", key });
 export interface Sent {
   readonly toWire: readonly Uint8Array[];
   /** Packets to DIP 1, unless another one is given. */
-  readonly toVm: readonly Uint8Array[];
+  readonly toMachine: readonly Uint8Array[];
 }
 
 export class AgentBench {
@@ -108,12 +108,15 @@ export class AgentBench {
     return this.wire(encapsulate(packet, MUX, locator));
   }
 
-  vm(...packets: readonly Uint8Array[]): Sent {
-    return this.vmOf(1, ...packets);
+  fromMachine(...packets: readonly Uint8Array[]): Sent {
+    return this.fromMachineOf(1, ...packets);
   }
 
-  vmOf(dipId: number, ...packets: readonly Uint8Array[]): Sent {
-    return this.#run((out) => this.agent.processFromVm(dipId as DipId, batchOf(...packets), this.nowMs, out), dipId);
+  fromMachineOf(dipId: number, ...packets: readonly Uint8Array[]): Sent {
+    return this.#run(
+      (out) => this.agent.processFromMachine(dipId as DipId, batchOf(...packets), this.nowMs, out),
+      dipId,
+    );
   }
 
   elapse(ms: number): Sent {
@@ -132,7 +135,7 @@ export class AgentBench {
     const packets = packetsOf(out);
     return {
       toWire: packets.filter((_, i) => out.links[i] === WIRE_LINK),
-      toVm: packets.filter((_, i) => out.links[i] === dipId),
+      toMachine: packets.filter((_, i) => out.links[i] === dipId),
     };
   }
 }

@@ -85,36 +85,38 @@ describe("fragmented packets", () => {
   it("are reassembled by the machine as they were sent, in any order of their fragments, and so are its replies", () => {
     const random = createRandom(SEED);
     const bench = new AgentBench(HOST, { layout: { heldFragments: 64, flows: 512, fragments: 64 } });
-    const wanted = { toVm: [] as string[], toWire: [] as string[] };
-    const got = { toVm: [] as Uint8Array[], toWire: [] as Uint8Array[] };
+    const wanted = { toMachine: [] as string[], toWire: [] as string[] };
+    const got = { toMachine: [] as Uint8Array[], toWire: [] as Uint8Array[] };
     // Without an earlier request, a packet from the machine's service port is not a reply.
     for (let host = 1; host <= 5; host++)
       for (let port = 1_024; port < 1_028; port++) bench.fromMux(udp(`198.51.100.${host}:${port}`, `${VIP}:53`), DIP);
     for (let round = 0; round < 300; round++) {
-      const inputs: { packet: Uint8Array; fromVm: boolean }[] = [];
+      const inputs: { packet: Uint8Array; fromMachine: boolean }[] = [];
       for (let n = 1 + random.below(4); n > 0; n--) {
         const client = `198.51.100.${1 + random.below(5)}:${1_024 + random.below(4)}`;
         const payload = Uint8Array.from({ length: random.below(3_000) }, () => random.below(256));
-        const fromVm = random.below(2) === 0;
+        const fromMachine = random.below(2) === 0;
         const id = round * 8 + n;
-        const packet = fromVm ? datagram(`${DIP}:53`, client, payload, id) : datagram(client, `${VIP}:53`, payload, id);
-        if (fromVm) wanted.toWire.push(`${VIP}:53 > ${client}: ${digest(payload)}`);
-        else wanted.toVm.push(`${client} > ${DIP}:53: ${digest(payload)}`);
-        for (const piece of pieces(packet, 200 + random.below(1_300))) inputs.push({ packet: piece, fromVm });
+        const packet = fromMachine
+          ? datagram(`${DIP}:53`, client, payload, id)
+          : datagram(client, `${VIP}:53`, payload, id);
+        if (fromMachine) wanted.toWire.push(`${VIP}:53 > ${client}: ${digest(payload)}`);
+        else wanted.toMachine.push(`${client} > ${DIP}:53: ${digest(payload)}`);
+        for (const piece of pieces(packet, 200 + random.below(1_300))) inputs.push({ packet: piece, fromMachine });
       }
       for (let i = inputs.length - 1; i > 0; i--) {
         const j = random.below(i + 1);
         [inputs[i], inputs[j]] = [inputs[j]!, inputs[i]!];
       }
-      for (const { packet, fromVm } of inputs) {
-        const sent = fromVm ? bench.vm(packet) : bench.fromMux(packet);
-        got.toVm.push(...sent.toVm);
+      for (const { packet, fromMachine } of inputs) {
+        const sent = fromMachine ? bench.fromMachine(packet) : bench.fromMux(packet);
+        got.toMachine.push(...sent.toMachine);
         got.toWire.push(...sent.toWire);
       }
       bench.elapse(10);
     }
     expect(bench.drops(), `seed ${SEED}`).toEqual({});
-    expect(reassembled(got.toVm).sort(), `seed ${SEED}`).toEqual(wanted.toVm.sort());
+    expect(reassembled(got.toMachine).sort(), `seed ${SEED}`).toEqual(wanted.toMachine.sort());
     expect(reassembled(got.toWire).sort(), `seed ${SEED}`).toEqual(wanted.toWire.sort());
   });
 
@@ -122,7 +124,7 @@ describe("fragmented packets", () => {
     const bench = new AgentBench();
     const payload = Uint8Array.from({ length: 2_000 }, (_, i) => i & 255);
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", payload, 7), 1_480);
-    expect(bench.vm(first!, second!).toWire).toEqual([]);
+    expect(bench.fromMachine(first!, second!).toWire).toEqual([]);
     bench.nowMs += 2_500;
     bench.change(upsert(rangeItem(2_000, 1, 17)));
     const { toWire } = bench.elapse(1);
@@ -134,13 +136,13 @@ describe("fragmented packets", () => {
   it("of a new flow are dropped together when no port comes, and the machine is informed", () => {
     const bench = new AgentBench();
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", new Uint8Array(2_000), 7), 1_480);
-    bench.vm(first!, second!);
-    const { toVm } = bench.elapse(3_000);
+    bench.fromMachine(first!, second!);
+    const { toMachine } = bench.elapse(3_000);
     expect(
-      toVm.map((packet) => read(packet).protocol),
+      toMachine.map((packet) => read(packet).protocol),
       "port unreachable",
     ).toEqual([1]);
-    expect(read(toVm[0]!).body[1]).toBe(3);
+    expect(read(toMachine[0]!).body[1]).toBe(3);
     expect(bench.drops()).toEqual({ snat_hold_expired: 1, fragment_unmatched: 1 });
   });
 
@@ -148,8 +150,8 @@ describe("fragmented packets", () => {
     const waits = { ...outboundItem(), queueSeconds: 10 } as HostItem;
     const bench = new AgentBench([...HOST.filter(({ kind }) => kind !== "outbound"), waits]);
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", new Uint8Array(2_000), 7), 1_480);
-    expect(bench.vm(second!, first!).toWire).toEqual([]);
-    expect(bench.elapse(9_500)).toEqual({ toVm: [], toWire: [] });
+    expect(bench.fromMachine(second!, first!).toWire).toEqual([]);
+    expect(bench.elapse(9_500)).toEqual({ toMachine: [], toWire: [] });
     bench.change(upsert(rangeItem(2_000, 1, 17)));
     expect(bench.elapse(1).toWire).toHaveLength(2);
     expect(bench.drops()).toEqual({});
@@ -163,7 +165,7 @@ describe("fragmented packets", () => {
     expect(bench.drops()).toEqual({});
     bench.elapse(1);
     expect(bench.drops()).toEqual({ fragment_unmatched: 1 });
-    expect(bench.fromMux(first!).toVm).toHaveLength(1);
+    expect(bench.fromMux(first!).toMachine).toHaveLength(1);
   });
 
   it("leave room for those of other machines, and of the other direction", () => {
@@ -171,23 +173,23 @@ describe("fragmented packets", () => {
     const bench = new AgentBench([...HOST, dipItem(2), outboundItem(2)], { layout });
     const later = (from: string, to: string, id: number): Uint8Array =>
       pieces(datagram(from, to, new Uint8Array(2_000), id), 1_480)[1]!;
-    for (let id = 1; id <= 10; id++) bench.vm(later(`${DIP}:5000`, "192.0.2.99:9000", id));
+    for (let id = 1; id <= 10; id++) bench.fromMachine(later(`${DIP}:5000`, "192.0.2.99:9000", id));
     expect(bench.drops()).toEqual({ fragment_table_full: 6 });
-    bench.vmOf(2, later("10.0.0.2:5000", "192.0.2.99:9000", 1));
+    bench.fromMachineOf(2, later("10.0.0.2:5000", "192.0.2.99:9000", 1));
     for (let id = 1; id <= 10; id++) bench.fromMux(later("198.51.100.7:4000", `${VIP}:53`, id));
     expect(bench.drops()).toEqual({ fragment_table_full: 12 });
     expect(bench.agent.telemetry.gauges().entries["fragments-held"]).toBe(9);
     bench.elapse(10_000);
-    for (let id = 1; id <= 4; id++) bench.vm(later(`${DIP}:5000`, "192.0.2.99:9000", id));
+    for (let id = 1; id <= 4; id++) bench.fromMachine(later(`${DIP}:5000`, "192.0.2.99:9000", id));
     expect(bench.drops()["fragment_table_full"], "those that waited in vain are no longer counted").toBe(12);
   });
 
   it("do not follow a flow that has ended", () => {
     const bench = new AgentBench();
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
-    expect(bench.fromMux(first!).toVm).toHaveLength(1);
+    expect(bench.fromMux(first!).toMachine).toHaveLength(1);
     bench.agent.flows.reset({}, () => undefined);
-    expect(bench.fromMux(second!).toVm).toEqual([]);
+    expect(bench.fromMux(second!).toMachine).toEqual([]);
     expect(bench.drops()).toEqual({ fragment_unmatched: 1 });
   });
 
@@ -196,23 +198,23 @@ describe("fragmented packets", () => {
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
     const [answered, rest] = pieces(datagram(`${DIP}:53`, "198.51.100.7:4000", new Uint8Array(2_000), 8), 1_480);
     bench.fromMux(first!);
-    expect(bench.vm(answered!).toWire).toHaveLength(1);
+    expect(bench.fromMachine(answered!).toWire).toHaveLength(1);
     bench.agent.flows.reset({}, () => undefined);
-    expect(bench.fromMux(datagram("198.51.100.8:4000", `${VIP}:53`, new Uint8Array(9), 9)).toVm).toHaveLength(1);
-    expect(bench.fromMux(second!).toVm).toEqual([]);
-    expect(bench.vm(rest!).toWire).toEqual([]);
+    expect(bench.fromMux(datagram("198.51.100.8:4000", `${VIP}:53`, new Uint8Array(9), 9)).toMachine).toHaveLength(1);
+    expect(bench.fromMux(second!).toMachine).toEqual([]);
+    expect(bench.fromMachine(rest!).toWire).toEqual([]);
     expect(bench.drops()).toEqual({ fragment_unmatched: 2 });
   });
 
   it("never leave with the machine's own address because the table is full", () => {
     const bench = new AgentBench(HOST, { layout: { flows: 0 } });
     const [first, second] = pieces(datagram(`${DIP}:53`, "198.51.100.7:4000", new Uint8Array(2_000), 7), 1_480);
-    expect(bench.fromMux(udp("198.51.100.7:4000", `${VIP}:53`)).toVm, "without an entry").toHaveLength(1);
+    expect(bench.fromMux(udp("198.51.100.7:4000", `${VIP}:53`)).toMachine, "without an entry").toHaveLength(1);
     expect(
-      bench.vm(first!).toWire.map((packet) => read(packet).source),
+      bench.fromMachine(first!).toWire.map((packet) => read(packet).source),
       "by the endpoint",
     ).toEqual([VIP]);
-    expect(bench.vm(second!).toWire).toEqual([]);
+    expect(bench.fromMachine(second!).toWire).toEqual([]);
   });
 
   it("are dropped oldest first when more wait than fit", () => {
@@ -220,8 +222,8 @@ describe("fragmented packets", () => {
     const sent = Array.from({ length: 6 }, (_, i) =>
       pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7 + i), 1_480),
     );
-    for (const [first] of sent) expect(bench.fromMux(first!).toVm).toHaveLength(1);
-    expect(sent.map(([, second]) => bench.fromMux(second!).toVm.length)).toEqual([0, 0, 1, 1, 1, 1]);
+    for (const [first] of sent) expect(bench.fromMux(first!).toMachine).toHaveLength(1);
+    expect(sent.map(([, second]) => bench.fromMux(second!).toMachine.length)).toEqual([0, 0, 1, 1, 1, 1]);
   });
 
   it("are dropped with a machine that leaves the host", () => {
@@ -229,7 +231,7 @@ describe("fragmented packets", () => {
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
     bench.fromMux(first!);
     bench.change(remove("dip/1"));
-    expect(bench.fromMux(second!).toVm).toEqual([]);
+    expect(bench.fromMux(second!).toMachine).toEqual([]);
     expect(bench.drops()).toEqual({ not_our_dip: 1 });
   });
 
@@ -248,14 +250,14 @@ describe("fragmented packets", () => {
     const encapsulated = mux.send(whole);
     expect(whole.length, "fits the client's path MTU").toBe(1_500);
     expect(encapsulated, "exceeds the tunnel's MTU").toHaveLength(2);
-    expect(reassembled(bench.wire(...encapsulated).toVm)).toEqual([
+    expect(reassembled(bench.wire(...encapsulated).toMachine)).toEqual([
       `198.51.100.7:4000 > ${DIP}:53: ${digest(payload)}`,
     ]);
     const large = datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(4_000), 8);
     const arrived = pieces(large, 1_500)
       .reverse()
       .flatMap((piece) => mux.send(piece))
-      .flatMap((packet) => bench.wire(packet).toVm);
+      .flatMap((packet) => bench.wire(packet).toMachine);
     expect(reassembled(arrived)).toHaveLength(1);
     expect(mux.drops()).toEqual({});
     expect(bench.drops()).toEqual({});

@@ -106,7 +106,7 @@ const INBOUND = `${CLIENT} > ${VIP}:80 > ${DIP}:8080`;
 
 function connect(bench: AgentBench): void {
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 }));
-  bench.vm(tcp(`${DIP}:8080`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
+  bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
 }
 
@@ -190,7 +190,7 @@ it("the kernel gets as many endpoints as its table holds", () => {
   const bench = new AgentBench([dipItem(1), muxItem(), ...endpoints], { kernel, layout });
   bench.elapse(20);
   expect(kernel.endpoints).toHaveLength(16_384);
-  expect(bench.fromMux(tcp(CLIENT, `${VIP}:20999`, "S")).toVm, "the pipeline serves the others").toHaveLength(1);
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:20999`, "S")).toMachine, "the pipeline serves the others").toHaveLength(1);
 });
 
 const ticks = (bench: AgentBench, count: number): void => {
@@ -221,7 +221,7 @@ describe("a flow", () => {
     const bench = connected(kernel);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "FA", { sequence: 101, acknowledgement: 5_001 }));
     expect(kernel.flows).toEqual([INBOUND]);
-    bench.vm(tcp(`${DIP}:8080`, CLIENT, "FA", { sequence: 5_001, acknowledgement: 102 }));
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "FA", { sequence: 5_001, acknowledgement: 102 }));
     expect(kernel.flows).toEqual([]);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 102, acknowledgement: 5_002 }));
     bench.elapse(66_000);
@@ -263,10 +263,10 @@ const OUTBOUND = [...HOST, rangeItem(2_000)];
 
 /** An outbound connection of the machine. Returns its port of the VIP. */
 function callOut(bench: AgentBench): number {
-  const { toWire } = bench.vm(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
+  const { toWire } = bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
   const port = Number(read(toWire[0]!).flow.split(" ")[0]!.split(":")[1]);
   bench.fromMux(tcp(REMOTE, `${VIP}:${port}`, "SA", { sequence: 9, acknowledgement: 2 }));
-  bench.vm(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
+  bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
   return port;
 }
 
@@ -295,10 +295,10 @@ describe("packets that pass without the pipeline", () => {
     bench.elapse(50_000);
     kernel.pass(1, 1, [5_777, 133]);
     ticks(bench, 50);
-    expect(bench.elapse(58_000)).toEqual({ toVm: [], toWire: [] });
-    const { toVm } = bench.elapse(3_000); // keepalive 60 s after the packet, with the numbers that the kernel saw
-    expect(toVm.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
-    expect(new DataView(toVm[0]!.buffer, toVm[0]!.byteOffset).getUint32(24)).toBe(132);
+    expect(bench.elapse(58_000)).toEqual({ toMachine: [], toWire: [] });
+    const { toMachine } = bench.elapse(3_000); // keepalive 60 s after the packet, with the numbers that the kernel saw
+    expect(toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
+    expect(new DataView(toMachine[0]!.buffer, toMachine[0]!.byteOffset).getUint32(24)).toBe(132);
     expect(kernel.flows).toEqual([]); // so that the agent gets the answer
   });
 
@@ -306,7 +306,7 @@ describe("packets that pass without the pipeline", () => {
     const kernel = new Kernel();
     const bench = connected(kernel);
     const repeated = tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, payload: new Uint8Array(5) });
-    for (let times = 0; times < 2; times++) bench.vm(repeated);
+    for (let times = 0; times < 2; times++) bench.fromMachine(repeated);
     kernel.pass(30, 70, [5_777, 133]);
     ticks(bench, 50);
     const { flows } = bench.agent.findFlows({ state: "open" }, 10, bench.nowMs);
@@ -321,8 +321,8 @@ describe("packets that pass without the pipeline", () => {
     bench.elapse(KNOWN_AFTER_MS);
     expect(kernel.flows).toHaveLength(1);
     kernel.pass(30, 70, [1_000, 2_000]);
-    bench.vm(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 500 }));
-    bench.vm(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 501, payload: new Uint8Array(5) }));
+    bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 500 }));
+    bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 501, payload: new Uint8Array(5) }));
     const packetsOf = (state: "open" | "ended"): unknown =>
       bench.agent
         .findFlows({ state }, 10, bench.nowMs)
@@ -349,8 +349,10 @@ describe("the next agent process", () => {
     const { agent, elapse } = ((bench) => ({ agent: bench.agent, elapse: () => bench.elapse(20) }))(benchOf(kernel));
     expect(agent.telemetry.gauges().flows).toBe(1);
     agent.flows.reset({}, (count) => expect(count).toBe(1));
-    const { toVm, toWire } = elapse();
-    const numbers = [toVm[0]!, toWire[0]!].map((reset) => new DataView(reset.buffer, reset.byteOffset).getUint32(24));
+    const { toMachine, toWire } = elapse();
+    const numbers = [toMachine[0]!, toWire[0]!].map((reset) =>
+      new DataView(reset.buffer, reset.byteOffset).getUint32(24),
+    );
     expect(numbers).toEqual([200, 6_000]);
     expect(kernel.flows).toEqual([]);
   });
@@ -365,7 +367,7 @@ describe("the next agent process", () => {
     expect(kernel.flows).toEqual([]);
     const data = { sequence: 101, acknowledgement: 5_001, payload: new Uint8Array(5) };
     for (let packet = 0; packet < 10; packet++) bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", data));
-    bench.vm(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     bench.elapse(KNOWN_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
   });
@@ -377,7 +379,10 @@ describe("the next agent process", () => {
     before.agent.addKnownFlows(before.nowMs);
     const bench = benchOf(kernel, OUTBOUND);
     expect(bench.agent.portLedger(10, bench.nowMs)).toMatchObject([{ inUse: 1 }]);
-    const others = Array.from({ length: 8 }, (_, at) => bench.vm(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire);
+    const others = Array.from(
+      { length: 8 },
+      (_, at) => bench.fromMachine(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire,
+    );
     const ports = others.flatMap((sent) =>
       sent.map((packet) => Number(read(packet).flow.split(" ")[0]!.split(":")[1])),
     );
@@ -426,7 +431,7 @@ describe("the next agent process", () => {
     connect(bench);
     const request = { sequence: 101, acknowledgement: 5_001, payload: new Uint8Array(5) };
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", request));
-    bench.vm(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     for (let tick = 0; tick < 200; tick++) bench.elapse(20);
     kernel.pass(1, 1, [5_051, 106]);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "FA", { sequence: 106, acknowledgement: 5_051 }));
@@ -464,7 +469,7 @@ describe("the next agent process", () => {
     for (let times = 0; times < 3; times++) bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", data));
     const { flows } = bench.agent.findFlows({ state: "open", hasFailed: true }, 10, bench.nowMs);
     expect(flows).toMatchObject([{ remote: { repeated: 2, unanswered: 7 } }]);
-    bench.vm(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     expect(kernel.flows).toEqual([]); // until it has more packets, or after some time
     bench.elapse(KNOWN_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);

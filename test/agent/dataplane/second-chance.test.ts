@@ -66,7 +66,8 @@ describe("a restarted host", () => {
     expect(agent.tables.apply({ kind: "snapshot", items: ITEMS }, 0 as LogIndex)).toBe("in-force");
     expect(arrive(1_001, 5_000)).toEqual([DIP]); // before its first tick
     agent.tick(5_000, out);
-    expect(agent.tables.apply({ kind: "snapshot", items: ITEMS }, 7 as LogIndex)).toBe("in-force"); // the Managers' view
+    // the Managers' view
+    expect(agent.tables.apply({ kind: "snapshot", items: ITEMS }, 7 as LogIndex)).toBe("in-force");
     expect(arrive(1_002, 244_000)).toEqual([DIP]);
     expect(arrive(1_003, 246_000)).toEqual([FORMER]);
     expect(arrive(1_002, 246_000), "this flow is known now").toEqual([DIP]);
@@ -80,10 +81,10 @@ describe("a segment that a restarted host delivered first", () => {
     return bench;
   };
   const arrive = (bench: AgentBench): readonly string[] => {
-    const { toVm, toWire } = bench.fromMux(segment(1_001));
-    return [...toVm.map(() => "machine"), ...toWire.map((packet) => read(packet).destination)];
+    const { toMachine, toWire } = bench.fromMux(segment(1_001));
+    return [...toMachine.map(() => "machine"), ...toWire.map((packet) => read(packet).destination)];
   };
-  const refuse = (bench: AgentBench) => bench.vm(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire;
+  const refuse = (bench: AgentBench) => bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire;
 
   it("is passed on when it comes again, if the machine has refused it", () => {
     const bench = restarted();
@@ -112,7 +113,7 @@ describe("a segment that a restarted host delivered first", () => {
 
   it("is passed on if it was the client's FIN, with the last acknowledgement at once behind it", () => {
     const bench = restarted();
-    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toVm).toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toMachine).toHaveLength(1);
     expect(arrive(bench)).toEqual(["machine"]);
     expect([refuse(bench), refuse(bench)]).toEqual([[], []]);
     expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toWire).toHaveLength(1);
@@ -142,14 +143,14 @@ describe("a segment that a restarted host delivered first", () => {
     arrive(bench);
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual([FORMER]);
-    bench.vm(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
     expect(arrive(bench)).toEqual(["machine"]);
   });
 
   it("stays if the machine has answered, also with a reset later", () => {
     const bench = restarted();
     arrive(bench);
-    bench.vm(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual(["machine"]);
     expect(refuse(bench)).toHaveLength(1);
@@ -171,19 +172,19 @@ describe("a host whose table has no room", () => {
       tcp(`192.0.2.77:${1_024 + i}`, `${VIP}:80`, "S"),
     );
     for (let i = 0; i < flood.length; i += 128) for (const syn of flood.slice(i, i + 128)) bench.fromMux(syn);
-    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "S")).toVm, "without an entry").toHaveLength(1);
-    expect(bench.vm(tcp(`${DIP}:8080`, "198.51.100.7:1001", "SA")).toWire).toHaveLength(1);
-    expect(bench.fromMux(segment(1_001)).toVm, "last segment of its handshake").toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "S")).toMachine, "without an entry").toHaveLength(1);
+    expect(bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "SA")).toWire).toHaveLength(1);
+    expect(bench.fromMux(segment(1_001)).toMachine, "last segment of its handshake").toHaveLength(1);
     bench.elapse(31_000); // the flood's entries have expired
-    expect(bench.fromMux(segment(1_001)).toVm, "known from now on").toHaveLength(1);
-    bench.vm(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    expect(bench.fromMux(segment(1_001)).toMachine, "known from now on").toHaveLength(1);
+    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
     expect(
-      bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toVm,
+      bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toMachine,
       "what an owner sends is on its way to others",
     ).toHaveLength(1);
     bench.elapse(240_000);
     expect(bench.fromMux(segment(1_003)).toWire.map((packet) => read(packet).destination)).toEqual([FORMER]);
-    expect(bench.fromMux(segment(1_001)).toVm).toHaveLength(1);
+    expect(bench.fromMux(segment(1_001)).toMachine).toHaveLength(1);
   });
 });
 
@@ -192,9 +193,9 @@ describe("segments without state", () => {
     const bench = new AgentBench(ITEMS);
     expect(bench.fromMux(segment(1_001)).toWire.map((packet) => read(packet).destination)).toEqual([FORMER]);
     bench.fromMux(tcp("198.51.100.7:1002", `${VIP}:80`, "S"));
-    expect(bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toVm).toHaveLength(1);
+    expect(bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toMachine).toHaveLength(1);
     // no other owner is left, so the machine resets it
-    expect(bench.wire(encapsulate(segment(1_003), FORMER, DIP)).toVm).toHaveLength(1);
+    expect(bench.wire(encapsulate(segment(1_003), FORMER, DIP)).toMachine).toHaveLength(1);
     expect(bench.agent.secondChance()).toEqual({ passed: 1, received: 2, found: 1, ownersLeftOut: 0, forgotten: 0 });
     expect(bench.drops()).toEqual({});
   });

@@ -26,7 +26,7 @@ function connected(clients: readonly string[] = [CLIENT], muxes: readonly HostIt
   const bench = new AgentBench([keyed, ...HOST.slice(1), ...muxes]);
   for (const client of clients) {
     bench.fromMux(tcp(client, `${VIP}:80`, "S"));
-    bench.vm(tcp(`${DIP}:8080`, client, "SA"));
+    bench.fromMachine(tcp(`${DIP}:8080`, client, "SA"));
     bench.fromMux(tcp(client, `${VIP}:80`, "A"));
   }
   return bench;

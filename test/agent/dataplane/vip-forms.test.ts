@@ -12,22 +12,24 @@ describe("floating IP", () => {
 
   it("keeps the VIP as destination, and the reply's source is the VIP", () => {
     const bench = new AgentBench([...HOST, floating]);
-    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toVm.map(read)).toMatchObject([
+    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toMachine.map(read)).toMatchObject([
       { flow: `${CLIENT} > ${VIP}:80` },
     ]);
-    expect(bench.vm(tcp(`${VIP}:80`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
+    expect(bench.fromMachine(tcp(`${VIP}:80`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
       { flow: `${VIP}:80 > ${CLIENT}` },
     ]);
   });
 
   it("continues after a restart, starts no flow from the VIP, and applies only to this VIP and machine", () => {
     const bench = new AgentBench([...HOST, floating]);
-    expect(bench.vm(tcp(`${VIP}:80`, CLIENT, "A")).toWire.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${CLIENT}` }]);
-    bench.vm(tcp(`${VIP}:5000`, "192.0.2.99:443", "S"));
-    bench.vm(tcp("203.0.113.11:80", CLIENT, "A"));
+    expect(bench.fromMachine(tcp(`${VIP}:80`, CLIENT, "A")).toWire.map(read)).toMatchObject([
+      { flow: `${VIP}:80 > ${CLIENT}` },
+    ]);
+    bench.fromMachine(tcp(`${VIP}:5000`, "192.0.2.99:443", "S"));
+    bench.fromMachine(tcp("203.0.113.11:80", CLIENT, "A"));
     expect(bench.drops()).toEqual({ foreign_source: 2 });
     bench.change(upsert(endpointItem(80, 8_080)));
-    bench.vm(tcp(`${VIP}:81`, CLIENT, "A"));
+    bench.fromMachine(tcp(`${VIP}:81`, CLIENT, "A"));
     expect(bench.drops()).toEqual({ foreign_source: 3 });
   });
 });
@@ -36,19 +38,19 @@ describe("a VIP that leads back to the machine that called it", () => {
   it("works: the machine sees a link-local address as the other end, which never reaches the wire", () => {
     const bench = new AgentBench();
     const there = bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "S"));
-    expect(there.toVm.map(read)).toMatchObject([{ flow: `169.254.100.2:5000 > ${DIP}:8080`, flags: "S" }]);
-    const back = bench.vm(tcp(`${DIP}:8080`, "169.254.100.2:5000", "SA"));
-    expect(back.toVm.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${DIP}:5000`, flags: "SA" }]);
+    expect(there.toMachine.map(read)).toMatchObject([{ flow: `169.254.100.2:5000 > ${DIP}:8080`, flags: "S" }]);
+    const back = bench.fromMachine(tcp(`${DIP}:8080`, "169.254.100.2:5000", "SA"));
+    expect(back.toMachine.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${DIP}:5000`, flags: "SA" }]);
     expect([...there.toWire, ...back.toWire]).toEqual([]);
-    expect(bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "A")).toVm.map(read)).toMatchObject([{ flags: "A" }]);
+    expect(bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "A")).toMachine.map(read)).toMatchObject([{ flags: "A" }]);
   });
 
   it("is dropped and counted if the rule says so: of 200 connections over two members, those to itself", () => {
     const bench = new AgentBench();
     bench.change(upsert({ ...endpointItem(80, 8_080), hairpin: "drop" } as HostItem));
     for (let port = 5_000; port < 5_100; port++) {
-      expect(bench.fromMux(tcp(`${DIP}:${port}`, `${VIP}:80`, "S")).toVm).toEqual([]);
-      expect(bench.fromMux(tcp(`10.0.0.9:${port}`, `${VIP}:80`, "S")).toVm).toHaveLength(1);
+      expect(bench.fromMux(tcp(`${DIP}:${port}`, `${VIP}:80`, "S")).toMachine).toEqual([]);
+      expect(bench.fromMux(tcp(`10.0.0.9:${port}`, `${VIP}:80`, "S")).toMachine).toHaveLength(1);
     }
     expect(bench.drops()).toEqual({ hairpin: 100 });
   });
@@ -56,8 +58,8 @@ describe("a VIP that leads back to the machine that called it", () => {
   it("does not block other uses of the reserved addresses", () => {
     const bench = new AgentBench();
     bench.fromMux(tcp("169.254.100.2:5000", `${VIP}:80`, "S"));
-    bench.vm(tcp("169.254.100.2:5000", "192.0.2.1:80", "S"));
-    bench.vm(tcp(`${DIP}:8080`, "169.254.100.2:1", "A"));
+    bench.fromMachine(tcp("169.254.100.2:5000", "192.0.2.1:80", "S"));
+    bench.fromMachine(tcp(`${DIP}:8080`, "169.254.100.2:1", "A"));
     expect(bench.drops()).toEqual({ reserved_address: 1, foreign_source: 1, no_flow: 1 });
   });
 });
@@ -70,15 +72,15 @@ describe("a rule for all ports", () => {
       [1, 1],
       [65_535, 65_535],
     ]) {
-      expect(bench.fromMux(tcp(CLIENT, `${VIP}:${port}`, "S")).toVm.map(read)).toMatchObject([
+      expect(bench.fromMux(tcp(CLIENT, `${VIP}:${port}`, "S")).toMachine.map(read)).toMatchObject([
         { flow: `${CLIENT} > ${DIP}:${dipPort}` },
       ]);
-      expect(bench.vm(tcp(`${DIP}:${dipPort}`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
+      expect(bench.fromMachine(tcp(`${DIP}:${dipPort}`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
         { flow: `${VIP}:${port} > ${CLIENT}` },
       ]);
     }
     expect(
-      new AgentBench([...HOST, endpointItem(0, 0)]).vm(tcp(`${DIP}:22`, CLIENT, "A")).toWire.map(read),
+      new AgentBench([...HOST, endpointItem(0, 0)]).fromMachine(tcp(`${DIP}:22`, CLIENT, "A")).toWire.map(read),
     ).toMatchObject([{ flow: `${VIP}:22 > ${CLIENT}` }]);
   });
 });
@@ -95,7 +97,7 @@ describe("several outbound VIPs", () => {
   const vipsUsed = (bench: AgentBench): Set<string> =>
     new Set(
       Array.from({ length: 64 }, (_, i) =>
-        bench.vm(tcp(`${DIP}:5000`, `192.0.2.${i + 1}:443`, "S")).toWire.map((packet) => read(packet).source),
+        bench.fromMachine(tcp(`${DIP}:5000`, `192.0.2.${i + 1}:443`, "S")).toWire.map((packet) => read(packet).source),
       ).flat(),
     );
 
@@ -104,7 +106,7 @@ describe("several outbound VIPs", () => {
     expect(vipsUsed(bench)).toEqual(new Set([VIP, OTHER]));
     const sent = Array.from(
       { length: 17 },
-      (_, i) => bench.vm(tcp(`${DIP}:${6_000 + i}`, "192.0.2.200:443", "S")).toWire.length,
+      (_, i) => bench.fromMachine(tcp(`${DIP}:${6_000 + i}`, "192.0.2.200:443", "S")).toWire.length,
     );
     expect(
       sent.reduce((a, b) => a + b),
@@ -126,12 +128,14 @@ describe("tenants with the same addresses", () => {
       endpointItem(80, 8_080, 2),
       { kind: "internal", prefix: "10.0.0.0/8", tenant: "blue" },
     ]);
-    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"), "172.16.0.1").toVm).toHaveLength(1);
-    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"), "172.16.0.2").toVm).toEqual([]);
-    expect(bench.vmOf(2, tcp("10.0.0.4:8080", CLIENT, "SA")).toWire.map(read)).toMatchObject([
+    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"), "172.16.0.1").toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"), "172.16.0.2").toMachine).toEqual([]);
+    expect(bench.fromMachineOf(2, tcp("10.0.0.4:8080", CLIENT, "SA")).toWire.map(read)).toMatchObject([
       { flow: `${VIP}:80 > ${CLIENT}` },
     ]);
-    expect(bench.vm(udp("10.0.0.4:5000", "10.0.0.9:53")).toWire).toHaveLength(1);
-    expect(bench.vmOf(2, udp("10.0.0.4:5000", "10.0.0.9:53")).toWire, "red has no VIP to leave by").toEqual([]);
+    expect(bench.fromMachine(udp("10.0.0.4:5000", "10.0.0.9:53")).toWire).toHaveLength(1);
+    expect(bench.fromMachineOf(2, udp("10.0.0.4:5000", "10.0.0.9:53")).toWire, "red has no VIP to leave by").toEqual(
+      [],
+    );
   });
 });

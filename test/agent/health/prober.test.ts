@@ -44,11 +44,11 @@ class ProbedMachine {
   loseEvery = 0;
   #packets = 0;
   readonly #out = new PacketBatch({ packets: 512 });
-  #fromVm: Uint8Array[] = [];
+  #fromMachine: Uint8Array[] = [];
 
   constructor(probe: HostProbeItem) {
     this.bench.change(upsert(probe));
-    this.vm = new Endpoint("10.0.0.1" as IpAddress, createRandom(SEED), (packet) => this.#fromVm.push(packet));
+    this.vm = new Endpoint("10.0.0.1" as IpAddress, createRandom(SEED), (packet) => this.#fromMachine.push(packet));
     this.health = new Health({
       random: createRandom(SEED),
       log: silentLog,
@@ -65,7 +65,7 @@ class ProbedMachine {
   step(): void {
     const { nowMs, agent } = this.bench;
     this.health.tick(nowMs, this.#out);
-    for (let turns = 0; turns < 20 && (this.#out.count > 0 || this.#fromVm.length > 0); turns++) {
+    for (let turns = 0; turns < 20 && (this.#out.count > 0 || this.#fromMachine.length > 0); turns++) {
       for (let i = 0; i < this.#out.count; i++) {
         const packet = this.#out.packet(i).slice();
         if (this.loseEvery > 0 && ++this.#packets % this.loseEvery === 0) continue;
@@ -73,10 +73,10 @@ class ProbedMachine {
         this.vm.receive(packet, nowMs);
       }
       this.#out.clear();
-      const packets = this.#fromVm;
-      this.#fromVm = [];
+      const packets = this.#fromMachine;
+      this.#fromMachine = [];
       const answers = new PacketBatch({ packets: 64 });
-      if (packets.length > 0) agent.processFromVm(1 as never, batchOf(...packets), nowMs, answers);
+      if (packets.length > 0) agent.processFromMachine(1 as never, batchOf(...packets), nowMs, answers);
       for (let i = 0; i < answers.count; i++) {
         expect(answers.links[i], "no packet of a probe leaves the host").toBe(HOST_LINK);
         this.health.receive(answers, i, answers.sources[i]!, nowMs);

@@ -59,7 +59,7 @@ const ITEMS: readonly HostItem[] = [
 
 export class HostTraffic {
   readonly agent: AgentDataplane;
-  /** Batches to measure, half from the wire and half from the VM. */
+  /** Batches to measure, half from the wire and half from the machine. */
   readonly batches: PacketBatch[] = [];
   readonly #one = new PacketBatch({ packets: 1 });
   readonly #out = new PacketBatch({ packets: 4 });
@@ -70,7 +70,9 @@ export class HostTraffic {
 
   readonly #isDirect: boolean;
 
-  /** `isDirect`: packets of the VM go straight to the peer's host. `keepsRecords`: the host keeps records of flows. */
+  /**
+   * `isDirect`: packets of the machine go straight to the peer's host. `keepsRecords`: the host keeps records of flows.
+   */
   constructor(isDirect: boolean, keepsRecords: boolean) {
     this.#isDirect = isDirect;
     const layout = keepsRecords ? {} : { endedFlows: 0 };
@@ -227,7 +229,7 @@ function redirect({ source, sourcePort, destination, destinationPort }: Ends, se
   });
 }
 
-/** Established outbound connections of the VM by SNAT, with eight ports and as many destinations as necessary. */
+/** Established outbound connections of the machine by SNAT, with eight ports and as many destinations as necessary. */
 export function snatFlows(flows: number, keepsRecords = true): HostTraffic {
   const traffic = new HostTraffic(false, keepsRecords);
   for (let flow = 0; flow < flows; flow++) {

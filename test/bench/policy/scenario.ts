@@ -1,5 +1,5 @@
 /**
- * VMs that open TCP connections to one destination, and the fate of these connections. A connection:
+ * machines that open TCP connections to one destination, and the fate of these connections. A connection:
  *
  *     VM --SYN--> agent --> internet --SYN-ACK--> VM --ACK-->   ... open ...   internet --FIN--> VM --FIN, ACK-->
  *     internet
@@ -40,7 +40,7 @@ const DESTINATION_PORT = 443;
 const ROUND_TRIP_MS = 20;
 const LIFE_MEAN_MS = 1_000;
 const LIFE_MAX_MS = 10_000;
-/** Time in ms for the hosts to start before their VMs send packets. */
+/** Time in ms for the hosts to start before their machines send packets. */
 const START_MS = 10_000;
 const PATIENCE_MS = 3_000;
 
@@ -152,7 +152,9 @@ class World {
     this.#agenda.at(START_MS, next);
   }
 
-  /** Handles a packet that has left a host. Only SYNs of VMs matter; the sequence number identifies the connection. */
+  /**
+   * Handles a packet that has left a host. Only SYNs of machines matter; the sequence number identifies the connection.
+   */
   hears(packet: Uint8Array): void {
     const view = new DataView(packet.buffer, packet.byteOffset, packet.length);
     const flags = view.getUint8(IPV4_BYTES + TCP_FLAGS);

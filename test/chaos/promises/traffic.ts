@@ -81,8 +81,8 @@ export class Traffic {
 
   /** Starts the connections that run all the time. */
   start(): void {
-    const { vms, servers, serversIpv6 } = this.#site.fabric;
-    for (const vm of vms) for (const port of [BACKEND_PORT, OTHER_BACKEND_PORT]) this.#serve(vm, port);
+    const { machines, servers, serversIpv6 } = this.#site.fabric;
+    for (const machine of machines) for (const port of [BACKEND_PORT, OTHER_BACKEND_PORT]) this.#serve(machine, port);
     for (const server of [...servers, ...serversIpv6]) this.#serve(server, SERVER_PORT);
     const steady = {
       flows: STEADY_FLOWS,
@@ -92,7 +92,7 @@ export class Traffic {
     };
     this.watch(this.toVips(steady), "inbound");
     this.watch(
-      this.connect({ ...steady, direction: "outbound", sources: vms, destinations: this.servers }),
+      this.connect({ ...steady, direction: "outbound", sources: machines, destinations: this.servers }),
       "outbound",
     );
   }
@@ -180,7 +180,7 @@ export class Traffic {
   }
 
   #hostOf(dip: string | null): string | null {
-    return this.#site.plan.hosts.find(({ vms }) => vms.some((vm) => vm.dip === dip))?.name ?? null;
+    return this.#site.plan.hosts.find(({ machines }) => machines.some((machine) => machine.dip === dip))?.name ?? null;
   }
 }
 

@@ -3,10 +3,10 @@ import type { LogIndex } from "../../../lib/core/brands.js";
 import { Lease } from "../../../mux/control/lease.js";
 import { announces, SITE, startMux, VIP } from "./mux-world.js";
 
-const beat = (confirmedRenewal: number, quorumAgeMs = 10, leaderInOfficeMs = 60_000) => ({
+const beat = (confirmedRenewal: number, quorumAgeMs = 10, leadingMs = 60_000) => ({
   confirmedRenewal,
   quorumAgeMs,
-  leaderInOfficeMs,
+  leadingMs,
 });
 
 describe("the lease, by itself", () => {

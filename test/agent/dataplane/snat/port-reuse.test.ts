@@ -16,7 +16,7 @@ const withRanges = (count: number, flows = 256): AgentBench => {
 
 /** VIP port with which the packet left; 0: it did not leave. */
 function send(bench: AgentBench, packet: Uint8Array): number {
-  const [sent] = bench.vm(packet).toWire;
+  const [sent] = bench.fromMachine(packet).toWire;
   return sent === undefined ? 0 : Number(read(sent).flow.split(" ")[0]!.split(":")[1]);
 }
 
@@ -37,7 +37,7 @@ function call(bench: AgentBench, { port, sequence, timestamp, server = SERVER }:
   if (vipPort === 0) return 0;
   const answer = (flags: string, at: number, got: number): void => {
     const numbers = { sequence: at, acknowledgement: (sequence + got) >>> 0 };
-    expect(bench.fromMux(tcp(server, `${VIP}:${vipPort}`, flags, numbers)).toVm).toHaveLength(1);
+    expect(bench.fromMux(tcp(server, `${VIP}:${vipPort}`, flags, numbers)).toMachine).toHaveLength(1);
   };
   if (ending === "refused") {
     answer("RA", 0, 1);
@@ -129,7 +129,7 @@ describe("a SYN from the same port of the machine", () => {
 describe("a DNS query", () => {
   const query = (bench: AgentBench, port: number): number => send(bench, udp(`${DIP}:${port}`, RESOLVER));
   const answer = (bench: AgentBench, vipPort: number): readonly string[] =>
-    bench.fromMux(udp(RESOLVER, `${VIP}:${vipPort}`)).toVm.map((packet) => read(packet).flow);
+    bench.fromMux(udp(RESOLVER, `${VIP}:${vipPort}`)).toMachine.map((packet) => read(packet).flow);
 
   it("takes the port of an answered one at once, and not that of one that waits for an answer", () => {
     const bench = withRanges(1);

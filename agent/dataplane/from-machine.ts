@@ -28,7 +28,7 @@ import { NO_COUNTER } from "./counters.js";
 import type { HostFastpath } from "./fastpath.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import type { HostFragments } from "./fragments.js";
-import { FROM_VM, type HostPacket } from "./host-packet.js";
+import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
 import { type HostParts, WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import type { IcmpErrors } from "./icmp-errors.js";
 import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_ANSWERED } from "./flows/nat-state.js";
@@ -37,7 +37,7 @@ import { mayReuse } from "./flows/tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 import type { PacketSender } from "./packet-sender.js";
 
-export interface FromVmStages {
+export interface FromMachineStages {
   readonly sender: PacketSender;
   readonly life: FlowLife;
   readonly icmp: IcmpErrors;
@@ -46,11 +46,11 @@ export interface FromVmStages {
   readonly fragments: HostFragments;
 }
 
-export class FromVm {
+export class FromMachine {
   readonly #parts: HostParts;
-  readonly #stages: FromVmStages;
+  readonly #stages: FromMachineStages;
 
-  constructor(parts: HostParts, stages: FromVmStages) {
+  constructor(parts: HostParts, stages: FromMachineStages) {
     this.#parts = parts;
     this.#stages = stages;
   }
@@ -64,7 +64,7 @@ export class FromVm {
     if (packet.slot === NOT_FOUND) return DROP.unknown_link;
     const fault = parseIpHeader(packet.batch.view, offset, length, inner);
     if (fault !== NO_FAULT) return fault;
-    packet.origin = FROM_VM;
+    packet.origin = FROM_MACHINE;
     packet.entry = NOT_FOUND;
     packet.ecn = inner.tos & ECN_MASK;
     const isPart = isFragment(inner.fragment);
@@ -310,7 +310,7 @@ export class FromVm {
   #icmp(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { sender, icmp } = this.#stages;
     if (isIcmpError(packet.inner)) {
-      const verdict = icmp.fromVm(packet, nowMs, out);
+      const verdict = icmp.fromMachine(packet, nowMs, out);
       if (verdict !== DROP.icmp_unmatched) return verdict;
     }
     const isInternal = this.#parts.tables.isInternal(packet.destination, packet.slot);
