@@ -5,6 +5,7 @@
  * for people: it also shows which DIPs are added, drained or removed, and the SNAT ports per DIP afterwards. `diff` is
  * for scripts: it shows fields only, and has its own exit code for differences.
  */
+import { stringify } from "yaml";
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
@@ -21,7 +22,6 @@ import { objectChange, type ObjectChange } from "../objects/object-changes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { snatPlans, type SnatPlan } from "../objects/snat-plan.js";
 import { createTable, indent, type Cell } from "../terminal/table.js";
-import { flowText } from "../flow-text.js";
 
 interface PlanOptions {
   readonly filename: readonly string[];
@@ -196,4 +196,9 @@ function planDocument(changes: readonly ObjectChange[], snat: readonly SnatPlan[
       vipsNeeded: Number.isFinite(after.vipsNeeded) ? Math.max(1, after.vipsNeeded) : null,
     })),
   };
+}
+
+/** Writes a value on one line in YAML's flow style: {dip: 10.1.0.4, weight: 100}. */
+function flowText(value: unknown): string {
+  return stringify(value, { collectionStyle: "flow", lineWidth: 0, flowCollectionPadding: false }).trimEnd();
 }

@@ -3,7 +3,7 @@ import { Command, Option } from "commander";
 import { given } from "../../lib/core/present.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
-import { snat } from "../../lib/client/methods.js";
+import { operator, snat } from "../../lib/client/methods.js";
 import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
 import type { ConnectionOptions } from "../connection.js";
 import type { Context } from "../context.js";
@@ -18,13 +18,13 @@ import { ownDrops, withOwnDrops } from "../scope/own-drops.js";
 import { checkReportName, connectionWords, type Reported, writeReport } from "../scope/report.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
-import { withTestMachine } from "../scope/test-machine.js";
 import { askedFlow, connectAll, flowOf, type Service, withWays } from "../scope/test-connections.js";
 import { causeDocument, scopeDocument, scopeText, verdictText } from "../scope/text.js";
 import { judge, type Verdict, withSiteFaults } from "../scope/verdict.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { type Paint, renderFields } from "../terminal/table.js";
+import type { Client } from "../../lib/client/client.js";
 
 // Asynchronous because all actions are.
 // oxlint-disable-next-line typescript/require-await
@@ -268,3 +268,22 @@ async function report(
 /** A flow in the form that `ananta flow why` takes. */
 const flowWords = ({ protocol, source, sourcePort, destination, destinationPort }: Flow): string =>
   `${protocol === 17 ? "udp" : "tcp"} ${formatEnd(source, sourcePort)} ${formatEnd(destination, destinationPort)}`;
+
+/**
+ * Calls `test` with this machine's own sockets. If the site has a built-in network, which they do not reach, it gets a
+ * machine there instead, until the test ends.
+ */
+async function withTestMachine<Result>(
+  { shell }: Context,
+  client: Client,
+  test: (services: ServiceClient) => Promise<Result>,
+): Promise<Result> {
+  const { response } = await client.read(operator.clusterStatus, {});
+  if (!response.builtInNetwork) return test(shell.services);
+  const visitor = await shell.joinNetwork(response.builtInNetwork);
+  try {
+    return await test(visitor);
+  } finally {
+    visitor.leave();
+  }
+}

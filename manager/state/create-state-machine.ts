@@ -11,7 +11,6 @@ import { hasProbe } from "./apply/health.js";
 import { checkHostEndpoints } from "./apply/host-endpoints.js";
 import { checkObjectCommand } from "./apply/objects.js";
 import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
-import { settling } from "./apply/settle.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type Command, type CommandBatch, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
@@ -31,6 +30,7 @@ import { digestOfBytes } from "./snapshot/state-digest.js";
 import type { StateMachine } from "./state-machine.js";
 import { type State, createState } from "./state.js";
 import { isPool, isVip } from "./vip-map.js";
+import { servingSets } from "./views/table-items.js";
 
 /** State machine with access to its parts for the invariant checker. */
 export interface InspectableStateMachine extends StateMachine {
@@ -296,4 +296,20 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
     state.snat.nextClaimEndMs() ?? Infinity,
   );
   return due === Infinity ? null : due;
+}
+
+/**
+ * Updates history and views after commands have marked what they changed. The history comes first, because the views
+ * read it.
+ *
+ * Runs in steps, because an entry may have marked thousands of DIPs.
+ */
+function* settling(state: State): Generator<void, void> {
+  for (const id of state.projection.markedPools()) {
+    const pool = state.objects.poolById(id);
+    if (pool === null) state.tables.remove(id);
+    else state.tables.note(id, servingSets(state, pool));
+    yield;
+  }
+  yield* state.projection.flushing();
 }

@@ -1,10 +1,10 @@
 /** `Network` over grpc-js, over TLS or in plain text. Unless TLS is required, only loopback is allowed by default. */
+import { connect } from "node:net";
 import { type ChannelCredentials, credentials, logVerbosity, setLogVerbosity } from "@grpc/grpc-js";
 import type { Channel, Clock, ConnectOptions, Handler, Log, Network, Reach, ServeOptions, Server } from "../env.js";
-import { checkListenAddress } from "./address.js";
+import { parseHostPort, checkListenAddress } from "./address.js";
 import { GrpcChannel } from "./grpc-channel.js";
 import { GrpcServer } from "./grpc-server.js";
-import { probeTcp } from "./tcp-probe.js";
 import type { TlsOptions } from "./tls/certificate-store.js";
 import { TlsCredentials } from "./tls/tls-credentials.js";
 
@@ -49,4 +49,23 @@ export class GrpcNetwork implements Network {
   probe(address: string, timeoutMs: number): Promise<Reach> {
     return probeTcp(address, timeoutMs);
   }
+}
+
+/**
+ * Checks whether a process listens on a port, with one TCP connection that is closed at once. A dead process refuses it
+ * within a fraction of a millisecond. A gRPC channel would report the same only after its back-off, name resolution and
+ * set-up.
+ */
+function probeTcp(address: string, timeoutMs: number): Promise<Reach> {
+  return new Promise((resolve) => {
+    const socket = connect(parseHostPort(address));
+    const done = (reach: Reach): void => {
+      clearTimeout(timer);
+      socket.destroy();
+      resolve(reach);
+    };
+    const timer = setTimeout(() => done("silent"), timeoutMs);
+    socket.once("connect", () => done("listening"));
+    socket.once("error", (error: NodeJS.ErrnoException) => done(error.code === "ECONNREFUSED" ? "refused" : "silent"));
+  });
 }

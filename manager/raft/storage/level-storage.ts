@@ -39,7 +39,6 @@ import { decodeBlockRecord, encodeBlockRecord, seal, sealFacts } from "./records
 import { clearOtherChunks, readChunk, verifySnapshot, writeChunk } from "./snapshot-chunks.js";
 import type { OpenedStorage, RaftStorage, StorageBatch, StoredSnapshot } from "./storage.js";
 import { SYNCED } from "./synced.js";
-import { writeFailure } from "./write-failure.js";
 import { WriteWatch } from "./write-watch.js";
 
 export interface LevelStorageOptions extends FolderOptions {
@@ -386,4 +385,26 @@ async function cutFrom(
     blocks.push({ firstIndex, lastIndex: (index - 1) as LogIndex, previousChain, chain: rewritten.chain });
   }
   return chainBefore;
+}
+
+const NO_SPACE = /ENOSPC|no space left/i;
+
+/** Error message for a failed write. It names a cause on which an operator can act, above all a full disk. */
+function writeFailure(what: string, cause: unknown): AnantaError {
+  const reason = reasonOf(cause);
+  const full = NO_SPACE.test(reason);
+  const advice = full ? " The file system is full; make room and start the process again." : "";
+  return new AnantaError(
+    "STORAGE_FAILED",
+    `${what}: ${reason}${/[.!]$/.test(reason) ? "" : "."}${advice}`,
+    { full },
+    { cause },
+  );
+}
+
+/** The innermost cause is the most specific one, because LevelDB's error is wrapped. */
+function reasonOf(cause: unknown): string {
+  let error: unknown = cause;
+  while (error instanceof Error && error.cause instanceof Error) error = error.cause;
+  return error instanceof Error ? error.message : String(error);
 }
