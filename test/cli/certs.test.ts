@@ -31,7 +31,7 @@ describe("ananta certs", () => {
     );
     expect([ca.ca, node.ca, node.checkIssued(ca), node.verify(ca.publicKey)]).toEqual([true, false, true, true]);
     expect(node.checkPrivateKey(createPrivateKey(readFileSync(join(folder, "tenant/shop/anna/node.key"))))).toBe(true);
-    // eslint-disable-next-line no-restricted-globals -- times of the certificate
+    // oxlint-disable-next-line no-restricted-globals -- times of the certificate
     expect(Date.parse(node.validTo) - Date.parse(node.validFrom)).toBe(30 * 86_400_000 + 3_600_000);
   });
 

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { FakeSite } from "./fake-site.js";
 
 const MINUTE_MS = 60_000;
-const START_MS = Date.parse("2026-05-01T12:00:00Z"); // eslint-disable-line no-restricted-globals -- a constant
+const START_MS = Date.parse("2026-05-01T12:00:00Z"); // oxlint-disable-line no-restricted-globals -- a constant
 const change = (index: number, more: object) => ({ index, atMs: START_MS + index * MINUTE_MS, ...more });
 const CREATED = change(3, {
   actor: "10.0.0.7",
@@ -66,7 +66,7 @@ describe("ananta history", () => {
     await made.run("history vip/web -t shop --by operator/anna --since 2026-05-01 --until 2026-05-02T00:00:00Z");
     expect(made.historyRequests[0]).toMatchObject({
       ...{ kind: "Vip", name: "web", tenant: "shop", actor: "operator/anna" },
-      // eslint-disable-next-line no-restricted-globals -- constants
+      // oxlint-disable-next-line no-restricted-globals -- constants
       ...{ fromMs: Date.parse("2026-05-01"), untilMs: Date.parse("2026-05-02") },
     });
   });

@@ -29,7 +29,7 @@ test("the archive has every file as it was", () => {
     ["empty.txt", ""],
   ]);
   const archived = [...files].map(([name, text]) => ({ name, content: new TextEncoder().encode(text) }));
-  // eslint-disable-next-line no-restricted-globals -- a constant
+  // oxlint-disable-next-line no-restricted-globals -- a constant
   const archive = zipFile(archived, new Date("2026-05-01T12:34:56Z"));
   expect(unzip(archive)).toEqual(files);
   expect(archive.length).toBeLessThan(long.length / 10);

@@ -1,5 +1,5 @@
 /** `parseUtcTime` agrees with `Date.parse`, and refuses what is no time. */
-/* eslint-disable no-restricted-globals -- Date is the reference here, not a clock */
+/* oxlint-disable no-restricted-globals -- Date is the reference here, not a clock */
 import { expect, test } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import { parseUtcTime } from "../../lib/core/utc-time.js";

@@ -119,9 +119,9 @@ export class VirtualClock {
           reject(caught); // (C3)
           return;
         }
-        setImmediate(turn); // eslint-disable-line no-restricted-globals -- real turns, not virtual time
+        setImmediate(turn); // oxlint-disable-line no-restricted-globals -- real turns, not virtual time
       };
-      setImmediate(turn); // eslint-disable-line no-restricted-globals -- real turns, not virtual time
+      setImmediate(turn); // oxlint-disable-line no-restricted-globals -- real turns, not virtual time
     });
   }
 

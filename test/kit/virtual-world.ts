@@ -52,7 +52,7 @@ export interface CrashOptions {
 }
 
 /** Any fixed date, because nothing may depend on it. */
-const WALL_START_MS = Date.UTC(2030, 0, 1); // eslint-disable-line no-restricted-globals -- a constant
+const WALL_START_MS = Date.UTC(2030, 0, 1); // oxlint-disable-line no-restricted-globals -- a constant
 
 /** Seed of this test run (ANANTA_TEST_SEED), mixed with the test's own number or name. */
 export function testSeed(salt: number | string = 0): number {

@@ -4,7 +4,7 @@
  */
 import { createSocket } from "node:dgram";
 import { type Socket, connect } from "node:net";
-// eslint-disable-next-line no-restricted-imports -- sockets need the event loop of Node.js
+// oxlint-disable-next-line no-restricted-imports -- sockets need the event loop of Node.js
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test } from "vitest";
 import { type QueryListener, listenForQueries } from "../../lib/runtime/node/query-listener.js";
@@ -20,7 +20,7 @@ class Flooded {
   #inTurn = 0;
 
   readonly respond = (message: Buffer): Buffer => {
-    // eslint-disable-next-line no-restricted-globals -- sockets need the event loop of Node.js
+    // oxlint-disable-next-line no-restricted-globals -- sockets need the event loop of Node.js
     if (this.#inTurn === 0) setImmediate(() => (this.#inTurn = 0));
     this.mostPerTurn = Math.max(this.mostPerTurn, ++this.#inTurn);
     this.total++;

@@ -31,7 +31,7 @@ const ananta = (words: string): Promise<Run> => run(site, site.clients[1]!, word
 
 /** Virtual time as text. */
 const until = (ms: number): string =>
-  // eslint-disable-next-line no-restricted-globals -- reads no clock
+  // oxlint-disable-next-line no-restricted-globals -- reads no clock
   `${new Date(site.world.env("desk").clock.wallMs() + ms).toISOString().slice(0, 19)}Z`;
 
 const session = (target: string, seconds: number, name = "watch") => ({

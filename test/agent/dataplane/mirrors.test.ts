@@ -86,7 +86,7 @@ describe("a copy", () => {
 });
 
 describe("a session", () => {
-  const START_MS = Date.parse("2026-05-01T12:00:00Z"); // eslint-disable-line no-restricted-globals -- a constant
+  const START_MS = Date.parse("2026-05-01T12:00:00Z"); // oxlint-disable-line no-restricted-globals -- a constant
   const item: HostMirrorItem = {
     kind: "mirror",
     dipId: 4 as DipId,

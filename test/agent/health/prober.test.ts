@@ -197,7 +197,7 @@ describe("an HTTPS probe", () => {
   async function settle(machine: ProbedMachine, turns: number): Promise<void> {
     for (let turn = 0; turn < turns; turn++) {
       machine.step();
-      // eslint-disable-next-line no-restricted-globals -- TLS needs Node's own event loop
+      // oxlint-disable-next-line no-restricted-globals -- TLS needs Node's own event loop
       await new Promise((resolve) => setImmediate(resolve));
     }
   }

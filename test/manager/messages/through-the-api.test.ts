@@ -42,7 +42,7 @@ const web = wireApplyObject(vip("web", "198.51.100.1"));
 
 /** Applies a mirror session in the year 2026. */
 function mirroring({ replica, next, ...made }: Scene, until: string): Promise<unknown> {
-  // eslint-disable-next-line no-restricted-globals -- a constant
+  // oxlint-disable-next-line no-restricted-globals -- a constant
   const clock = { ...replica.env.clock, wallMs: () => Date.parse("2026-05-01T12:00:00Z") };
   const object = { metadata: { name: "watch" }, mirrorSession: { dip: "10.0.0.1", target: "10.0.0.2", until } };
   const service = apiOf({ ...made, replica: { ...replica, env: { ...replica.env, clock } } }).operator;
