@@ -4,7 +4,7 @@
  * else.
  */
 import { FEATURE_LEVEL_FIRST } from "../lib/core/feature-level.js";
-import type { ananta } from "../proto/gen/wire.js";
+import { ananta } from "../proto/gen/wire.js";
 import type { ReplicaStatus, Survey } from "../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
 import { hostProblems } from "./host-problems.js";
@@ -157,7 +157,7 @@ function portShortagesOf({ name }: ananta.v1.HostStatus, replicas: readonly Repl
   // Older replicas send only sentences, which begin with the address.
   return known.withoutPorts.map((sentence) => {
     const [dip = "", ...words] = sentence.split(" ");
-    return { dip, text: words.join(" ") };
+    return new ananta.v1.PortShortage({ dip, text: words.join(" ") });
   });
 }
 

@@ -65,7 +65,7 @@ test.each([
   { appendResponse: new wire.AppendResponse({ term: 1, matchIndex: 2 ** 63 }) },
   { voteRequest: new wire.VoteRequest({ term: 1, lastTerm: 2 ** 64 }) },
 ])("%j is refused as a frame, without a broken invariant", (frame) => {
-  expect(() => messageFromWire(frame, OTHER)).toThrow(AnantaError);
+  expect(() => messageFromWire(new wire.Frame(frame), OTHER)).toThrow(AnantaError);
 });
 
 /** Numbers are near those of the replica, so that messages pass the first checks. */

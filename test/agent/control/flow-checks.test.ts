@@ -3,6 +3,8 @@ import { expect, test } from "vitest";
 import type { DipId } from "../../../lib/core/brands.js";
 import type { ListeningSocket } from "../../../lib/linux/socket-tables.js";
 import { answerChecks, type CheckedHost, machineSockets } from "../../../agent/control/flow-checks.js";
+import { ananta } from "../../../proto/gen/wire.js";
+import { decoded } from "../../kit/decoded.js";
 
 const hostWith = (sockets: readonly ListeningSocket[]): CheckedHost => ({
   admissionOf: () => ({ port: 8080, drop: null }),
@@ -25,7 +27,9 @@ test("connections that wait at all sockets of a port are added up", async () => 
   ] as const;
   const host = hostWith(sockets);
   const flow = { protocol: 6, source: "198.51.100.7", sourcePort: 40_000, destination: "203.0.113.10" };
-  const checks = [{ dipId: 1, flow: { ...flow, destinationPort: 80 }, connectPorts: [8080] }];
+  const checks = [
+    decoded(ananta.v1.FlowCheck, { dipId: 1, flow: { ...flow, destinationPort: 80 }, connectPorts: [8080] }),
+  ];
   expect(await answerChecks(host, checks)).toMatchObject([{ port: 8080, connected: ["silent"], waiting: 129 }]);
 });
 

@@ -5,6 +5,8 @@ import { healthCommand, HealthReports } from "../../../manager/projection/health
 import { silentText } from "../../../manager/stages/host-watch.js";
 import type { ReportHealthCommand } from "../../../manager/state/commands/commands.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
+import { ananta } from "../../../proto/gen/wire.js";
+import { decoded } from "../../kit/decoded.js";
 
 const host = { hostId: 1 as HostId, incarnation: 2 };
 /** Member 7 of pool 3 is down. */
@@ -18,7 +20,7 @@ test("a complete report without changes adds nothing to the log", () => {
     { poolId: 3, dipId: 7, healthy: false, reason: "timed out" },
     { poolId: 3, dipId: 8, healthy: true, reason: "" },
   ];
-  expect(healthCommand(state, host, { whole: true, members })).toBeNull();
+  expect(healthCommand(state, host, decoded(ananta.v1.HealthReport, { whole: true, members }))).toBeNull();
 });
 
 test("differences become changes, with reasons of limited length", () => {
@@ -26,7 +28,7 @@ test("differences become changes, with reasons of limited length", () => {
     { poolId: 3, dipId: 7, healthy: true, reason: "ignored" },
     { poolId: 3, dipId: 8, healthy: false, reason: "x".repeat(500) },
   ];
-  expect(healthCommand(state, host, { whole: false, members })).toEqual({
+  expect(healthCommand(state, host, decoded(ananta.v1.HealthReport, { whole: false, members }))).toEqual({
     kind: "report-health",
     hostId: 1,
     incarnation: 2,
@@ -40,14 +42,17 @@ test("differences become changes, with reasons of limited length", () => {
 test("a member whose host was silent gets the reason for which its probes fail now", () => {
   const down = { poolId: 3 as PoolId, dipId: 7 as DipId, reason: silentText(0), sinceMs: 0, index: 1 as never };
   const members = [{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }];
-  expect(healthCommand({ memberHealth: () => down }, host, { whole: false, members })?.transitions).toEqual([
-    { poolId: 3, dipId: 7, healthy: false, reason: "connection refused" },
-  ]);
+  expect(
+    healthCommand({ memberHealth: () => down }, host, decoded(ananta.v1.HealthReport, { whole: false, members }))
+      ?.transitions,
+  ).toEqual([{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }]);
 });
 
 test("invalid ids are refused", () => {
   const members = [{ poolId: 0, dipId: 7, healthy: true, reason: "" }];
-  expect(() => healthCommand(state, host, { whole: false, members })).toThrow("health.members[0]: ids count from 1");
+  expect(() => healthCommand(state, host, decoded(ananta.v1.HealthReport, { whole: false, members }))).toThrow(
+    "health.members[0]: ids count from 1",
+  );
 });
 
 /** Reports to a replica whose state never changes, and whose commands end when the test says so. */
@@ -67,7 +72,10 @@ function stream() {
   return {
     submitted,
     report: (dipId: number, healthy: boolean) =>
-      reports.take(host, { whole: false, members: [{ poolId: 3, dipId, healthy, reason: "" }] }),
+      reports.take(
+        host,
+        decoded(ananta.v1.HealthReport, { whole: false, members: [{ poolId: 3, dipId, healthy, reason: "" }] }),
+      ),
     end(ok: boolean): Promise<void> {
       results.shift()?.({ ok } as CommandResult);
       return settled();
