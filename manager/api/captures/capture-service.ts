@@ -26,7 +26,7 @@ export async function startCapture(
   call: CallContext,
 ): Promise<Response> {
   const name = checkName(request.name, "name");
-  const { filter = "", trigger = "" } = request;
+  const { filter, trigger } = request;
   parseFilter(filter); // throws INVALID_ARGUMENT
   if (trigger !== "" && trigger !== "rst")
     throw new AnantaError("INVALID_ARGUMENT", `trigger: "${trigger}" is not an event; use rst`);
