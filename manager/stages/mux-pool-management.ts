@@ -163,7 +163,8 @@ export class MuxPoolManagement {
       const process = processOf(mux);
       const silentMs = nowMs - (this.#heard.get(process)?.heardAtMs ?? this.#unheard.get(process) ?? nowMs);
       const key = `${mux.muxId}/${mux.incarnation}`;
-      if (silentMs < patienceMs || this.#losing.has(key)) continue;
+      // The limit of the time when the silence began: it must not shrink while the leader waits.
+      if (silentMs < this.#patience.limitMs(nowMs - silentMs) || this.#losing.has(key)) continue;
       this.#losing.add(key);
       this.#log.warn("mux silent, proposing its loss", {
         mux: mux.name,

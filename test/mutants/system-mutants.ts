@@ -128,8 +128,8 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "mux-is-lost-before-its-lease-is-over",
     file: "manager/stages/mux-pool-management.ts",
-    find: "const patienceMs = this.#patience.limitMs(nowMs);",
-    replace: "const patienceMs = 1_000;",
+    find: "new Patience(leaseMs + withdrawMs + marginMs, PATIENCE_MAX_MS)",
+    replace: "new Patience(1_000, 1_000)",
     breaks: "a MUX is declared lost only after its lease has expired, so that its routes are withdrawn",
     killers: ["test/manager/stages/mux-pool-management.test.ts", "sim"],
   },

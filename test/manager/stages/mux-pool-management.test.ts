@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import { configOf, managerSettings } from "../../../manager/settings.js";
 import { MUX_TIMINGS, MuxPoolManagement } from "../../../manager/stages/mux-pool-management.js";
 import type { Mux } from "../../../manager/state/hosts-and-muxes.js";
 import { virtualTime } from "../../kit/virtual-time.js";
@@ -24,7 +25,7 @@ function mux(id: number, options: Partial<Mux> = {}): Mux {
   };
 }
 
-function scene(muxes: Mux[]) {
+function scene(muxes: Mux[], timings = MUX_TIMINGS) {
   const { time, clock } = virtualTime();
   const state = { appliedIndex: at(100), muxes: () => muxes };
   const lost: string[] = [];
@@ -32,7 +33,7 @@ function scene(muxes: Mux[]) {
     clock,
     log: silentLog,
     state,
-    timings: MUX_TIMINGS,
+    timings,
     lose: (muxId, incarnation) => lost.push(`${muxId}/${incarnation}`),
   });
   const report = (
@@ -116,6 +117,27 @@ describe("the loss of a MUX", () => {
     await elapse(PATIENCE_MS - 200, () => report(1, 90));
     expect(lost).toEqual([]);
     await elapse(1_000, () => report(1, 90));
+    expect(lost).toEqual(["2/1"]);
+  });
+
+  test.each([
+    ["twice as late after a MUX was late", {}, [3_000], 6_000],
+    ["after 10 s at the latest", {}, [3_000, 5_500, 9_000], 10_000],
+    ["as early as before when MUXes have been on time again", {}, [3_000, ...Array<number>(20).fill(500)], PATIENCE_MS],
+    ["after muxTimeoutMs", { muxTimeoutMs: 20_000 }, [200], 20_000],
+  ])("is proposed %s", async (_when, settings, silencesMs, expectedMs) => {
+    const replicas = [{ nodeId: 1, raftAddress: "a:7100", apiAddress: "a:7400" }];
+    const required = { nodeId: 1, clusterId: "c".repeat(32), dataFolder: "/data", replicas };
+    const config = configOf(managerSettings.parse({ ...required, ...settings }));
+    const { pool, report, elapse, lost } = scene([mux(1), mux(2)], config.mux);
+    pool.startLeading();
+    for (const silenceMs of [100, ...silencesMs]) {
+      await elapse(silenceMs, () => report(1, 90));
+      report(2, 90);
+    }
+    await elapse(expectedMs - 100, () => report(1, 90));
+    expect(lost).toEqual([]);
+    await elapse(200, () => report(1, 90));
     expect(lost).toEqual(["2/1"]);
   });
 
