@@ -1,7 +1,8 @@
 /** Delays the calls of a child to disks and name servers while a flag file exists. `reroute.ts` installs it. */
-import dns from "node:dns/promises";
+import dns from "node:dns";
 import { existsSync } from "node:fs";
 import { open } from "node:fs/promises";
+import { isIP } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -25,5 +26,6 @@ export async function installDelays(flags: string): Promise<void> {
   const file = await open(process.execPath); // the class of open files is not exported
   for (const method of ["sync", "datasync"]) delay("syncs", Object.getPrototypeOf(file) as object, method);
   await file.close();
-  delay("lookUps", dns, "lookup");
+  // gRPC uses the function with a promise, and listeners the one with a callback.
+  for (const owner of [dns.promises, dns]) delay("lookUps", owner, "lookup", ([name]) => isIP(String(name)) === 0);
 }
