@@ -58,7 +58,7 @@ const switchedOff = (name: keyof typeof SERVERS): Check => ({
       await site.on("switch", `ip link set ${name} down`);
       const workingMs = performance.now() - offMs + (await connections.untilWorking(VIPS, READY_SECONDS));
       const answers = new Set<string>();
-      for (const untilMs = performance.now() + ALONE_MS; performance.now() < untilMs; )
+      for (const untilMs = performance.now() + ALONE_MS; performance.now() < untilMs;)
         for (const family of FAMILIES)
           for (const answer of await whoAnswers(client, urlHost(VIP, family), 2))
             answers.add(answer.split(" ")[1] ?? "");

@@ -7,6 +7,7 @@ import type { ReportHealthCommand } from "../../../manager/state/commands/comman
 import type { CommandResult } from "../../../manager/state/commands/results.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decoded } from "../../kit/decoded.js";
+import { VirtualClock } from "../../kit/virtual-clock.js";
 
 const host = { hostId: 1 as HostId, incarnation: 2 };
 /** Member 7 of pool 3 is down. */
@@ -57,6 +58,7 @@ test("invalid ids are refused", () => {
 
 /** Reports to a replica whose state never changes, and whose commands end when the test says so. */
 function stream() {
+  const clock = new VirtualClock();
   const submitted: (boolean | undefined)[] = [];
   const [results, applied] = [[] as ((result: CommandResult) => void)[], [] as (() => void)[]];
   const reports = new HealthReports({
@@ -68,7 +70,6 @@ function stream() {
     },
     whenApplied: () => new Promise((resolve) => applied.push(resolve)),
   });
-  const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   return {
     submitted,
     report: (dipId: number, healthy: boolean) =>
@@ -78,11 +79,11 @@ function stream() {
       ),
     end(ok: boolean): Promise<void> {
       results.shift()?.({ ok } as CommandResult);
-      return settled();
+      return clock.settle();
     },
     apply(): Promise<void> {
       applied.shift()?.();
-      return settled();
+      return clock.settle();
     },
   };
 }
