@@ -16,24 +16,35 @@ interface Account {
   readonly positions: number[];
 }
 
+/** Binary search: number of the account's changes up to and including this one. */
+function countThrough({ indexes, positions }: Account, { index, position }: ChangeId): number {
+  let [low, high] = [0, indexes.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1; // in range
+    if ((indexes[middle]! - index || positions[middle]! - position) <= 0) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 export class AuditShares {
   readonly #accounts = new Map<string, Account>();
 
-  /** Changes must be added in the order of the log. */
-  add({ actor, tenant, index, position }: Change): void {
+  /** Adds a change in its place: those that fill a gap are older than others. Returns false if it is known. */
+  add({ actor, tenant, index, position }: Change): boolean {
     const name = `${actor.startsWith("tenant/") ? "by" : "to"} ${tenant}`;
     const account = this.#accounts.get(name) ?? { indexes: [], positions: [] };
     this.#accounts.set(name, account);
-    account.indexes.push(index);
-    account.positions.push(position);
+    const at = countThrough(account, { index, position });
+    if (account.indexes[at - 1] === index && account.positions[at - 1] === position) return false;
+    account.indexes.splice(at, 0, index);
+    account.positions.splice(at, 0, position);
+    return true;
   }
 
   /** Removes the change and all older ones. */
-  removeThrough({ index, position }: ChangeId): void {
-    for (const [name, { indexes, positions }] of this.#accounts) {
-      const kept = indexes.findIndex((other, at) => other > index || (other === index && positions[at]! > position));
-      this.#removeOldest(name, kept === -1 ? indexes.length : kept);
-    }
+  removeThrough(change: ChangeId): void {
+    for (const [name, account] of this.#accounts) this.#removeOldest(name, countThrough(account, change));
   }
 
   /** Removes `count` changes, or all if there are fewer, and returns them. */

@@ -72,8 +72,6 @@ export class ChangeHistory {
   #gaps: readonly HistoryGap[];
   #storedGaps: readonly HistoryGap[];
   #pending: Change[] = [];
-  /** True if some pending changes fill a gap. */
-  #hasFilled = false;
   /** Stored changes by account; null until the history is full. */
   #shares: AuditShares | null = null;
   #through: LogIndex;
@@ -184,7 +182,6 @@ export class ChangeHistory {
   /** Adds changes in a gap, which another replica has returned (H2). `left` are the parts that are still unknown. */
   async fill(gap: HistoryGap, changes: readonly Change[], left: readonly HistoryGap[]): Promise<void> {
     this.#pending.push(...changes);
-    this.#hasFilled = true;
     this.#gaps = this.#gaps.flatMap((other) => (other.untilIndex === gap.untilIndex ? left : other));
     await this.flush();
   }
@@ -208,9 +205,6 @@ export class ChangeHistory {
     const changes = this.#pending;
     const gaps = this.#gaps;
     const through = this.#through;
-    // Changes of a gap are older than stored ones, so the shares must be read again.
-    if (this.#hasFilled) this.#shares = null;
-    this.#hasFilled = false;
     this.#pending = [];
     const put = (key: string, value: unknown) => putRecord([key, JSON.stringify(value)]);
     await this.#store.batch([
@@ -220,8 +214,7 @@ export class ChangeHistory {
       put(THROUGH_KEY, through),
     ]);
     this.#storedGaps = gaps;
-    this.#count += changes.length;
-    for (const change of changes) this.#shares?.add(change);
+    for (const change of changes) if (this.#shares?.add(change) ?? true) this.#count++;
     await this.#forgetOld();
     await this.#forgetExcess();
   }

@@ -31,6 +31,8 @@ const RESOURCES = KINDS.flatMap((kind) => behaviourOf(kind).shared.map((shared):
  * those last four hours.
  */
 export const TENANT_SESSIONS_MAX = 4_096;
+/** Share of a tenant when others have used all sessions: it can still change and delete its objects. */
+const SESSIONS_MIN = 8;
 
 /** A request of a tenant that this replica has admitted and not yet answered. */
 interface Claim {
@@ -80,7 +82,7 @@ export class TenantShares {
     if (!exists) {
       let own = 0;
       for (const used of this.#sessions.values()) if (used.tenant === tenant) own++;
-      const share = this.#shareOf(tenant, TENANT_SESSIONS_MAX, this.#sessions.size - own);
+      const share = Math.max(SESSIONS_MIN, this.#shareOf(tenant, TENANT_SESSIONS_MAX, this.#sessions.size - own));
       if (own >= share) {
         const message = `tenant ${tenant} has used ${own} sessions within 10 minutes, and its share is ${share}; wait, or send more changes with one client`;
         throw new AnantaError("FAILED_PRECONDITION", message);
