@@ -15,8 +15,8 @@ import type { ReplicaView } from "../replica-view.js";
 import { replicas } from "./methods.js";
 import { askReplica } from "./other-replicas.js";
 
-/** Time limit in ms for a confirmation: one round trip on a connection that may be new. */
-const CONFIRM_MS = 500;
+/** Time limit in ms for a confirmation: a new connection and one round trip, also between distant zones. */
+const CONFIRM_MS = 1_500;
 
 export class Tickets {
   readonly #replica: ReplicaView;

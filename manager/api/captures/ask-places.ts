@@ -14,7 +14,7 @@ export interface Places {
 
 const CAPTURES: Question<typeof replicas.askCaptures, Answer> = {
   method: replicas.askCaptures,
-  deadlineMs: 1_500, // a MUX or host answers within 1 s
+  deadlineMs: 3_000, // the replica may ask back about the ticket; then a MUX or host answers within 1 s
   answersIn: ({ muxes, hosts }) => [
     ...Object.entries(muxes ?? {}).map(([name, answer]) => [keyOfMux(name), answer] as const),
     ...Object.entries(hosts ?? {}).map(([name, answer]) => [keyOfHost(name), answer] as const),
