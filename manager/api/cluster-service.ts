@@ -178,9 +178,9 @@ function changeMembers<Request extends PassedOn>(
     await replica.raft().changeMembership(change);
     return membersNow(replica);
   };
-  if (leaving !== replica.config.nodeId)
+  if (leaving !== replica.config.nodeId || replica.raft().status().role !== "leader")
     return atLeader(parts, method, request, call, { action, idOf: () => id, work });
-  // A replica that has left the cluster cannot write to the log.
+  // A leader that has left the cluster cannot write to the log.
   const told = leaving === id ? "told to leave" : `told to leave for ${id}`;
   return atLeader(parts, method, request, call, { action: told, idOf: () => leaving, recordsFirst: true, work });
 }

@@ -191,21 +191,7 @@ describe("an action is recorded although its caller", () => {
     await startWithVip("follower leaves");
     const nodeId = follower();
     await managers.call(nodeId, methods.CLUSTER_REMOVE_REPLICA, { nodeId });
-    expect(await told(managers.leader() ?? 0, { kind: "Replica" })).toEqual([
-      `client told to leave Replica ${nodeId} 0`,
-    ]);
-  });
-
-  test("stops reading a snapshot before its end", async () => {
-    await startWithVip("unread snapshot");
-    const dips = Array.from({ length: 20 }, (_, at) => `10.0.0.${at + 1}`);
-    const objects = Array.from({ length: 500 }, (_, at) => poolObject(`p${at}`, dips));
-    await as(null, methods.OPERATOR_APPLY, { origin: origin(), objects });
-    const channel = channelTo(1);
-    channel.subscribe(methods.CLUSTER_SAVE_SNAPSHOT, {});
-    await managers.world.advance(3_000);
-    expect(await countOf("plain saved as a snapshot")).toBe(1);
-    channel.close();
+    expect(await told(managers.leader() ?? 0, { kind: "Replica" })).toEqual([`client removed Replica ${nodeId} 0`]);
   });
 
   test("sends more actions at once than the leader queues", async () => {

@@ -6,7 +6,7 @@
  * (M2) Beyond the total limit, the client that holds most loses its largest holding. A client with few small calls is
  *      thus served, however many others fill the memory (decision 65).
  * (M3) A busy holding counts until its work is done, even if its caller has gone, and cancelling it frees nothing. Work
- *      therefore gets only a part of the total, and a client no more of that part than remains free (as in decision 59).
+ *      therefore gets only a part of the total, and a client no more of that part than remains free (decision 59).
  */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";

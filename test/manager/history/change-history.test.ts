@@ -174,7 +174,7 @@ describe("a full history", () => {
     await history.stop();
   });
 
-  test("keeps what operators of the site did to the tenant that fills it, and gaps among the changes that it keeps", async () => {
+  test("keeps what operators of the site did to the tenant that fills it, and later gaps", async () => {
     const machine = new Machine();
     const history = await machine.start({ recordsMax: 10 });
     entry(history, 1, 0, "operator/olga", "shop/web");
