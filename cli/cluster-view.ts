@@ -161,6 +161,10 @@ function portShortagesOf({ name }: ananta.v1.HostStatus, replicas: readonly Repl
   });
 }
 
+function portWarningsOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): string[] {
+  return reportedHosts(replicas).find((seen) => seen.name === name && seen.portWarnings.length > 0)?.portWarnings ?? [];
+}
+
 /** Expiry of the certificate by host, of those that a replica knows. Only replicas with a stream of the host do. */
 function certificateExpiries(replicas: readonly ReplicaRow[]): ReadonlyMap<string, number> {
   const known = new Map<string, number>();
@@ -185,6 +189,7 @@ function hostRows(hosts: readonly ananta.v1.HostStatus[], replicas: readonly Rep
     host: withFields(host, {
       problem: problems.get(host.name) ?? "",
       portShortages: portShortagesOf(host, replicas),
+      portWarnings: portWarningsOf(host, replicas),
       certificateExpiresAtMs: expiries.get(host.name) ?? 0,
       counters: counters.get(host.name) ?? null,
     }),
@@ -226,7 +231,7 @@ function judge(
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";
   if (withheld !== "") mild.push(`no SNAT ports are granted: ${withheld}`);
   mild.push(...(leader?.answer?.nameConflicts ?? []));
-  mild.push(...dipsWithoutPorts(hosts));
+  mild.push(...portProblems(hosts));
   mild.push(...tooOld(replicas));
   mild.push(...expiringCertificates({ replicas, muxes, hosts }, nowMs));
   severe.push(...divergence(replicas));
@@ -234,13 +239,17 @@ function judge(
   return { health, problems: [...severe, ...mild] };
 }
 
-/** Machines that cannot open connections to the outside, at most `DIPS_NAMED_MAX`. */
-function dipsWithoutPorts(hosts: readonly HostRow[]): readonly string[] {
-  const all = hosts.flatMap(({ host }) =>
-    host.portShortages.map(({ dip, text }) => `host ${host.name}: ${dip} ${text}`),
-  );
-  const more = all.length - DIPS_NAMED_MAX;
-  return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more machines get no SNAT port`] : all;
+/** Machines that cannot open connections to the outside, and those that soon cannot. */
+function portProblems(hosts: readonly HostRow[]): readonly string[] {
+  const named = (textsOf: (host: HostRow["host"]) => readonly string[], othersDo: string): readonly string[] => {
+    const all = hosts.flatMap(({ host }) => textsOf(host).map((text) => `host ${host.name}: ${text}`));
+    const more = all.length - DIPS_NAMED_MAX;
+    return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more machines ${othersDo}`] : all;
+  };
+  return [
+    ...named(({ portShortages }) => portShortages.map(({ dip, text }) => `${dip} ${text}`), "get no SNAT port"),
+    ...named(({ portWarnings }) => portWarnings, "run short of SNAT ports"),
+  ];
 }
 
 /**

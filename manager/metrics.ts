@@ -181,6 +181,19 @@ function streamMetrics(manager: Manager): readonly Metric[] {
       },
     },
     {
+      name: "ananta_snat_dips_running_short",
+      help: "DIPs that use four fifths of their possible SNAT ports for one destination; of hosts with a stream here.",
+      type: "gauge",
+      labels: ["protocol"],
+      read: () => {
+        const warnings = manager.portWarnings();
+        return ([6, 17] as const).map((number) => ({
+          labels: { protocol: number === 6 ? "tcp" : "udp" },
+          value: warnings.filter(({ protocol }) => protocol === number).length,
+        }));
+      },
+    },
+    {
       name: "ananta_snat_requests_refused_by_rate_total",
       help: "Requests for SNAT ports refused because a DIP, or its tenant, exceeded its rate; on the leader.",
       type: "counter",

@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: Machines wait for SNAT ports, and their connections to the outside fail.
           action: "`ananta snat usage` shows the VIP and its largest owners. Add a VIP to `outbound`."
+      - alert: AnantaSnatPortsRunningOut
+        expr: max by(protocol) (ananta_snat_dips_running_short) > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "Machines use four fifths of their possible SNAT ports of {{ $labels.protocol }} for one destination."
+          action: "`ananta status` names machine, destination and remedy: a higher `outbound.maxPorts`, or another VIP."
       - alert: AnantaSnatPortsLow
         expr: >-
           max by(protocol) (ananta_snat_ranges{state="free"})

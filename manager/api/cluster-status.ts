@@ -9,6 +9,7 @@ import type { CallContext } from "../../lib/runtime/env.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import { ownIdentity } from "../projection/identity.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
+import { portWarnings, portWarningText } from "../projection/port-warnings.js";
 import type { DipWithoutPorts } from "../projection/port-reports.js";
 import { type Acknowledgements, muxKey } from "../projection/acknowledgements.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -250,6 +251,10 @@ function* hostsNow(
       }),
       portShortages,
       withoutPorts: portShortages.map(({ dip, text }) => `${dip} ${text}`),
+      portWarnings: portWarnings(state, portReports, host.hostId)
+        .filter(({ dip }) => isShown(dip.dipId))
+        .slice(0, DIPS_NAMED_MAX)
+        .map(portWarningText),
       certificateExpiresAtMs: portReports.certificateExpiresAtMs(host.hostId),
       certificateLifetimeMs: portReports.certificateLifetimeMs(host.hostId),
       otherRegion: portReports.otherRegion(host.hostId).flatMap(({ vipId, bytes }) => {

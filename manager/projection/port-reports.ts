@@ -2,6 +2,7 @@
  * Keeps the newest report on the use of SNAT ports from each host with a stream to this replica. The reports are for
  * operators only. They are not in the log, and no decision uses them.
  */
+import { endpointText } from "../../lib/core/address.js";
 import type { DipId, HostId, IpAddress, VipId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
@@ -32,11 +33,25 @@ export interface DipWithoutPorts {
   readonly forMs: number;
 }
 
+/** Destination for which a DIP has the most ports of a VIP in use. Empty: its ports serve any destination. */
+export interface Busiest {
+  readonly destination: string;
+  readonly ports: number;
+}
+
+/** A DIP with open flows of a protocol, and its busiest destination by VIP. */
+export interface BusyDip {
+  readonly dipId: DipId;
+  readonly protocol: 6 | 17;
+  readonly busiest: Map<IpAddress, Busiest>;
+}
+
 interface Report {
   /** Stream that the report arrived on. */
   readonly source: object;
   readonly atMs: number;
   readonly lines: ReadonlyMap<string, { readonly inUse: number; readonly onHold: number }>;
+  readonly busyDips: readonly BusyDip[];
   readonly withoutPorts: readonly DipWithoutPorts[];
   readonly certificateExpiresAtMs: number;
   readonly problem: string;
@@ -51,6 +66,12 @@ interface Place {
 }
 
 const keyOf = ({ vip, protocol, dipId }: Place): string => `${vip}/${protocol}/${dipId}`;
+
+function busiestOf({ busiestAddress, busiestPort, busiestInUse: ports }: ananta.v1.PortUse, where: string): Busiest {
+  if (busiestAddress === "") return { destination: "", ports };
+  const address = checkAddress(busiestAddress, `${where}.busiest_address`);
+  return { destination: busiestPort > 0 ? endpointText(address, busiestPort) : address, ports };
+}
 
 export class PortReports {
   readonly #clock: Clock;
@@ -67,6 +88,7 @@ export class PortReports {
     checkCount(lines, LINES_MAX, "ports");
     checkCount(withoutPorts, LINES_MAX, "without_ports");
     checkCount(otherRegion, LINES_MAX, "other_region");
+    const busy = new Map<string, BusyDip>();
     const parsed = lines.map((line, at) => {
       const where = `ports[${at}]`;
       const vip = checkAddress(line.vip, `${where}.vip`);
@@ -75,12 +97,19 @@ export class PortReports {
       const onHold = line.onHold;
       if (!(inUse + onHold <= PORTS_MAX))
         throw new AnantaError("INVALID_ARGUMENT", `${where}: ${inUse + onHold} ports; a VIP has ${PORTS_MAX}`);
-      return [keyOf({ vip, protocol, dipId: line.dipId as DipId }), { inUse, onHold }] as const;
+      const dipId = line.dipId as DipId;
+      if (line.busiestInUse > 0) {
+        const dip = busy.get(`${dipId}/${protocol}`) ?? { dipId, protocol, busiest: new Map<IpAddress, Busiest>() };
+        dip.busiest.set(vip, busiestOf(line, where));
+        busy.set(`${dipId}/${protocol}`, dip);
+      }
+      return [keyOf({ vip, protocol, dipId }), { inUse, onHold }] as const;
     });
     this.#reports.set(host, {
       source,
       atMs: this.#clock.nowMs(),
       lines: new Map(parsed),
+      busyDips: [...busy.values()],
       withoutPorts: withoutPorts.map(({ dipId, connections, forMs }) => {
         return { dipId: dipId as DipId, connections, forMs };
       }),
@@ -100,6 +129,12 @@ export class PortReports {
   withoutPorts(host: HostId): readonly DipWithoutPorts[] {
     const report = this.#reports.get(host);
     return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.withoutPorts;
+  }
+
+  /** Returns the host's DIPs with open flows; empty if there is no recent report. */
+  busyDips(host: HostId): readonly BusyDip[] {
+    const report = this.#reports.get(host);
+    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.busyDips;
   }
 
   /** Returns the reason why the host cannot forward packets; empty if it can, or there is no recent report. */

@@ -25,6 +25,7 @@ import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import { readSnapshot } from "./snapshot/snapshot-reader.js";
 import { StateCapture, writeSnapshot } from "./snapshot/snapshot-writer.js";
 import { listBlocks, listContests, listPage, listUsage, usageOf } from "./snat/listing.js";
+import { portCeiling } from "./snat/ceiling.js";
 import { sharePage } from "./snat/share-listing.js";
 import { digestOfBytes } from "./snapshot/state-digest.js";
 import type { StateMachine } from "./state-machine.js";
@@ -174,6 +175,7 @@ export function createStateMachine(): InspectableStateMachine {
     snatPage: (filter, after) => listPage(state, filter, after),
     lentPorts: (spec, most) => lentPorts(state, spec, most),
     snatShares: (filter, after) => sharePage(state, filter, after),
+    snatCeiling: (dip, protocol, enoughPorts) => portCeiling(state, dip, protocol, enoughPorts),
     snatContests: () => listContests(state),
     snatUsage: () => listUsage(state),
     snatUsageOf: (vip) => usageOf(state, vip),

@@ -11,6 +11,7 @@ import type { Drain } from "./drain-table.js";
 import type { DownMember } from "./health-table.js";
 import type { Host, Mux } from "./hosts-and-muxes.js";
 import type { LentPorts } from "./snat/lent-ports.js";
+import type { PortCeiling } from "./snat/ceiling.js";
 import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
 import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
@@ -151,6 +152,8 @@ export interface StateMachine {
    * `most`.
    */
   lentPorts(spec: VipSpec, most: number): LentPorts;
+  /** See `snat/ceiling`. */
+  snatCeiling(dip: DipId, protocol: 6 | 17, enoughPorts: number): PortCeiling | null;
   /**
    * Owned, guaranteed and maximum ranges of each DIP at each VIP, also of DIPs that own none. In pages like `snatPage`.
    */

@@ -104,6 +104,13 @@ export class EndpointMappings implements TakenPorts {
     return this.#range[mapping]!;
   }
 
+  /** Adds 1 for each mapping to the count of its use (E1). */
+  countUses(counts: Uint32Array): void {
+    this.#records.visit((mapping) => {
+      counts[this.#use[mapping]!]!++;
+    });
+  }
+
   /** Removes a flow from the mapping. The port is free after the last one. */
   release(mapping: number, nowMs: number): void {
     if (--this.#flows[mapping]! > 0) return;

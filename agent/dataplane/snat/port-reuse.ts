@@ -17,7 +17,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { readTimestamp, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import type { NatFlow } from "../flows/nat-flow.js";
-import { HOLD_RESET, UDP_ANSWERED } from "../flows/nat-state.js";
+import { HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/nat-state.js";
 import { FIN_INSIDE, isAborted, knowsSequences, mayReuse, wasResetByRemote } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
@@ -30,6 +30,14 @@ import { NO_PORT, type TakenPorts } from "./port-search.js";
  * be on its way. A machine also answers a stray segment with a reset while it connects, and then goes on.
  */
 const OWN_RESET_MS = 1_000;
+
+/** True for a closed connection, and for a DNS query or ping with all its answers. */
+export function isOver(nat: NatState, entry: number): boolean {
+  const protocol = nat.protocol(entry);
+  if (protocol === PROTOCOL_TCP) return nat.isClosed(entry);
+  if (protocol === PROTOCOL_UDP) return nat.state(entry) === UDP_ANSWERED;
+  return nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
+}
 
 export class PortReuse implements TakenPorts {
   readonly #parts: HostParts;
@@ -88,10 +96,8 @@ export class PortReuse implements TakenPorts {
   /** True if the flow of the entry is over, and the new one may have its port at once. */
   #mayFollow(entry: number): boolean {
     const { nat } = this.#parts;
-    const protocol = nat.protocol(entry);
-    if (protocol === PROTOCOL_UDP) return nat.state(entry) === UDP_ANSWERED;
-    if (protocol !== PROTOCOL_TCP) return nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
-    if (!nat.isClosed(entry) || isAborted(nat, entry)) return false;
+    if (!isOver(nat, entry) || isAborted(nat, entry)) return false;
+    if (nat.protocol(entry) !== PROTOCOL_TCP) return true;
     const isOwnReset = nat.state(entry) === HOLD_RESET && !wasResetByRemote(nat, entry);
     if (isOwnReset && nat.queues.idleMs(entry, this.#nowMs) < OWN_RESET_MS) return false;
     const hasFin = (nat.tcpFlags[entry]! & FIN_INSIDE) !== 0;

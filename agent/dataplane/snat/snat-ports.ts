@@ -27,7 +27,7 @@ import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import type { Addresses } from "../tables/addresses.js";
+import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { NewFlowRate } from "./new-flow-rate.js";
 import { NO_PORT, PortSearch, type TakenPorts } from "./port-search.js";
@@ -66,6 +66,10 @@ export interface PortUse {
   readonly protocol: PortProtocol;
   readonly inUse: number;
   readonly onHold: number;
+  /** Destination with the most flows that are not over, and their number; see `PortUse` in agent.proto. */
+  readonly busiestAddress: string;
+  readonly busiestPort: number;
+  readonly busiestInUse: number;
 }
 
 interface PortSet {
@@ -151,8 +155,16 @@ export class SnatPorts {
     return this.#ranges.capacity;
   }
 
-  /** Counts ports for each DIP, VIP and protocol. The arguments have a byte per range record, with one bit per port. */
-  tally(live: Uint8Array, closed: Uint8Array): readonly PortUse[] {
+  /**
+   * Counts ports for each DIP, VIP and protocol. `live` and `closed` have a byte per range record, with one bit per
+   * port. `open`: number of flows that are not over, by use.
+   */
+  tally(live: Uint8Array, closed: Uint8Array, open: Uint32Array): readonly PortUse[] {
+    const busiest = new Int32Array(this.#sets.length).fill(NOT_FOUND);
+    this.#uses.visit((use) => {
+      const set = this.#uses.keyWord(use, 0);
+      if (open[use]! > (open[busiest[set]!] ?? 0)) busiest[set] = use;
+    });
     const inUse = new Uint32Array(this.#sets.length);
     const onHold = new Uint32Array(this.#sets.length);
     this.#ranges.visit((record) => {
@@ -161,8 +173,14 @@ export class SnatPorts {
     });
     return this.#sets.flatMap((set, at) => {
       if (set === undefined) return [];
-      const { dipId, protocol } = set;
-      return [{ dipId, vip: this.#addresses.format(set.vip), protocol, inUse: inUse[at]!, onHold: onHold[at]! }];
+      const use = busiest[at]!;
+      const remote = use === NOT_FOUND ? NO_ADDRESS : this.#uses.keyWord(use, 1);
+      return {
+        ...{ dipId: set.dipId, vip: this.#addresses.format(set.vip), protocol: set.protocol },
+        ...{ inUse: inUse[at]!, onHold: onHold[at]!, busiestInUse: Math.min(open[use] ?? 0, inUse[at]!) },
+        busiestAddress: remote === NO_ADDRESS ? "" : this.#addresses.format(remote),
+        busiestPort: remote === NO_ADDRESS || set.protocol === PROTOCOL_UDP ? 0 : this.#uses.keyWord(use, 2),
+      };
     });
   }
 
