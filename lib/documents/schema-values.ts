@@ -36,8 +36,6 @@ export function integer(what: string, right: string, min: number, max: number) {
   return z.int(option).min(min, option).max(max, option);
 }
 
-export const port = () => integer("a port", "use 1 to 65535", 1, 65_535);
-
 const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
 const NAME_RIGHT = 'use 1 to 63 of a-z, 0-9 and "-", with a letter or digit at both ends';
 
