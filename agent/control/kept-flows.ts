@@ -1,6 +1,6 @@
 /**
- * Files with copies of this host's open flows (`dataplane/flow-copy.ts`) and of the records of ended ones
- * (`dataplane/ended-flows.ts`).
+ * Files with copies of this host's open flows (`flows/flow-copy.ts`) and of the records of ended ones
+ * (`records/ended-flows.ts`).
  *
  *     every 20 ms: changed part --one write at a time, not synced--> file --next start--> flows
  *

@@ -103,6 +103,7 @@ export class FromMachine {
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     const refused = this.#stages.life.refuseAborted(packet, nowMs, out);
     if (refused !== CONTINUE) return refused;
+    if (this.#isDeniedAgain(packet)) return DROP.security_group;
     return this.#usesEntry(packet, nowMs) ? this.#byEntry(packet, nowMs, out) : this.#newFlow(packet, nowMs, out);
   }
 
@@ -118,6 +119,14 @@ export class FromMachine {
     if (parsePorts(batch.view, inner) !== NO_FAULT) return true;
     const entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     return entry === NOT_FOUND || nat.vip(entry) === tables.address[slot];
+  }
+
+  /** True for a SYN with the ports of an earlier outbound connection, if the security groups deny it by now. */
+  #isDeniedAgain({ inner, entry, destination, slot }: HostPacket): boolean {
+    const { tables, nat } = this.#parts;
+    if (entry === NOT_FOUND || !startsTcpFlow(inner)) return false;
+    if (nat.direction[entry] !== OUTBOUND || nat.state(entry) === HALF_OPEN) return false;
+    return !isAllowedOut(tables, tables.groupsOf(slot), PROTOCOL_TCP, destination, inner.destinationPort);
   }
 
   /** True if the packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */

@@ -87,6 +87,8 @@ export class PortReuse implements TakenPorts {
     const { closedEntry: entry, flow } = packet;
     if (entry === NOT_FOUND || !nat.hasPort(entry) || nat.vip(entry) !== flow.vip) return false;
     if (!ports.isUsable(nat.range[entry]!)) return false; // a recalled range would never become idle
+    // The machine has reset its own attempt: the remote may be in TIME-WAIT on this port, and has sent an old ACK.
+    if (nat.state(entry) === HOLD_RESET && !wasResetByRemote(nat, entry) && !knowsSequences(nat, entry)) return false;
     if (!mayReuse(nat, packet, entry) && !this.#mayFollow(entry)) return false;
     flow.vipPort = nat.vipPort(entry);
     this.#end(entry);

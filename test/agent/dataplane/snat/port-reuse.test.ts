@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
 import { createRandom } from "../../../../lib/core/random.js";
 import { read, SEED, tcp, udp } from "../../../packet/packet-kit.js";
-import { AgentBench, DIP, HOST, rangeItem, SMALL_LAYOUT, upsert, VIP } from "../agent-kit.js";
+import { AgentBench, DIP, dipItem, HOST, rangeItem, SMALL_LAYOUT, upsert, VIP } from "../agent-kit.js";
 
 const SERVER = "192.0.2.99:443";
 const RESOLVER = "192.0.2.53:53";
@@ -160,4 +160,42 @@ it("closed connections to many servers do not fill the table", () => {
     expect(call(bench, { port: 4_000, sequence: 9, server }, "server first")).toBeGreaterThan(0);
     bench.elapse(20);
   }
+});
+
+it("a SYN that a remote in TIME-WAIT has answered with an old ACK is repeated from another VIP port", () => {
+  const bench = withRanges(1);
+  const syn = tcp(`${DIP}:4000`, SERVER, "S", { sequence: 9 });
+  const first = send(bench, syn);
+  bench.fromMux(tcp(SERVER, `${VIP}:${first}`, "A", { sequence: 777, acknowledgement: 5_555 }));
+  expect(send(bench, tcp(`${DIP}:4000`, SERVER, "R", { sequence: 5_555 }))).toBe(first);
+  bench.elapse(500);
+  expect([0, first]).not.toContain(send(bench, syn));
+});
+
+const group = (action: "allow" | "deny") =>
+  upsert({
+    kind: "group",
+    group: "default/g",
+    rules: [{ direction: "out", protocol: "all", ports: [], peer: "0.0.0.0/0", action, priority: 1 }],
+  });
+
+it.each<Ending>(["machine's reset", "machine first", "none"])(
+  "a security group denies a SYN with the ports of a connection that it allowed, and whose end was: %s",
+  (ending) => {
+    const bench = withRanges(1);
+    bench.change(group("allow"), upsert({ ...dipItem(1), groups: ["default/g"] }));
+    expect(call(bench, { port: 4_000, sequence: 9 }, ending)).not.toBe(0);
+    bench.change(group("deny"));
+    expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 99 }))).toBe(0);
+    expect(bench.drops()).toEqual({ security_group: 1 });
+  },
+);
+
+it("a security group denies a SYN with the ports of a connection inside the site that the machine has reset", () => {
+  const bench = new AgentBench([...HOST, { kind: "internal", prefix: "192.0.2.0/24" }]);
+  bench.change(group("allow"), upsert({ ...dipItem(1), groups: ["default/g"] }));
+  expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 9 }))).toBe(4_000);
+  send(bench, tcp(`${DIP}:4000`, SERVER, "R", { sequence: 10 }));
+  bench.change(group("deny"));
+  expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 99 }))).toBe(0);
 });
