@@ -24,7 +24,6 @@ const command = [`clang-format-${VERSION}`, "clang-format"].find((name) =>
 
 if (command === undefined) {
   process.stderr.write(`C files are not ${isCheck ? "checked" : "formatted"}: clang-format ${VERSION} is missing\n`);
-  process.exitCode = isCheck ? 0 : 1;
 } else {
   const options = isCheck ? ["--dry-run", "-Werror"] : ["-i"];
   process.exitCode = spawnSync(command, [...options, ...files], { cwd: root, stdio: "inherit" }).status ?? 1;

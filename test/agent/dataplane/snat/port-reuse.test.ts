@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
 import { createRandom } from "../../../../lib/core/random.js";
+import type { HostItem } from "../../../../lib/dataplane/host-items.js";
 import { read, SEED, tcp, udp } from "../../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, rangeItem, SMALL_LAYOUT, upsert, VIP } from "../agent-kit.js";
 
@@ -172,6 +173,7 @@ it("a SYN that a remote in TIME-WAIT has answered with an old ACK is repeated fr
   expect([0, first]).not.toContain(send(bench, syn));
 });
 
+const guarded = upsert({ ...dipItem(1), groups: ["default/g"] } as HostItem);
 const group = (action: "allow" | "deny") =>
   upsert({
     kind: "group",
@@ -183,7 +185,7 @@ it.each<Ending>(["machine's reset", "machine first", "none"])(
   "a security group denies a SYN with the ports of a connection that it allowed, and whose end was: %s",
   (ending) => {
     const bench = withRanges(1);
-    bench.change(group("allow"), upsert({ ...dipItem(1), groups: ["default/g"] }));
+    bench.change(group("allow"), guarded);
     expect(call(bench, { port: 4_000, sequence: 9 }, ending)).not.toBe(0);
     bench.change(group("deny"));
     expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 99 }))).toBe(0);
@@ -193,7 +195,7 @@ it.each<Ending>(["machine's reset", "machine first", "none"])(
 
 it("a security group denies a SYN with the ports of a connection inside the site that the machine has reset", () => {
   const bench = new AgentBench([...HOST, { kind: "internal", prefix: "192.0.2.0/24" }]);
-  bench.change(group("allow"), upsert({ ...dipItem(1), groups: ["default/g"] }));
+  bench.change(group("allow"), guarded);
   expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 9 }))).toBe(4_000);
   send(bench, tcp(`${DIP}:4000`, SERVER, "R", { sequence: 10 }));
   bench.change(group("deny"));
