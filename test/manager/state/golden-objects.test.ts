@@ -210,7 +210,8 @@ function* placesOf(value: unknown, path: string): Iterable<readonly [string, unk
   yield [path, value, (other) => other];
   if (typeof value !== "object" || value === null) return;
   for (const [key, inner] of Object.entries(value).slice(0, Array.isArray(value) ? 1 : Infinity)) {
-    const copy = (other: unknown) => (Array.isArray(value) ? [other, ...value.slice(1)] : { ...value, [key]: other });
+    const copy = (other: unknown) =>
+      Array.isArray(value) ? [other, ...(value as unknown[]).slice(1)] : { ...value, [key]: other };
     for (const [below, found, put] of placesOf(inner, `${path}.${key}`))
       yield [below, found, (other) => copy(put(other))];
   }
