@@ -16,21 +16,22 @@ export const ANY_MEMBER = 0 as DipId;
 
 /** All items about one DIP, except for port ranges: its own ones, and lists of rows that it shares. */
 export class DipItems implements PackedItems<HostItem> {
-  readonly #dipId: DipId;
-  readonly #rows: readonly (HostItem | readonly MemberRow[])[];
+  // Not private: `ItemGroup` compares the fields of two instances to find out whether anything has changed.
+  readonly dipId: DipId;
+  readonly rows: readonly (HostItem | readonly MemberRow[])[];
   /** See `EndpointCounts`. */
   readonly endpointCount: number;
 
   constructor(dipId: DipId, rows: readonly (HostItem | readonly MemberRow[])[], endpointCount: number) {
-    this.#dipId = dipId;
+    this.dipId = dipId;
     this.endpointCount = endpointCount;
-    this.#rows = rows.slice(); // without the spare room of an array that has grown
+    this.rows = rows.slice(); // without the spare room of an array that has grown
   }
 
   unpack(): readonly HostItem[] {
-    const dipId = this.#dipId;
+    const { dipId } = this;
     const items: HostItem[] = [];
-    for (const row of this.#rows) {
+    for (const row of this.rows) {
       if (isOwn(row)) items.push(row);
       else for (const one of row) items.push({ ...one, dipId });
     }
