@@ -15,6 +15,8 @@ const HTTP = 80 as Port;
  * each packet for the VIP. It replaces the load balancer.
  */
 class Scene {
+  /** Names with which the servers answer. */
+  readonly names = ["dip-0", "dip-1"];
   nowMs = 0;
   choose: (clientPort: number) => number = (clientPort) => clientPort % 2;
   /** Returns true for packets that are lost. */
@@ -36,7 +38,11 @@ class Scene {
     };
     this.clients = [1, 2, 3].map((n) => new Endpoint(`${client}${n}` as IpAddress, random.fork(), put));
     this.servers = [0, 1].map(() => new Endpoint(vip, random.fork(), put));
-    for (const [n, server] of this.servers.entries()) server.listen(HTTP, namedServer(`dip-${n}`));
+    for (const [n, server] of this.servers.entries())
+      server.listen(
+        HTTP,
+        namedServer(() => this.names[n]!),
+      );
     this.generator = new FlowGenerator(
       {
         direction: "inbound",
@@ -74,7 +80,7 @@ class Scene {
 }
 
 /** An identity server that answers with its own name, because both share the VIP's address here. */
-function namedServer(name: string): IdentityServer {
+function namedServer(name: () => string): IdentityServer {
   const server = new IdentityServer();
   const { received } = server;
   server.received = function (connection, payload) {
@@ -85,7 +91,7 @@ function namedServer(name: string): IdentityServer {
           Buffer.from(
             Buffer.from(bytes)
               .toString()
-              .replace(/by=\S+/, `by=${name}`),
+              .replace(/by=\S+/, `by=${name()}`),
           ),
         ),
       close: () => connection.close(),
@@ -145,13 +151,7 @@ describe("flow generator", () => {
   it("detects an answer of another DIP on an open connection", () => {
     const scene = new Scene({ flows: 1, opensMax: 1 });
     scene.run(1_000);
-    // Hands the connection with its state over to the other server, so that only the name differs.
-    const [first, second] = scene.servers as [Endpoint, Endpoint];
-    const used = first.connectionCount > 0 ? first : second;
-    const application = (used as unknown as { connections: Map<number, Map<number, { application: unknown }>> })
-      .connections;
-    for (const peers of application.values())
-      for (const connection of peers.values()) connection.application = namedServer("dip-9");
+    scene.names.fill("dip-9"); // the connection keeps its state, so that only the name differs
     scene.run(1_000);
     expect(because(scene)).toEqual(["answered by another DIP"]);
   });

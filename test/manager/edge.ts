@@ -115,7 +115,7 @@ export function edge() {
     },
   };
   const replica = {
-    env: { clock, log: silentLog },
+    env: { clock, log: silentLog, entropy: (bytes: number) => new Uint8Array(bytes) },
     config: managerConfig({ nodeId: nodeId(1), clusterId: CLUSTER_ID, dataFolder: "/data", replicas: [] }),
     bootId: hex("replica"),
     incarnation: () => 1,

@@ -52,7 +52,8 @@ test("links between pages lead to an existing file and heading", () => {
 });
 
 test("sources that pages name exist", () => {
-  const named = pages.flatMap((page) =>
+  const current = pages.filter((page) => page !== "docs/stable-interface.md"); // that one lists former paths
+  const named = current.flatMap((page) =>
     [
       ...textOf(page).matchAll(/`((?:agent|cli|core|dataplane|lib|linux|manager|mux|packet|runtime|test)\/[\w/.-]+)`/g),
     ].map(([, path = ""]) => ({ page, path: path.replace(/\/$/, "") })),

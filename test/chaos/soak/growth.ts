@@ -31,13 +31,13 @@ const mean = (values: readonly number[]): number => values.reduce((sum, value) =
 
 /** `samples`: in order of time, at least two of each process. */
 export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
-  return [...new Set(samples.map(({ process }) => process))].flatMap((process) => {
-    const own = samples.filter((sample) => sample.process === process);
+  return [...new Set(samples.map((sample) => sample.process))].flatMap((name) => {
+    const own = samples.filter((sample) => sample.process === name);
     const quarter = Math.ceil(own.length / 4);
     return (Object.keys(MARGINS) as Measure[]).map((measure) => {
       const values = own.map((sample) => sample[measure]);
       const [from, to] = [mean(values.slice(-2 * quarter, -quarter)), mean(values.slice(-quarter))];
-      return { process, measure, from, to, isFlat: to - from <= MARGINS[measure] };
+      return { process: name, measure, from, to, isFlat: to - from <= MARGINS[measure] };
     });
   });
 }

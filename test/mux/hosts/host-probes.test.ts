@@ -238,7 +238,8 @@ describe("host probes", () => {
     }
     expect(net.answer(packetsOf(out))).toBe(0);
     net.run(FAREWELL_MS - 200);
-    expect([net.verdict(1), net.verdict(2)]).toEqual(["good", "good"]);
+    // Neither silent nor good: a report on the former agent would keep its name from the successor.
+    expect([net.verdict(1), net.verdict(2)]).toEqual(["not reported", "not reported"]);
     net.startAgent(2, "c2".repeat(16));
     net.run(500);
     net.agents.delete(2);
