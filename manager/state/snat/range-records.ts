@@ -1,7 +1,7 @@
 /**
- * State, owner and granting entry of each of a space's 8,192 ranges. They are stored in pages, which are created with
- * the first range that is not free. Most spaces use only a few ranges near their cursor, and a site has thousands of
- * spaces, which would need 100 KiB each at full size.
+ * State, owner and granting entry of each of a space's 8,192 ranges. They are stored in pages. A page exists only while
+ * one of its ranges is not free. Most spaces use only a few ranges near their cursor, which passes all pages over time,
+ * and a site has thousands of spaces, which would need 100 KiB each at full size.
  */
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { END_RANGE } from "./port-ranges.js";
@@ -23,6 +23,8 @@ interface Page {
   readonly owner: Uint32Array;
   /** Log entry that granted it; 0: none. A float holds every log index exactly. */
   readonly granted: Float64Array;
+  /** Number of ranges that are not free. */
+  usedCount: number;
 }
 
 export class RangeRecords {
@@ -44,14 +46,18 @@ export class RangeRecords {
 
   /** Sets only the state. Owner and grant stay. */
   setState(range: number, state: RangeState): void {
-    this.#pageOf(range).state[range & WITHIN] = state;
+    this.set(range, state, this.ownerOf(range), this.grantedIndexOf(range));
   }
 
+  /** `owner` and `granted` of a free range must be 0. */
   set(range: number, state: RangeState, owner: DipId | 0, granted: LogIndex | 0): void {
     const page = this.#pageOf(range);
+    if (page.state[range & WITHIN] !== RANGE_FREE) page.usedCount--;
+    if (state !== RANGE_FREE) page.usedCount++;
     page.state[range & WITHIN] = state;
     page.owner[range & WITHIN] = owner;
     page.granted[range & WITHIN] = granted;
+    if (page.usedCount === 0) this.#pages[range >>> PAGE_BITS] = null;
   }
 
   /** First range at or after `range` and below `end` that has a record; `end` if there is none. */
@@ -64,10 +70,8 @@ export class RangeRecords {
     const copy = new RangeRecords();
     this.#pages.forEach((page, at) => {
       if (page === null) return;
-      const { state, owner, granted } = copy.#pageOf(at << PAGE_BITS);
-      state.set(page.state);
-      owner.set(page.owner);
-      granted.set(page.granted);
+      const { state, owner, granted, usedCount } = page;
+      copy.#pages[at] = { state: state.slice(), owner: owner.slice(), granted: granted.slice(), usedCount };
     });
     return copy;
   }
@@ -77,6 +81,7 @@ export class RangeRecords {
       state: new Uint8Array(PAGE_RANGES),
       owner: new Uint32Array(PAGE_RANGES),
       granted: new Float64Array(PAGE_RANGES),
+      usedCount: 0,
     });
   }
 }

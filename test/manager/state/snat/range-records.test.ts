@@ -39,6 +39,11 @@ test.each([SEED, SEED + 1])("stored values are read back, and a copy does not ch
     // First near each other, then anywhere, so that there are first few pages and then all of them.
     const range = model.size < 200 ? 1_000 + random.below(400) : random.below(END_RANGE);
     const state = STATES[random.below(STATES.length)]!; // the index is in range
+    if (state === RANGE_FREE) {
+      records.set(range, state, 0, 0);
+      model.delete(range);
+      return;
+    }
     if (random.below(4) === 0) {
       records.setState(range, state);
       model.set(range, { ...(model.get(range) ?? NOTHING_KNOWN), state });
@@ -56,6 +61,19 @@ test.each([SEED, SEED + 1])("stored values are read back, and a copy does not ch
   for (let step = 0; step < 2_000; step++) change();
   expectSame(records, model);
   expectSame(copy, before);
+});
+
+test("a page goes with its last range that is not free, also in a copy", () => {
+  const records = new RangeRecords();
+  records.set(300, RANGE_OWNED, 7 as DipId, 9 as LogIndex);
+  records.setState(300, RANGE_QUARANTINED);
+  records.setState(301, RANGE_EXCLUDED);
+  for (const one of [records.copy(), records]) {
+    one.setState(301, RANGE_FREE);
+    expect([one.nextKnown(0, END_RANGE), one.ownerOf(300)]).toEqual([256, 7]);
+    one.set(300, RANGE_FREE, 0, 0);
+    expect(one.nextKnown(0, END_RANGE)).toBe(END_RANGE);
+  }
 });
 
 test("a walk skips unused ranges, and misses no other", () => {
