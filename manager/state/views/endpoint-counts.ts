@@ -7,8 +7,8 @@ import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 
 export class EndpointCounts {
-  /** The index is the DIP's id, so that a large site needs 4 bytes per DIP. */
-  #ofDips = new Uint32Array(1_024);
+  /** Counts above 0. Ids are never used again, so an array by id would grow with every DIP that ever existed. */
+  readonly #ofDips = new Map<DipId, number>();
   readonly #ofHosts = new Map<HostId, number>();
 
   ofHost(host: HostId): number {
@@ -17,13 +17,9 @@ export class EndpointCounts {
 
   /** Sets the number of endpoints of a DIP, which `host` runs or has run until now. */
   set(host: HostId, dip: DipId, count: number): void {
-    if (dip >= this.#ofDips.length) {
-      const larger = new Uint32Array(Math.max(dip + 1, 2 * this.#ofDips.length));
-      larger.set(this.#ofDips);
-      this.#ofDips = larger;
-    }
-    this.#ofHosts.set(host, this.ofHost(host) + count - (this.#ofDips[dip] ?? 0));
-    this.#ofDips[dip] = count;
+    this.#ofHosts.set(host, this.ofHost(host) + count - (this.#ofDips.get(dip) ?? 0));
+    if (count === 0) this.#ofDips.delete(dip);
+    else this.#ofDips.set(dip, count);
   }
 
   /** Forgets a host that was removed. */
