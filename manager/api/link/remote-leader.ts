@@ -73,6 +73,7 @@ export class RemoteLeader implements Leader {
   #muxReports = new Map<string, MuxReport>();
   #hostReports = new Map<HostId, LogIndex>();
   #flush: Timer | null = null;
+  /** Renewals by MUX process, from the newest beat that has any. Such a beat lists all that the leader confirms. */
   readonly #confirmed = new Map<string, number>();
   /** Time since the leader began to lead, as its newest full beat says, and when that arrived. */
   #leading: { readonly ms: number; readonly heardAtMs: number } | null = null;
@@ -248,6 +249,7 @@ export class RemoteLeader implements Leader {
       if (inOfficeMs > 0) this.#leading = { ms: inOfficeMs, heardAtMs: this.#options.replica.env.clock.nowMs() };
       const checking = message.beat.checkingReplicas as NodeId[];
       if (checking.length > 0) this.#options.replica.checkShares.follow(checking);
+      if (message.beat.confirmations.length > 0) this.#confirmed.clear();
       for (const { name, bootId, renewal } of message.beat.confirmations)
         this.#confirmed.set(`${name}/${bootId}`, renewal);
       this.#options.replica.muxSafeIndex.advance(message.beat.muxSafeIndex as LogIndex);

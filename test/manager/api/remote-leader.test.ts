@@ -119,6 +119,14 @@ describe("a follower's link to the leader", () => {
     expect(link.leadingMs()).toBe(1);
   });
 
+  test("forgets the renewals of MUX processes that the leader has forgotten", async () => {
+    const { link, stream } = await scene();
+    for (const bootId of ["first", "second"])
+      stream.deliver({ beat: { confirmations: [{ name: "mux-1", bootId, renewal: 7 }] } });
+    stream.deliver({ beat: { muxSafeIndex: 5 } }); // says nothing about renewals
+    expect(["first", "second"].map((bootId) => link.confirmedRenewal("mux-1", bootId))).toEqual([0, 7]);
+  });
+
   test("sends a limited number of port requests at once; tenants take turns for it", async () => {
     const { time, ask, flood, left, grant } = await scene();
     await flood();
