@@ -85,6 +85,8 @@ const RESILIENT_BUCKETS = 840;
 const TICK_COUNTS_MAX_MS = 100;
 /** Time in ms after which an older announcement belongs to a new start of the MUX and was not just overtaken. */
 const OVERTAKEN_MS = 100;
+/** Number of withdrawn VIPs that are remembered, which takes about 100 KB. */
+export const WITHDRAWN_MAX = 4_096;
 const NO_VIPS: ReadonlySet<IpAddress> = new Set();
 const IPV4_HEADER_BYTES = 20;
 const IPV6_HEADER_BYTES = 40;
@@ -104,8 +106,8 @@ export class RouterModel {
   readonly #peers = new Map<string, Peer>();
   /** Next hops of each VIP, sorted by name and rebuilt when routes change. */
   readonly #nextHops = new Map<RouteKey, EcmpGroup>();
-  /** VIPs that were announced before. Their drops are "withdrawn" instead of "no route". */
-  readonly #known = new Set<RouteKey>();
+  /** VIPs that lost their last route, the oldest first. Their drops are "withdrawn" instead of "no route". */
+  readonly #withdrawn = new Set<RouteKey>();
   #lastTickMs: number | null = null;
   /** Time in ms during which this router ran. Hold timers use it. */
   #ranMs = 0;
@@ -176,7 +178,7 @@ export class RouterModel {
     const fixed = this.#fixedRoutes.get(destination);
     const group = fixed === undefined ? this.#nextHops.get(destination) : undefined;
     if (fixed === undefined && group === undefined)
-      return this.#drop(this.#known.has(destination) ? "vip_withdrawn" : "no_route");
+      return this.#drop(this.#withdrawn.has(destination) ? "vip_withdrawn" : "no_route");
     if (isIpv6(packet)) packet[7]!--;
     else decrementTtl(packet);
     if (group === undefined) {
@@ -218,9 +220,12 @@ export class RouterModel {
     const members = [...this.#peers.values()]
       .filter((peer) => peer.vips.has(vip))
       .sort((a, b) => (a.mux < b.mux ? -1 : 1));
-    this.#known.add(key);
+    this.#withdrawn.delete(key);
     if (members.length === 0) {
       this.#nextHops.delete(key);
+      this.#withdrawn.add(key);
+      const [oldest = key] = this.#withdrawn;
+      if (this.#withdrawn.size > WITHDRAWN_MAX) this.#withdrawn.delete(oldest);
       return;
     }
     const before = this.#nextHops.get(key);

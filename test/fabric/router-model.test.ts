@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { readPacket, writeUdp } from "../../cli/start/endpoints/packets.js";
-import { RouterModel, type EcmpMode, type RouterPort } from "../../cli/start/router-model.js";
+import { RouterModel, type EcmpMode, type RouterPort, WITHDRAWN_MAX } from "../../cli/start/router-model.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 
 const address = (text: string): IpAddress => text as IpAddress;
@@ -87,6 +87,17 @@ describe("router model", () => {
     const expiredMs = [];
     for (let nowMs = 0; nowMs <= 5_000; nowMs += 300) if (model.tick(nowMs).length > 0) expiredMs.push(nowMs);
     expect(expiredMs).toEqual([3_000]);
+  });
+
+  it("remembers only the VIPs that were withdrawn last", () => {
+    const model = router("plain");
+    const others = Array.from({ length: WITHDRAWN_MAX }, (_, n) => address(`198.18.${n >> 8}.${n & 255}`));
+    announce(model, 1, 0);
+    announce(model, 1, 10, others);
+    model.forward(flow(1));
+    announce(model, 1, 20, []);
+    model.forward(flow(1));
+    expect(Object.fromEntries(model.drops)).toEqual({ vip_withdrawn: 1, no_route: 1 });
   });
 
   it("removes single routes, and all of them on an empty announcement", () => {
