@@ -5,7 +5,7 @@
 import { parseIpAddress } from "../../../lib/core/address.js";
 import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { ananta } from "../../../proto/gen/wire.js";
+import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import type { AnyStoredObject } from "../../state/objects.js";

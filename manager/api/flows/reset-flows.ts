@@ -5,7 +5,7 @@
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { ananta } from "../../../proto/gen/wire.js";
+import type { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { withFields } from "../../../lib/runtime/message.js";
 import type { ReplicaView } from "../../replica-view.js";
