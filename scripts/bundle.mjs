@@ -1,6 +1,6 @@
 // Last step of the build: joins the modules of each program into few files. Node needs 1 to 2 ms for each module that
-// it loads, and a Manager has 500. `dist/manager/main.js` and the others then only load `dist/bundle/`. All modules stay
-// in dist/, too, for programs that import them, and for worker threads.
+// it loads, and a Manager has 500. `dist/manager/main.js` and the others then only load `dist/bundle/`. All modules
+// stay in dist/, too, for programs that import them, and for worker threads.
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";

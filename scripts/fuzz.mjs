@@ -1,6 +1,6 @@
 // `npm run fuzz [-- --packets 10000000 --seed N]`: sends randomly damaged packets through both data planes, each in its
-// own process. Then a million packets go through the kernel's programs and the pipelines, which must send the same bytes;
-// this needs root. The seed is printed. The same seed and count give the same packets.
+// own process. Then a million packets go through the kernel's programs and the pipelines, which must send the same
+// bytes; this needs root. The seed is printed. The same seed and count give the same packets.
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { runNode } from "./child.mjs";

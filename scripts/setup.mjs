@@ -278,8 +278,8 @@ function commit() {
 }
 
 /**
- * Makes the former folders of dist/, which `exports` maps for imports by name, work as file paths too. `npm pack` leaves
- * the links out.
+ * Makes the former folders of dist/, which `exports` maps for imports by name, work as file paths too. `npm pack`
+ * leaves the links out.
  */
 function linkFormerFolders() {
   if (process.platform === "win32") return; // links need a privilege there

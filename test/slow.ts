@@ -1,6 +1,6 @@
 /**
- * Test files that `npm test` leaves to `npm run test:slow`, as paths below test/ without ".test.ts". A file belongs here
- * if it takes more than about 5 s on an idle machine, and a quicker one covers the same part.
+ * Test files that `npm test` leaves to `npm run test:slow`, as paths below test/ without ".test.ts". A file belongs
+ * here if it takes more than about 5 s on an idle machine, and a quicker one covers the same part.
  */
 export const SLOW: readonly string[] = [
   // Sites of real processes. e2e/client starts one in `npm test`.

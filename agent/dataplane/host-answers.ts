@@ -1,6 +1,6 @@
 /**
- * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that the
- * Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
+ * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that
+ * the Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import {

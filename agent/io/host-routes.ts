@@ -1,5 +1,6 @@
 /**
- * Derives the routes of a host's packets from the kernel's view, for `lib/linux/bpf/host-routes.h`. From the most specific:
+ * Derives the routes of a host's packets from the kernel's view, for `lib/linux/bpf/host-routes.h`. From the most
+ * specific:
  *
  *     this server's addresses, and its machines' locators    back into this server
  *     routes and subnets of the main table                   as the kernel has them

@@ -22,8 +22,8 @@
  *        16  SipHash-2-4-128 of the bytes before, by the host's key (`fastpathHostKey`)
  *
  * Invariants
- * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with the
- * key of the DIP's host, and compares the tenants of DIP and VIP.
+ * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
+ * the key of the DIP's host, and compares the tenants of DIP and VIP.
  * (T2) A report of stray flows only adds missing entries. It does not change an entry that a MUX has, so an old message
  * cannot harm a newer flow.
  * (T3) A disowned flow loses its entry only if it is no TCP flow, and if the entry leads to this DIP, which takes no

@@ -63,7 +63,9 @@ export function hasAddress(
   return lines.some((line, at) => line === `|-- ${address}` && lines[at + 1]?.startsWith("/32 host LOCAL") === true);
 }
 
-/** Connections that the kernel dropped because an accept queue was full. `netstat`: content of the table of this name. */
+/**
+ * Connections that the kernel dropped because an accept queue was full. `netstat`: content of the table of this name.
+ */
 export function listenOverflows(netstat: string): number {
   const [names, values] = netstat.split("\n").filter((line) => line.startsWith("TcpExt:"));
   const index = (names ?? "").split(" ").indexOf("ListenOverflows");

@@ -8,8 +8,8 @@
  * servers over their links and queues. The UDP checksum is 0, also in IPv6 (RFC 8086 §6.2): the inner packet has its
  * own checksums, and receivers check both outer addresses. The GRE header has no optional field.
  *
- * `ip-in-ip.ts` has the rules of the outer IP header, which hold for both formats. `lib/linux/bpf/tunnel.h` is the same for
- * the programs in the kernel.
+ * `ip-in-ip.ts` has the rules of the outer IP header, which hold for both formats. `lib/linux/bpf/tunnel.h` is the same
+ * for the programs in the kernel.
  */
 import { isIpv4Words } from "./address-words.js";
 import type { PacketHeader } from "./header.js";

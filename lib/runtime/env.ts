@@ -3,8 +3,8 @@
  * `createManager(env, config)`, `createMux(env, config)` and `createAgent(env, config)` use only their `Env`. Many of
  * each can therefore run in one process on virtual time, from one seed.
  *
- * There are two implementations: `lib/runtime/node/` (real) and `test/kit/` (virtual). A crash is an environment that never
- * calls back again.
+ * There are two implementations: `lib/runtime/node/` (real) and `test/kit/` (virtual). A crash is an environment that
+ * never calls back again.
  */
 import type { AbstractLevel } from "abstract-level";
 import type { AnantaError } from "../core/errors.js";

@@ -33,7 +33,9 @@ type Replica = Pick<ReplicaView, "submit" | "whenApplied"> & {
 
 const keyOf = (pool: PoolId, dip: DipId): string => `${pool}/${dip}`;
 
-/** Submits the reports of one stream. A report that is refused or lost needs no answer: the next whole one replaces it. */
+/**
+ * Submits the reports of one stream. A report that is refused or lost needs no answer: the next whole one replaces it.
+ */
 export class HealthReports implements KnownHealth {
   readonly #replica: Replica;
   /** Newest transition of each member that is submitted and not yet applied here. A report may take it back. */

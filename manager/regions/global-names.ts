@@ -1,4 +1,6 @@
-/** Names of global endpoints for the DNS server: each is answered with the endpoints that clients may be sent to now. */
+/**
+ * Names of global endpoints for the DNS server: each is answered with the endpoints that clients may be sent to now.
+ */
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { NameAnswer, NameSource } from "../dns/name-source.js";
 import { candidates } from "../state/regions/routing.js";

@@ -7,8 +7,8 @@
  *     MUXes get answers again                                                            -> no longer silent
  * (W1) The leader asks a host only after a MUX has reported it. A host that only the Managers cannot reach is not
  * silent.
- * (W2) Two MUXes judge each host (`lib/dataplane/probing-muxes.ts`), and both must find it bad. A MUX that has not renewed
- * its lease recently does not count.
+ * (W2) Two MUXes judge each host (`lib/dataplane/probing-muxes.ts`), and both must find it bad. A MUX that has not
+ * renewed its lease recently does not count.
  * (W3) Reports on a host count only if its agent supports probes. Either the boot id of the process that registered
  * last says so, or this process has answered the MUX before. A host is therefore judged even if it died before the
  * MUXes started.

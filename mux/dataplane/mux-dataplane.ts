@@ -1,5 +1,6 @@
 /**
- * The data plane of a MUX in TypeScript: connects the parts, and implements the contract of `lib/dataplane/contract.ts`.
+ * The data plane of a MUX in TypeScript: connects the parts, and implements the contract of
+ * `lib/dataplane/contract.ts`.
  *
  *     items --> MuxTables --+
  *                           +--> MuxPipeline --> encapsulated packets

@@ -22,8 +22,8 @@ const WORDS = 5;
 
 export class HeavyHitters {
   readonly #keys: Int32Array;
-  // Integers, which `fade` keeps far below 2^31. Reading a float would allocate memory until V8 has optimized `add`, and
-  // that takes long for code that so few packets run.
+  // Integers, which `fade` keeps far below 2^31. Reading a float would allocate memory until V8 has optimized `add`,
+  // and that takes long for code that so few packets run.
   readonly #counts: Uint32Array;
   readonly #errors: Uint32Array;
   #total = 0;

@@ -6,8 +6,8 @@
  *     mux-2   answers for C, D      hears nothing for 1.25 s, takes over A, and tells all machines of the network
  *     mux-3   answers for E, F      likewise B
  *
- * All MUXes forward packets to any VIP, and select the same DIPs. So it does no harm if two of them answer for a VIP for
- * a moment, and open connections go on.
+ * All MUXes forward packets to any VIP, and select the same DIPs. So it does no harm if two of them answer for a VIP
+ * for a moment, and open connections go on.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";

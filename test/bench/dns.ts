@@ -1,6 +1,7 @@
 /**
  * Queries/s of a Manager's DNS server, beside knot with the same zone in the same run. Each server has the first core
- * for itself while it is measured, and the load generator has the second one. test/bench/README.md describes the method.
+ * for itself while it is measured, and the load generator has the second one. test/bench/README.md describes the
+ * method.
  */
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";

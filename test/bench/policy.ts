@@ -1,7 +1,7 @@
 /**
  * Number of connections that wait for a SNAT port, or fail, under three policies: with a burst, and with a steady load.
- * It runs the agent's real data plane and reserve and the Managers' real state machine in virtual time. test/bench/README.md
- * describes the method.
+ * It runs the agent's real data plane and reserve and the Managers' real state machine in virtual time.
+ * test/bench/README.md describes the method.
  */
 import { assert } from "../../lib/core/assert.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";

@@ -1,6 +1,6 @@
 /**
- * The site of `npm start` with a proxy on every link to a Manager, one replica and all logs on small disks, and functions
- * for each fault.
+ * The site of `npm start` with a proxy on every link to a Manager, one replica and all logs on small disks, and
+ * functions for each fault.
  */
 import { cpSync } from "node:fs";
 import { join } from "node:path";

@@ -1,6 +1,6 @@
 /**
- * A disk that can be filled: a small tmpfs for one folder where this process may mount, otherwise a flag file that makes
- * the children find no free space (reroute.ts).
+ * A disk that can be filled: a small tmpfs for one folder where this process may mount, otherwise a flag file that
+ * makes the children find no free space (reroute.ts).
  */
 import { spawnSync } from "node:child_process";
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * Decisions about a server's own packets by the programs of `lib/linux/bpf/local.bpf.c`, packet by packet. The server is
- * 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
+ * Decisions about a server's own packets by the programs of `lib/linux/bpf/local.bpf.c`, packet by packet. The server
+ * is 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";

@@ -50,7 +50,8 @@ class Order {
       const outcome = apply(delta, index);
       expect(delta.kind, "no receiver lagged so far that it got a whole view").toBe("changes");
       if (delta.kind !== "changes" || outcome !== "in-force") return outcome;
-      // Of one key only the last change comes into force: a host replaces a range that it got before its view showed it.
+      // Of one key only the last change comes into force: a host replaces a range that it got before its view showed
+      // it.
       const last = new Map<string, Item | null>();
       for (const change of delta.changes) {
         const item = change.op === "upsert" ? (change.item as Item) : null;

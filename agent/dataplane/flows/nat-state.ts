@@ -45,7 +45,9 @@ export const UDP_ANSWERED = 7;
 export const UDP_UNANSWERED = 8;
 /** Idle TCP connection. The machine was sent a keepalive and has not answered yet. */
 export const KEEPALIVE = 9;
-/** Queues of flows that are over, in the order in which they give way. Only the last one guards a remote's TIME-WAIT. */
+/**
+ * Queues of flows that are over, in the order in which they give way. Only the last one guards a remote's TIME-WAIT.
+ */
 const FLOWS_OVER = [UDP_ANSWERED, HOLD_OWN, HOLD_RESET, HOLD_REMOTE];
 /** First queue for idle times that rules set. Each distinct time has its own queue. */
 const IDLE_CLASS_FIRST = 10;

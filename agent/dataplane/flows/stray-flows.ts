@@ -1,6 +1,6 @@
 /**
- * Reports stray flows to all MUXes (`lib/dataplane/stray-flows.ts`). These are inbound flows of this host's machines that a
- * MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
+ * Reports stray flows to all MUXes (`lib/dataplane/stray-flows.ts`). These are inbound flows of this host's machines
+ * that a MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
  *   - after a change of the tables at once, after 1 s and after 4 more: a message may be lost, or a MUX may still be
  *     starting

@@ -274,8 +274,9 @@ export function restartTcp(nat: NatState, entry: number, nowMs: number): void {
 }
 
 /**
- * The machine's SYN may reuse the port of its own closed connection at once: after a reset; if the machine closed first,
- * so that its own TIME-WAIT has allowed it; or if its timestamp shows the remote that the segment is newer (RFC 6191).
+ * The machine's SYN may reuse the port of its own closed connection at once: after a reset; if the machine closed
+ * first, so that its own TIME-WAIT has allowed it; or if its timestamp shows the remote that the segment is newer (RFC
+ * 6191).
  */
 export function mayReuse(nat: NatState, { batch, inner }: HostPacket, entry: number): boolean {
   if (nat.queues.queueOf[entry] !== HOLD_REMOTE) return true;

@@ -81,7 +81,9 @@ export class PortReuse implements TakenPorts {
     return true;
   }
 
-  /** Ends the closed connection that this port of the machine had, and sets `flow.vipPort`, if the SYN may follow it. */
+  /**
+   * Ends the closed connection that this port of the machine had, and sets `flow.vipPort`, if the SYN may follow it.
+   */
   #keepsPort(packet: HostPacket): boolean {
     const { nat, ports } = this.#parts;
     const { closedEntry: entry, flow } = packet;

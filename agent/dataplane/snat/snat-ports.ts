@@ -229,8 +229,8 @@ export class SnatPorts {
   }
 
   /**
-   * Port of the flow's VIP that the DIP owns and that is free for the flow's remote, or `NO_PORT`. Sets `allocatedRange`
-   * and `allocatedUse`, and counts the flow. The caller then creates the NAT entry or calls `release`.
+   * Port of the flow's VIP that the DIP owns and that is free for the flow's remote, or `NO_PORT`. Sets
+   * `allocatedRange` and `allocatedUse`, and counts the flow. The caller then creates the NAT entry or calls `release`.
    */
   allocate(taken: TakenPorts, dipId: number, flow: NatFlow, nowMs: number): number {
     const protocol = flow.protocol === PROTOCOL_TCP ? PROTOCOL_TCP : PROTOCOL_UDP; // ICMP echo uses the UDP ranges
@@ -271,8 +271,8 @@ export class SnatPorts {
   }
 
   /**
-   * Like `allocate`, for a flow whose port `flow.vipPort` is given. False: the DIP does not own the port, or there is no
-   * room.
+   * Like `allocate`, for a flow whose port `flow.vipPort` is given. False: the DIP does not own the port, or there is
+   * no room.
    */
   adopt(dipId: number, flow: NatFlow, nowMs: number): boolean {
     const record = this.findRange(flow.vip, flow.protocol, flow.vipPort >>> RANGE_SHIFT);

@@ -1,8 +1,8 @@
 /**
  * [pure] IPv4, IPv6, TCP and UDP as the machines at both ends of a flow read and write them (RFC 791, 8200, 9293, 768).
  *
- * Written apart from `lib/packet/` on purpose: MUXes and Host Agents rewrite with that code, and these machines judge what
- * comes out. One wrong checksum routine shared by both would agree with itself.
+ * Written apart from `lib/packet/` on purpose: MUXes and Host Agents rewrite with that code, and these machines judge
+ * what comes out. One wrong checksum routine shared by both would agree with itself.
  *
  * Invariant: `readPacket` accepts only what a strict receiver would: right lengths, right checksums.
  */

@@ -33,7 +33,9 @@ export const globalEndpoint: Behaviour<Stored<"GlobalEndpoint">> = {
   },
 };
 
-/** Checks what depends on other GlobalEndpoints: the DNS name is unique, and the site has a limited number of checks. */
+/**
+ * Checks what depends on other GlobalEndpoints: the DNS name is unique, and the site has a limited number of checks.
+ */
 function checkGlobalEndpoints(request: ObjectRequest): void {
   const { objects } = request.state;
   const names = new Map<string, ObjectRef>();

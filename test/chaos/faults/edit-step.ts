@@ -19,7 +19,10 @@ const OPENS_PER_SECOND = 60;
 const ANSWERED_MS = 10_000;
 /** Time in ms after which a connection that gets no answer counts as refused. */
 const REFUSED_MS = 1_000;
-/** Time in ms until hosts have told all MUXes of connections that outlive their rule: a second, and some for the machine. */
+/**
+ * Time in ms until hosts have told all MUXes of connections that outlive their rule: a second, and some for the
+ * machine.
+ */
 const NAMED_MS = 3_000;
 /** Time in ms that a MUX is down: longer than the router's hold time. */
 const DOWN_MS = 2_500;

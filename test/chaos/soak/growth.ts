@@ -2,9 +2,9 @@
 const MIB = 2 ** 20;
 
 /**
- * Growth of each measure that counts as flat, from the mean of the third quarter to that of the last. A leak of 20 bytes
- * per request exceeds the heap's margin in a run of an hour. Each of a Manager's three LevelDB stores fills a write
- * buffer of 4 MiB before it compacts, and the two histories need about a quarter of an hour for that.
+ * Growth of each measure that counts as flat, from the mean of the third quarter to that of the last. A leak of 20
+ * bytes per request exceeds the heap's margin in a run of an hour. Each of a Manager's three LevelDB stores fills a
+ * write buffer of 4 MiB before it compacts, and the two histories need about a quarter of an hour for that.
  */
 export const MARGINS = { heapBytes: MIB, openFiles: 4, dataBytes: 6 * MIB, metricSeries: 8 } as const;
 

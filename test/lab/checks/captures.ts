@@ -10,7 +10,9 @@ import { listening, randomFile } from "./tools.js";
 
 const MEGABYTES = 20;
 const DOWNLOADS = 10;
-/** Connections that send a request during the capture, so many that some pass each MUX and host. Downloads may pause. */
+/**
+ * Connections that send a request during the capture, so many that some pass each MUX and host. Downloads may pause.
+ */
 const CALLERS = 100;
 
 interface Seen {

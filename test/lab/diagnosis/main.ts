@@ -1,6 +1,6 @@
 /**
- * `npm run diagnosis`. Exit codes: 0 at least nine of ten faults were named and nothing was blamed wrongly, 1 otherwise, 2
- * wrong arguments, 3 this machine cannot run the lab.
+ * `npm run diagnosis`. Exit codes: 0 at least nine of ten faults were named and nothing was blamed wrongly, 1
+ * otherwise, 2 wrong arguments, 3 this machine cannot run the lab.
  */
 import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";

@@ -1,6 +1,6 @@
 /**
- * `idle-client ADDRESS PORT COUNT` opens connections and sends nothing. It prints the port of the first one when all are
- * open or have failed, and ends when all are closed.
+ * `idle-client ADDRESS PORT COUNT` opens connections and sends nothing. It prints the port of the first one when all
+ * are open or have failed, and ends when all are closed.
  */
 import { connect } from "node:net";
 

@@ -25,8 +25,8 @@ export interface Certificates {
 }
 
 /**
- * Curves and ciphers, the cheapest first. Some systems prefer secp384r1, with which a handshake takes twice the CPU time:
- * after an outage all hosts connect at once.
+ * Curves and ciphers, the cheapest first. Some systems prefer secp384r1, with which a handshake takes twice the CPU
+ * time: after an outage all hosts connect at once.
  */
 const CURVES = "X25519:prime256v1:secp384r1";
 const CIPHERS = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256";

@@ -8,8 +8,8 @@
  *     node.key   keyFile           PEM: its private key, not encrypted, readable by the process's user only (mode 0600)
  *     ca.crt     caFile            PEM: certificates of all authorities that peers are trusted from, one or more
  *
- * The certificate has exactly one URI name, the SPIFFE ID of its owner (lib/core/identity.ts). It is used by clients and
- * servers: with an extended key usage, it needs both `clientAuth` and `serverAuth`. Host names are not compared.
+ * The certificate has exactly one URI name, the SPIFFE ID of its owner (lib/core/identity.ts). It is used by clients
+ * and servers: with an extended key usage, it needs both `clientAuth` and `serverAuth`. Host names are not compared.
  *
  * Files may change at any time, in any order. A process reads them again within `CHECK_MS`, and keeps the old ones in
  * use until the new ones fit together.
