@@ -55,6 +55,11 @@ export class MixedSite {
     const launcher = (await import(pathToFileURL(join(builds.old, "fabric", "site.js")).href)) as {
       readonly childPlans: typeof childPlans;
     };
+    // The launchers of the releases call a host's machines `vms`.
+    const plans: typeof childPlans = (given, ...rest) => {
+      const hosts = given.hosts.map((host) => ({ ...host, vms: host.machines }));
+      return launcher.childPlans({ ...given, hosts }, ...rest);
+    };
     const temporary = temporaryFolder("upgrade");
     const folder = new DataFolder(temporary.path);
     folder.lock();
@@ -77,7 +82,7 @@ export class MixedSite {
       restart: false,
       ecmp: "plain",
       onEvent: () => undefined,
-      children: { build: builds.old, plans: launcher.childPlans },
+      children: { build: builds.old, plans },
     });
     const forget = atExit(() => {
       for (const { pid } of site.supervisor.list()) if (pid !== null) process.kill(pid, "SIGKILL");
