@@ -39,7 +39,7 @@ export type Access<Request, Response> = {
   | {
       readonly rights: Rights<"all" | "own" | DryRun<Request>>;
       /** Throws PERMISSION_DENIED for what is not the caller's own. It may return a narrower request. */
-      // oxlint-disable-next-line typescript/no-invalid-void-type -- a check that narrows nothing has no return statement
+      // oxlint-disable-next-line typescript/no-invalid-void-type -- a check may return nothing
       readonly own: (request: Request, caller: Caller) => Request | void;
       /** Removes from the answer of a unary method what belongs to others, where the request cannot exclude it. */
       readonly ownAnswer?: (answer: Response, caller: Caller) => Response;

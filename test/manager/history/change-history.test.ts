@@ -193,7 +193,7 @@ describe("a full history", () => {
       entry(history, index, 0, `tenant/${tenant}/anna`, `${tenant}/web`);
       await over(machine, history.flush());
     }
-    // Of two equal accounts, the one with the older change loses it.
+    // If two accounts are equal, the one with the older change loses it.
     expect(await indexes(machine, history)).toEqual([40, 39, 38, 37, 36, 20, 19, 18, 17, 16]);
     await history.stop();
   });
