@@ -174,6 +174,13 @@ export function muxStoreKeyOf(key: string): string | number {
 const rangeNumber = (vipId: number, protocol: number, range: number): number =>
   (vipId * 2 + (protocol >> 4)) * RANGES + range;
 
+/** Returns the SNAT range whose `muxStoreKey` is this number. */
+export function rangeOfStoreKey(key: number, dipId: DipId): MuxSnatItem {
+  const space = Math.floor(key / RANGES);
+  const vipId = Math.floor(space / 2) as VipId;
+  return { kind: "snat", vipId, protocol: space % 2 === 0 ? 6 : 17, range: key % RANGES, dipId };
+}
+
 /**
  * Returns the item's key: "vip/3", "rule/3/6/80", "pool/2", "dip/7", "snat/3/6/1290", "nat/3/6/50001", "mux/1", "site".
  */

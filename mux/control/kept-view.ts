@@ -1,6 +1,6 @@
 /**
  * Copy of the MUX's view on disk. With it a MUX that starts while no Manager answers serves the VIPs again
- * (docs/decisions/0055). There is one record for each item, so that a grant costs one small write, and a head with
+ * (docs/decisions/0055). There is one record for each page of SNAT ranges and for each other item, and a head with
  * position and digest.
  *
  * (K1) The head is written last. Items that do not have its digest are not used.
@@ -11,20 +11,26 @@ import type { AbstractBatchOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
 import { utf8 } from "../../lib/core/utf8.js";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
-import { type MuxChange, type MuxItem, muxItemKey } from "../../lib/dataplane/mux-items.js";
+import { type MuxChange, type MuxItem, muxItemKey, muxStoreKey, muxStoreKeyOf } from "../../lib/dataplane/mux-items.js";
 import type { Position } from "../../lib/dataplane/projection-receiver.js";
-import { ProjectionStore } from "../../lib/dataplane/projection-store.js";
+import { ProjectionStore, type StoreKey } from "../../lib/dataplane/projection-store.js";
 import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
 import type { Env, Store, Timer } from "../../lib/runtime/env.js";
+import { RangePages, rangesOfPage } from "./range-pages.js";
 
 /** Delay in ms before a write, because the view changes in bursts. */
 const WRITE_DELAY_MS = 1_000;
+/** Least delay in ms for each record of the last write, so that steady change leaves the processor to the packets. */
+const DELAY_PER_RECORD_MS = 10;
+const WRITE_DELAY_MAX_MS = 5_000;
 /** Interval in ms at which the head is written while nothing changes. */
 const REFRESH_MS = 600_000;
 /** (K2) A day covers a power cut. After a longer time the VIPs may belong elsewhere. */
 const AGE_MAX_MS = 86_400_000;
 /** Number of records in one write: about a millisecond of work between two batches of packets. */
 const RECORDS_PER_WRITE = 256;
+/** Number of ranges that take about as long. */
+const RANGES_PER_WRITE = 16_384;
 /** abstract-level leaves this option to its implementations. All implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
 /** A MUX that begins again within its process finds the store locked until the last write of the former one is done. */
@@ -33,6 +39,7 @@ const OPEN_PAUSE_MS = 25;
 const FORMAT_VERSION = 1;
 const HEAD_KEY = utf8("head");
 const ITEM_PREFIX = "item/";
+const PAGE_PREFIX = `${ITEM_PREFIX}ranges/`;
 const ITEMS = { gte: utf8(ITEM_PREFIX), lt: utf8("item0") }; // "0" follows "/"
 
 interface Head {
@@ -48,6 +55,8 @@ export interface StoredView {
   readonly items: readonly MuxItem[];
 }
 
+type Write = { type: "put"; key: Uint8Array; value: Uint8Array } | { type: "del"; key: Uint8Array };
+
 type KeptEnv = Pick<Env, "disk" | "clock" | "log">;
 
 export class KeptView {
@@ -57,10 +66,13 @@ export class KeptView {
   /** Whole view that replaces all records with the next write, or null. */
   #whole: readonly MuxItem[] | null = null;
   /** Changes after it by key; null removes the item. */
-  #changes = new Map<string, MuxItem | null>();
+  #changes = new Map<StoreKey, MuxItem | null>();
+  /** Ranges as they are on disk. Only `#write` changes them. */
+  #pages = new RangePages();
   #inForce: Pick<Head, "position" | "digest"> | null = null;
   #timer: Timer | null = null;
   #isDue = false;
+  #delayMs = WRITE_DELAY_MS;
   #writing: Promise<void> | null = null;
   #isOver = false;
 
@@ -110,8 +122,8 @@ export class KeptView {
       this.#changes.clear();
     } else
       for (const change of delta.changes) {
-        if (change.op === "upsert") this.#changes.set(muxItemKey(change.item), change.item);
-        else this.#changes.set(change.key, null);
+        if (change.op === "upsert") this.#changes.set(muxStoreKey(change.item), change.item);
+        else this.#changes.set(muxStoreKeyOf(change.key), null);
       }
     if (this.#isDue) return;
     this.#isDue = true;
@@ -143,7 +155,12 @@ export class KeptView {
     const head = await this.#head();
     if (head === null || typeof head === "string") return head;
     const items: MuxItem[] = [];
-    for await (const value of this.#store.values(ITEMS)) {
+    for await (const [key, value] of this.#store.iterator(ITEMS)) {
+      const name = new TextDecoder().decode(key);
+      if (name.startsWith(PAGE_PREFIX)) {
+        items.push(...rangesOfPage(Number(name.slice(PAGE_PREFIX.length)), value)); // the digest is their checksum
+        continue;
+      }
       const item = decodeChecked(value) as MuxItem | null;
       if (item !== null) items.push(item);
     }
@@ -154,7 +171,7 @@ export class KeptView {
 
   #schedule(): void {
     this.#timer?.cancel();
-    this.#timer = this.#env.clock.setTimer(this.#isDue ? WRITE_DELAY_MS : REFRESH_MS, () => {
+    this.#timer = this.#env.clock.setTimer(this.#isDue ? this.#delayMs : REFRESH_MS, () => {
       this.#writing = this.#orGiveUp(this.#write()).then(() => {
         this.#writing = null;
         if (!this.#isOver) this.#schedule();
@@ -168,17 +185,23 @@ export class KeptView {
     this.#changes = new Map();
     this.#isDue = false;
     if (inForce === null) return;
-    if (whole !== null) await this.#store.clear(ITEMS);
+    if (whole !== null) {
+      await this.#store.clear(ITEMS);
+      this.#pages = new RangePages();
+    }
     let batch = [];
-    for (const [name, item] of recordsOf(whole ?? [], changes)) {
-      const key = utf8(ITEM_PREFIX + name);
-      batch.push(
-        item === null ? ({ type: "del", key } as const) : ({ type: "put", key, value: encodeChecked(item) } as const),
-      );
-      if (batch.length < RECORDS_PER_WRITE) continue;
+    let written = 0;
+    for (const record of recordsOf(entriesOf(whole ?? [], changes), this.#pages)) {
+      if (record !== null) batch.push(record);
+      if (batch.length < RECORDS_PER_WRITE && record !== null) continue;
       await this.#store.batch(batch, SYNCED);
+      written += batch.length;
       batch = [];
     }
+    this.#delayMs = Math.min(
+      Math.max(WRITE_DELAY_MS, (written + batch.length) * DELAY_PER_RECORD_MS),
+      WRITE_DELAY_MAX_MS,
+    );
     const head: Head = {
       format: FORMAT_VERSION,
       clusterId: this.#clusterId,
@@ -199,10 +222,32 @@ export class KeptView {
   }
 }
 
-function* recordsOf(
+function* entriesOf(
   whole: readonly MuxItem[],
-  changes: ReadonlyMap<string, MuxItem | null>,
-): Iterable<readonly [string, MuxItem | null]> {
-  for (const item of whole) yield [muxItemKey(item), item];
+  changes: ReadonlyMap<StoreKey, MuxItem | null>,
+): Iterable<readonly [StoreKey, MuxItem | null]> {
+  for (const item of whole) yield [muxStoreKey(item), item];
   yield* changes;
+}
+
+const recordOf = (name: string, value: Uint8Array | null): Write =>
+  value === null ? { type: "del", key: utf8(name) } : { type: "put", key: utf8(name), value };
+
+/** Puts ranges into `pages` on the way. Yields null where so many were handled that packets should get their turn. */
+function* recordsOf(entries: Iterable<readonly [StoreKey, MuxItem | null]>, pages: RangePages): Iterable<Write | null> {
+  function* changedPages(): Iterable<Write> {
+    for (const [number, bytes] of pages.takeChanged()) yield recordOf(PAGE_PREFIX + number, bytes);
+  }
+  let ranges = 0;
+  for (const [key, item] of entries) {
+    if (typeof key === "string") {
+      yield recordOf(ITEM_PREFIX + key, item === null ? null : encodeChecked(item));
+      continue;
+    }
+    pages.set(key, item?.kind === "snat" ? item.dipId : 0);
+    if (++ranges % RANGES_PER_WRITE > 0) continue;
+    yield* changedPages();
+    yield null;
+  }
+  yield* changedPages();
 }
