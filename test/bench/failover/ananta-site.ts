@@ -48,6 +48,12 @@ const impatient: typeof childPlans = (plan, site) =>
     child.role === "manager" ? { ...child, config: { ...child.config, builtInNetwork: null } } : child,
   );
 
+/** The MUXes of the releases keep no copy of their view, and refuse the setting. */
+const forReleases: typeof childPlans = (plan, site) =>
+  impatient(plan, site).map((child) =>
+    child.role === "mux" ? { ...child, config: { ...child.config, dataFolder: undefined } } : child,
+  );
+
 export class AnantaSite {
   readonly phases: PhaseReader;
   readonly #site: EmbeddedSite;
@@ -61,7 +67,7 @@ export class AnantaSite {
     folder.lock();
     const env = createNodeEnv({ name: "benchmark", dataFolder: folder.path, logTo: folder.logPath("benchmark") });
     const portBase = (await freePortBlock(PORT_SPAN + 1, portsFrom)) - 1;
-    const children = { build, plans: impatient };
+    const children = { build, plans: build === OWN_BUILD ? impatient : forReleases };
     const options = { folder, portBase, restart: false, ecmp: "plain", children, onEvent: () => undefined } as const;
     const site = await EmbeddedSite.start(env, options);
     const forget = atExit(() => {
