@@ -88,7 +88,7 @@ export const isSilentText = (reason: string): boolean => reason.startsWith(HOST_
 
 type Facts = Pick<
   StateMachine,
-  "featureLevel" | "host" | "hosts" | "memberHealth" | "muxes" | "probedMembersOf" | "silentSinceMs"
+  "featureLevel" | "host" | "hostByName" | "hosts" | "memberHealth" | "muxes" | "probedMembersOf" | "silentSinceMs"
 >;
 type HostCommand = ExpireHostsCommand | RenewHostsCommand | ReportHealthCommand;
 
@@ -193,6 +193,16 @@ export class HostWatch {
     this.#unreached.answered(hostId, this.#options.clock.nowMs());
     const suspect = this.#suspects.get(hostId);
     if (suspect !== undefined) suspect.askedAtMs = null;
+  }
+
+  /**
+   * (W4) The state ends a host's silence with each hello. An agent repeats its hello on each new stream, which says
+   * nothing about the tunnel. Returns the command that keeps such a host silent, or null.
+   */
+  afterHello({ name, bootId }: { readonly name: string; readonly bootId: string }): ExpireHostsCommand | null {
+    const host = this.#options.state.hostByName(name);
+    if (host === null || !host.isExpired || host.bootId !== bootId) return null;
+    return { kind: "expire-hosts", hosts: [{ hostId: host.hostId, incarnation: host.incarnation }] };
   }
 
   /** Call about every 100 ms while leading. */

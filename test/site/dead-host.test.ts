@@ -232,6 +232,31 @@ describe("a host that is alive", () => {
     }
   });
 
+  it.each([
+    { what: "its streams break", isLeaderLost: false, cut: "both" },
+    { what: "its streams break, and only packets to it are lost", isLeaderLost: false, cut: "one-way" },
+    { what: "the leader is lost", isLeaderLost: true, cut: "both" },
+  ] as const)("stays out while its data path is interrupted and $what", async ({ what, isLeaderLost, cut }) => {
+    const here = await start(`hello when ${what}`, plain);
+    here.world.cut("fabric", "host-2", cut);
+    await untilServing(here, without(2), 3_000);
+    if (isLeaderLost) here.world.crash(`manager-${here.managers.leader()}`);
+    for (const { nodeId } of here.managers.replicas) here.world.breakConnections("host-2", `manager-${nodeId}`);
+    const downMembers = (): readonly number[] =>
+      here.liveMuxes.map(
+        (mux) =>
+          [...mux.dataplane.tables.items()]
+            .flatMap((item) => (item.kind === "pool" ? item.members : []))
+            .filter(({ state }) => state !== undefined).length,
+      );
+    for (let step = 0; step < 250; step++) {
+      await here.advance(20);
+      expect(downMembers()).toEqual([1, 1, 1, 1]);
+    }
+    here.world.heal();
+    await untilServing(here, DIPS, 3_000);
+  });
+
   it("stays in service when the Managers reach no host at all", async () => {
     const here = await start("no control", probed);
     for (const { nodeId } of here.managers.replicas)

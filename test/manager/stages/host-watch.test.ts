@@ -31,6 +31,7 @@ test("finds a dead host although the leader stalls every two seconds, and the MU
     state: {
       featureLevel: 2,
       host: () => host,
+      hostByName: () => host,
       hosts: () => [host],
       muxes: () => [mux],
       memberHealth: () => null,
