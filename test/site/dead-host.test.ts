@@ -240,7 +240,7 @@ describe("a host that is alive", () => {
     const here = await start(`hello when ${what}`, plain);
     here.world.cut("fabric", "host-2", cut);
     await untilServing(here, without(2), 3_000);
-    if (isLeaderLost) here.world.crash(`manager-${here.managers.leader()}`);
+    if (isLeaderLost) here.managers.kill(here.managers.leader() ?? 0);
     for (const { nodeId } of here.managers.replicas) here.world.breakConnections("host-2", `manager-${nodeId}`);
     const downMembers = (): readonly number[] =>
       here.liveMuxes.map(
