@@ -17,7 +17,7 @@ import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-ba
 import { HostPrograms, removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
 import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
 import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
-import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
@@ -131,7 +131,7 @@ export class LinuxIo implements PacketIo {
     const uplink = interfaceIndex(config.interface);
     if (uplink === 0) throw new AnantaError("FAILED_PRECONDITION", `there is no interface ${config.interface}`);
     const programs = new HostPrograms(uplink, hooks);
-    const connections = new NewConnections(programs.connectionMaps);
+    const connections = new NewConnections(programs.maps);
     this.#programs = programs;
     this.#known = new KnownFlows(programs, connections);
     if (!config.fast) {
@@ -140,6 +140,7 @@ export class LinuxIo implements PacketIo {
     }
     this.kernel = config.fast ? this.#known : null;
     this.#logged = new LoggedPackets(connections, (index) => {
+      if (index === FROM_SERVER) return this.#sideWays.server?.dips;
       const served = this.#interfaces.atIndex(index);
       return served?.side === "wire" ? null : served?.dips; // programs of older agents log the uplink's index
     });

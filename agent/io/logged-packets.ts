@@ -1,6 +1,6 @@
-/** Passes packets to the pipeline that the kernel has translated and sent by itself (`lib/linux/bpf/connections.h`). */
+/** Passes packets to the pipeline that the kernel has translated and sent by itself (`lib/linux/bpf/host-log.h`). */
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import type { LoggedPacket } from "../../lib/linux/bpf/new-connections.js";
+import { FROM_WIRE, type LoggedPacket } from "../../lib/linux/bpf/new-connections.js";
 import { idleMs, seenNow } from "../../lib/linux/bpf/seen-clock.js";
 import { TRACKED } from "../dataplane/pipeline.js";
 import type { DipsOfPort } from "./dips-of-port.js";
@@ -40,14 +40,13 @@ export class LoggedPackets {
       const packet = this.#log.read();
       if (packet === null) break;
       const { length, head } = packet;
-      const isFull = batch.freePackets === 0 || batch.usedBytes + length > TRACKED.bytes;
+      const isFull = batch.freePackets === 0 || batch.usedBytes + Math.max(length, head.length) > TRACKED.bytes;
       if (packet.seen !== seen || isFull) flush();
       seen = packet.seen;
-      const dips = packet.interface === 0 ? null : this.#dipsAt(packet.interface);
+      const dips = packet.interface === FROM_WIRE ? null : this.#dipsAt(packet.interface);
       if (dips === undefined) continue;
-      const at = batch.reserve(length, WIRE_LINK); // there is room for a longest packet
-      const bytes = Math.min(length, head.length);
-      for (let byte = 0; byte < bytes; byte++) batch.arena[at + byte] = head[byte]!;
+      // There is room for a longest packet. The next one overwrites what lies behind a short one.
+      batch.arena.set(head, batch.reserve(length, WIRE_LINK));
       dips?.link(batch, batch.count - 1);
     }
     flush();

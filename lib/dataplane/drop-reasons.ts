@@ -66,6 +66,7 @@ export const DROP_REASONS = [
   "rule_moved", // segment of an unknown flow, less than a second after its rule got another pool
   "outside_region", // a new flow to a VIP that is bound to its region, from another network
   "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
+  "flood_limit", // a packet of an unknown flow, above the rate at which a host's kernel passes such flows to its agent
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];

@@ -4,6 +4,7 @@
  * record` in `lib/linux/bpf/host.h`.
  */
 import type { AddressWords } from "../packet/ipv6.js";
+import type { Guard } from "./guard.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 import { inWords } from "./struct-layout.js";
 
@@ -20,9 +21,11 @@ export interface KnownFlow {
   readonly vipPort: number;
 }
 
-/** An endpoint whose new TCP connections the kernel translates from the SYN on. */
+/** An endpoint whose new flows the kernel translates from the first packet on. */
 export interface KernelEndpoint {
   readonly dipId: number;
+  readonly vipId: number;
+  readonly protocol: number;
   readonly locator: AddressWords;
   readonly vip: AddressWords;
   readonly vipPort: number;
@@ -30,10 +33,23 @@ export interface KernelEndpoint {
   readonly dipPort: number;
   /** Maximum length of a segment that fits the tunnel to the DIP. */
   readonly mssBytes: number;
+  /** Security groups of the VIP and of the machine. A client must pass both. */
+  readonly vipGuard: Guard;
+  readonly machineGuard: Guard;
+}
+
+/** Packets of an endpoint that the kernel has kept from the pipeline during a flood (`lib/linux/bpf/host-floods.h`). */
+export interface Tally {
+  /** Packets that it has translated and not logged, and their bytes. */
+  readonly packets: number;
+  readonly bytes: number;
+  /** Numbers of dropped packets: of clients that a security group denies, and of others. */
+  readonly denied: number;
+  readonly limited: number;
 }
 
 /** Maximum number of these endpoints. */
-export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.endpoints.entries;
+export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 
 /** The kernel's table of known flows. */
 export interface KernelFlows {
@@ -61,6 +77,8 @@ export interface KernelFlows {
    * are no known flows yet pass through the pipeline.
    */
   setEndpoints(endpoints: readonly KernelEndpoint[]): void;
+  /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
+  takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
   /** Sets the outer sources whose packets are translated. */
   setMuxes(muxes: readonly AddressWords[]): void;
   /** Returns the time in ms since the newest packet of the record's flow. */

@@ -2,194 +2,85 @@
  * Random packets and changes of configuration go to a Host Agent with its tc programs and to one that has only the
  * pipeline. Both send the same bytes. `npm run fuzz` sends more of them.
  */
-import { expect, it } from "vitest";
-import type { DipId, VipId } from "../../lib/core/brands.js";
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { VipId } from "../../lib/core/brands.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
-import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
-import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import {
-  addressKey,
-  loadHostObject,
-  LOCATOR,
-  MACHINE,
-  mapsOf,
-  SHARED_MAPS,
-} from "../../lib/linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
-import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
-import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { TRACKED } from "../../agent/dataplane/pipeline.js";
-import { addressWords } from "../../lib/packet/address-words.js";
+import type { HostChange, HostItem, SecurityRuleItem } from "../../lib/dataplane/host-items.js";
 import {
   AgentBench,
   DIP,
   dipItem,
   endpointItem,
   MUX,
-  muxItem,
   outboundItem,
   rangeItem,
   remove,
   type Sent,
+  SMALL_LAYOUT,
   upsert,
   VIP,
 } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, inUdp, read, SEED, tcp, udp } from "../packet/packet-kit.js";
+import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
-import { ProgramRun } from "./run-program.js";
 import { wide, widened } from "./wide.js";
 
 const PACKETS = Math.min(1_000_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 20_000));
+/** Security groups of the VIP's ports 22 and 123, and of the machine's IPv6 address. */
+const [OF_VIP, OF_MACHINE] = ["default/vip", "default/machine"];
+const guarded = (item: HostItem, group: string): HostItem => ({ ...item, groups: [group] }) as HostItem;
 /** Port 80 changes during the test, port 443 stays. */
 const SERVICES: readonly HostItem[] = [
   endpointItem(80, 8_080),
   endpointItem(443, 8_443),
   endpointItem(53, 53, 1, VIP, 17),
+  guarded(endpointItem(22, 2_222), OF_VIP),
+  guarded(endpointItem(123, 1_123, 1, VIP, 17), OF_VIP),
   outboundItem(),
   rangeItem(1_300),
   rangeItem(1_301),
   rangeItem(1_300, 1, 17),
 ];
-/** The machine has a DIP of each family. Tunnels to both use IPv4. */
-const FAMILIES = {
-  ipv4: { dipId: 1 as DipId, locator: DIP },
-  ipv6: { dipId: 2 as DipId, locator: "10.0.0.2" },
-} as const;
-type Family = keyof typeof FAMILIES;
 /** The same object for the IPv6 addresses of machine and VIP. */
 const overIpv6 = (item: HostItem): HostItem =>
   item.kind === "endpoint" || item.kind === "range" || item.kind === "outbound"
-    ? { ...item, dipId: FAMILIES.ipv6.dipId, vipId: 2 as VipId, vip: wide(VIP) }
+    ? { ...item, dipId: MACHINES.ipv6.dipId, vipId: 2 as VipId, vip: wide(VIP) }
     : item;
 const ITEMS: readonly HostItem[] = [
-  dipItem(1),
-  dipItem(2, wide(DIP), FAMILIES.ipv6.locator),
-  muxItem(),
-  { kind: "internal", prefix: "10.0.0.0/8" },
+  ...MACHINE_ITEMS.filter((item) => item.kind !== "dip" || item.dipId !== MACHINES.ipv6.dipId),
+  guarded(dipItem(MACHINES.ipv6.dipId, MACHINES.ipv6.address, MACHINES.ipv6.locator), OF_MACHINE),
+  ...[OF_VIP, OF_MACHINE].map((group): HostItem => ({ kind: "group", group, rules: [] })),
   ...SERVICES,
   ...SERVICES.map(overIpv6),
+  endpointItem(81, 8_081, MACHINES.server.dipId),
+  endpointItem(54, 54, MACHINES.server.dipId, VIP, 17),
 ];
-/** Index of the interface on which test runs receive packets: loopback. */
-const INTERFACE = 1;
-/** Protocols of tunnel packets. Only TCP connections are logged, so a datagram is one. */
-const TUNNELS = [4, 41, 17];
+const OPTIONS = { layout: { ...SMALL_LAYOUT, flows: 65_536 } };
+/** Numbers of flows at a time: long ones of clients, those to the outside, and short ones from a new port each. */
 const CLIENTS = 40;
 const SERVERS = 12;
+const VISITORS = 6;
+/** Services that visitors call. */
+const VISITED = [
+  ...(["ipv4", "ipv6"] as const).flatMap((at) => [
+    { at, protocol: "udp", port: 53, dipPort: 53 } as const,
+    { at, protocol: "tcp", port: 22, dipPort: 2_222 } as const,
+    { at, protocol: "udp", port: 123, dipPort: 1_123 } as const,
+  ]),
+  { at: "server", protocol: "tcp", port: 81, dipPort: 8_081 },
+  { at: "server", protocol: "udp", port: 54, dipPort: 54 },
+] as const;
 /** Number of packets between two changes of configuration, on average. */
-const CHANGE_EVERY = 2_000;
+const CHANGE_EVERY = 600;
 /**
  * Number of packets between two ticks of 20 ms, on average. A million packets then take 200 s. After 240 s a host sends
  * a keepalive for a connection that has not closed completely, and one of the hosts does so up to a second later.
  */
 const TICK_EVERY = 100;
 
-/** Maps of the programs at the interfaces of a host with one machine. */
-class HostKernel {
-  readonly flows: KnownFlows;
-  readonly #object: BpfObject = loadHostObject();
-  readonly #connections: NewConnections;
-  readonly #logged = new PacketBatch(TRACKED);
-  readonly #fromWire = new ProgramRun(this.#object.program("ananta_wire"));
-  readonly #fromMachine = new ProgramRun(this.#object.program("ananta_cable"));
-  /** Number of packets that the programs translated. */
-  translated = 0;
-
-  constructor() {
-    const maps = mapsOf(this.#object, SHARED_MAPS);
-    const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
-    new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
-    const addresses = this.#object.map("addresses");
-    for (const address of [DIP, wide(DIP), FAMILIES.ipv6.locator])
-      addresses.set(addressKey(addressWords(address)!), Uint32Array.of(LOCATOR | MACHINE));
-    const names = ["endpoints", "connections", "log_state", "log_packets"];
-    this.#connections = new NewConnections(new Map(names.map((name) => [name, this.#object.map(name).fd])));
-    this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
-    for (const [dipId, address] of [
-      [1, DIP],
-      [2, wide(DIP)],
-    ] as const)
-      this.flows.connect(dipId, { from: INTERFACE, to: INTERFACE, address: addressWords(address)!, frame: null });
-  }
-
-  /** Returns the translated packet. Null: it is for the agent. */
-  take(packet: Uint8Array, side: "wire" | "machine"): Uint8Array | null {
-    const { action, packet: sent } = (side === "wire" ? this.#fromWire : this.#fromMachine).tc(packet);
-    if (action !== "redirect") {
-      expect(action, "only the agent handles other packets").toBe("drop");
-      return null;
-    }
-    this.translated++;
-    return sent;
-  }
-
-  /** Passes packets that the programs have translated and logged to `track`. */
-  catchUp(track: (batch: PacketBatch) => void): void {
-    const batch = this.#logged;
-    for (let left = this.#connections.waiting(); left > 0; left--) {
-      const packet = this.#connections.read()!; // nothing else writes or reads
-      const isIpv6 = packet.head[0]! >> 4 === 6;
-      // all packets come from one interface here
-      const isFromWire = !isIpv6 && TUNNELS.includes(packet.head[9]!);
-      const { dipId } = FAMILIES[isIpv6 ? "ipv6" : "ipv4"];
-      const at = batch.reserve(packet.length, isFromWire ? WIRE_LINK : dipId);
-      batch.arena.set(packet.head.subarray(0, packet.length), at);
-      track(batch);
-      batch.clear();
-    }
-  }
-
-  close(): void {
-    this.#fromWire.close();
-    this.#fromMachine.close();
-    this.#object.close();
-  }
-}
-
-interface Host {
-  wire(packet: Uint8Array): Sent;
-  wireTo(dipId: DipId, packet: Uint8Array): Sent;
-  fromMachineOf(dipId: DipId, packet: Uint8Array): Sent;
-  elapse(ms: number): Sent;
-  change(change: HostChange): unknown;
-}
-
-class KernelHost extends AgentBench implements Host {
-  readonly #kernel: HostKernel;
-
-  constructor(kernel: HostKernel) {
-    super(ITEMS, { kernel: kernel.flows });
-    this.#kernel = kernel;
-    this.agent.beforeChange(() => this.#catchUp());
-  }
-
-  #catchUp(): void {
-    this.#kernel.catchUp((batch) => this.agent.track(batch, this.nowMs));
-  }
-
-  override elapse(ms: number): Sent {
-    this.#catchUp();
-    return super.elapse(ms);
-  }
-
-  override wireTo(dipId: DipId, packet: Uint8Array): Sent {
-    const sent = this.#kernel.take(packet, "wire");
-    if (sent !== null) return { toWire: [], toMachine: [sent] };
-    this.#catchUp();
-    return super.wireTo(dipId, packet);
-  }
-
-  override fromMachineOf(dipId: DipId, packet: Uint8Array): Sent {
-    const sent = this.#kernel.take(packet, "machine");
-    if (sent !== null) return { toWire: [sent], toMachine: [] };
-    this.#catchUp();
-    return super.fromMachineOf(dipId, packet);
-  }
-}
-
 /** A connection as its two ends see it: the machine behind the DIP, and the other end behind the router. */
 interface Flow {
-  readonly family: Family;
+  readonly at: keyof typeof MACHINES;
   readonly protocol: "tcp" | "udp";
   /** Addresses and ports. A flow with IPv6 has the wide form of these addresses. */
   readonly remote: string;
@@ -208,11 +99,21 @@ interface Flow {
  */
 const PACKETS_AFTER_END = 20;
 
+/** `number` distinguishes the visitors. */
+function visitOf(random: Random, number: number): Flow {
+  const { at, protocol, port, dipPort } = VISITED[random.below(VISITED.length)]!;
+  const machine = `${at === "server" ? MACHINES.server.address : DIP}:${dipPort}`;
+  const remote = `198.51.101.${random.below(16)}:${2_000 + (number % 60_000)}`;
+  const packetsMax = random.below(10) === 0 ? 40 : 1 + random.below(6);
+  return { at, protocol, remote, machine, vip: `${VIP}:${port}`, packets: 0, packetsMax };
+}
+
 /** `number`: distinguishes the flows to the outside, which all have destinations of their own. */
-const flowOf = (place: number, number: number): Flow => {
+const flowOf = (random: Random, place: number, number: number): Flow => {
+  if (place >= CLIENTS + SERVERS) return visitOf(random, number);
   const protocol = place % 4 === 0 ? "udp" : "tcp";
-  const family = place % 3 === 0 ? "ipv6" : "ipv4";
-  const common = { family, protocol, packets: 0, packetsMax: Infinity } as const;
+  const at = place % 3 === 0 ? "ipv6" : "ipv4";
+  const common = { at, protocol, packets: 0, packetsMax: Infinity } as const;
   if (place >= CLIENTS) {
     const port = protocol === "udp" ? 443 : 1_024 + (number % 60_000);
     return { ...common, remote: `192.0.2.${place}:${port}`, machine: `${DIP}:${50_000 + place}`, vip: null };
@@ -240,7 +141,8 @@ function nextPacket(random: Random, flow: Flow): { readonly from: "remote" | "ma
   const [source, destination] = from === "machine" ? [flow.machine, flow.remote] : [flow.remote, flow.vip!];
   const payload = flow.packets < 3 ? new Uint8Array() : payloadOf(random);
   if (flow.protocol === "udp") return { from, packet: udp(source, destination, payload) };
-  const rare = random.below(100) === 0 ? ["FA", "R", "S", "SA"][random.below(4)] : undefined;
+  // A SYN of the server itself begins a connection that does not concern the agent.
+  const rare = flow.at !== "server" && random.below(100) === 0 ? ["FA", "R", "S", "SA"][random.below(4)] : undefined;
   const flags = ["S", "SA"][flow.packets] ?? rare ?? "A";
   if (flags !== "A" && flow.packets > 1 && !isInbound)
     flow.packetsMax = Math.min(flow.packetsMax, flow.packets + PACKETS_AFTER_END);
@@ -249,7 +151,32 @@ function nextPacket(random: Random, flow: Flow): { readonly from: "remote" | "ma
   return { from, packet: tcp(source, destination, flags, { payload, tos, ttl: 1 + random.below(255), ...numbers }) };
 }
 
+function randomRule(random: Random, priority: number): SecurityRuleItem {
+  const oneOf = <Value>(...values: readonly Value[]): Value => values[random.below(values.length)]!;
+  const hostBits = random.below(5);
+  const network = `198.51.101.${(random.below(16) >> hostBits) << hostBits}`;
+  const near = [`${network}/${32 - hostBits}`, `${wide(network)}/${128 - hostBits}`];
+  return {
+    direction: "in",
+    protocol: oneOf("all", "all", "all", "tcp", "udp", "icmp"),
+    ports: oneOf<readonly string[]>([], [], [], ["22-123"], ["53", "1123-2222"]),
+    peer: oneOf(...near, ...near, ...near, "0.0.0.0/0", "::/0", "probe", `sg:${OF_VIP}`),
+    action: oneOf("allow", "deny"),
+    priority,
+  };
+}
+
+/** Most groups end with rules that allow everything else. */
+function randomGroup(random: Random): HostItem {
+  const rules = Array.from({ length: random.below(12) }, () => randomRule(random, 1 + random.below(8)));
+  const rest = (random.below(4) === 0 ? [] : ["0.0.0.0/0", "::/0"]).map(
+    (peer) => ({ direction: "in", protocol: "all", ports: [], peer, action: "allow", priority: 9 }) as const,
+  );
+  return { kind: "group", group: random.below(2) === 0 ? OF_VIP : OF_MACHINE, rules: [...rules, ...rest] };
+}
+
 function randomChange(random: Random): HostChange {
+  if (random.below(3) > 0) return upsert(randomGroup(random));
   const changes: readonly HostChange[] = [
     remove("endpoint/1/6/80/1"),
     upsert(endpointItem(80, 8_080)),
@@ -263,63 +190,85 @@ function randomChange(random: Random): HostChange {
 const text = ({ toWire, toMachine }: Sent): string =>
   [toWire, toMachine].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
 
-it.skipIf(!isRoot)(`the agent decides about a client with the ports of a connection that the machine has begun`, () => {
-  const kernel = new HostKernel();
-  try {
-    const hosts: readonly Host[] = [new KernelHost(kernel), new AgentBench(ITEMS)];
-    const client = "198.51.100.7:40017";
-    const sent = hosts.map((host) => {
-      host.elapse(20); // the kernel learns the endpoints
-      host.fromMachineOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, "S"));
-      return text(host.wire(encapsulate(tcp(client, `${VIP}:443`, "S"), MUX, DIP)));
-    });
-    expect(sent[0]).toBe(sent[1]);
-    expect(kernel.translated).toBe(0);
-  } finally {
-    kernel.close();
-  }
-});
-
-it.skipIf(!isRoot)(
-  "a known flow is closed also if its last acknowledgement passes before the agent reads its FINs",
-  () => {
-    const kernel = new HostKernel();
-    try {
-      const host = new KernelHost(kernel);
-      const client = "198.51.100.7:40018";
-      const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
-        host.wire(encapsulate(tcp(client, `${VIP}:443`, flags, { sequence, acknowledgement }), MUX, DIP));
-      const fromMachine = (flags: string, sequence: number, acknowledgement: number): Sent =>
-        host.fromMachineOf(FAMILIES.ipv4.dipId, tcp(`${DIP}:8443`, client, flags, { sequence, acknowledgement }));
-      host.elapse(20); // the kernel learns the endpoints
-      fromClient("S", 100, 0);
-      fromMachine("SA", 500, 101);
-      for (let packet = 0; packet < 20; packet++) fromClient("A", 101, 501);
-      fromMachine("A", 501, 101);
-      host.elapse(20); // the flow becomes known
-      fromClient("FA", 101, 501);
-      fromMachine("FA", 501, 102);
-      fromClient("A", 102, 502);
-      host.elapse(20);
-      const { flows } = host.agent.findFlows({}, 10, host.nowMs);
-      expect(flows.map(({ end }) => end)).toEqual(["closed by the remote first"]);
-    } finally {
-      kernel.close();
-    }
-  },
-);
-
-it.skipIf(!isRoot)(`kernel and pipeline of a host send the same bytes (${needsRoot})`, { timeout: 1_800_000 }, () => {
-  const random = createRandom(SEED);
-  const kernel = new HostKernel();
-  const hosts: readonly [Host, Host] = [new KernelHost(kernel), new AgentBench(ITEMS)];
-  const flows = Array.from({ length: CLIENTS + SERVERS }, (_, place) => flowOf(place, place));
-  const same = (what: string, action: (host: Host) => Sent): Sent => {
+describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
+  const CLIENT = "198.51.100.7:40017";
+  let kernel: HostKernel;
+  let hosts: readonly [withKernel: AgentBench, reference: AgentBench];
+  const same = (what: string, action: (host: AgentBench) => Sent): Sent => {
     const [actual, expected] = [action(hosts[0]), action(hosts[1])];
     if (text(actual) !== text(expected)) expect(text(actual), what).toBe(text(expected));
     return expected;
   };
-  try {
+
+  beforeEach(() => {
+    kernel = new HostKernel();
+    hosts = [new KernelHost(kernel, ITEMS, OPTIONS), new AgentBench(ITEMS, OPTIONS)];
+    same("the kernel learns the endpoints", (host) => host.elapse(20));
+  });
+  afterEach(() => kernel.close());
+
+  it.each([
+    { own: tcp(`${DIP}:8443`, CLIENT, "S"), client: tcp(CLIENT, `${VIP}:443`, "S") },
+    { own: udp(`${DIP}:53`, CLIENT), client: udp(CLIENT, `${VIP}:53`) },
+  ])("leave a client with the ports of a flow that the machine has begun to the agent: %#", ({ own, client }) => {
+    same("of the machine", (host) => host.fromMachine(own));
+    same("of the client", (host) => host.fromMux(client));
+    expect(kernel.translated).toBe(0);
+  });
+
+  const withByte = (packet: Uint8Array, at: number, byte: number): Uint8Array => packet.with(at, byte);
+  it.each([
+    { what: "a datagram that is shorter than it says", packet: withByte(udp(CLIENT, `${VIP}:53`), 25, 200) },
+    { what: "a datagram that is shorter than its header", packet: withByte(udp(CLIENT, `${VIP}:53`), 25, 7) },
+    { what: "a SYN that is shorter than its header", packet: withByte(tcp(CLIENT, `${VIP}:443`, "S"), 32, 0x40) },
+    { what: "a datagram from a well-known port", packet: udp("198.51.100.7:53", `${VIP}:53`) },
+    { what: "a datagram from a link-local address", packet: udp("169.254.7.7:5000", `${VIP}:53`) },
+    { what: "a datagram of the machine itself", packet: udp(`${DIP}:5000`, `${VIP}:53`) },
+  ])("leave $what to the agent", ({ what, packet }) => {
+    same(what, (host) => host.fromMux(packet));
+    expect(kernel.translated).toBe(0);
+  });
+
+  it("keep the same record of a query and its answer", () => {
+    same("query", (host) => host.fromMux(udp(CLIENT, `${VIP}:53`)));
+    same("answer", (host) => host.fromMachine(udp(`${DIP}:53`, CLIENT, new Uint8Array(300))));
+    same("tick", (host) => host.elapse(20));
+    const [actual, expected] = hosts.map(({ agent, nowMs }) => agent.findFlows({}, 10, nowMs).flows);
+    expect([kernel.translated, expected!.length]).toEqual([2, 1]);
+    expect(actual).toEqual(expected);
+  });
+
+  it("translate no answer to a query whose flow an operator has ended", () => {
+    same("query", (host) => host.fromMux(udp(CLIENT, `${VIP}:53`)));
+    for (const { agent } of hosts) agent.flows.reset({}, (count) => expect(count).toBe(1));
+    same("answer", (host) => host.fromMachine(udp(`${DIP}:53`, CLIENT)));
+    expect(kernel.translated).toBe(1);
+  });
+
+  it("close a known flow also if its last acknowledgement passes before the agent reads its FINs", () => {
+    const [host] = hosts;
+    const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
+      host.fromMux(tcp(CLIENT, `${VIP}:443`, flags, { sequence, acknowledgement }));
+    const fromMachine = (flags: string, sequence: number, acknowledgement: number): Sent =>
+      host.fromMachine(tcp(`${DIP}:8443`, CLIENT, flags, { sequence, acknowledgement }));
+    fromClient("S", 100, 0);
+    fromMachine("SA", 500, 101);
+    for (let packet = 0; packet < 20; packet++) fromClient("A", 101, 501);
+    fromMachine("A", 501, 101);
+    host.elapse(20); // the flow becomes known
+    fromClient("FA", 101, 501);
+    fromMachine("FA", 501, 102);
+    fromClient("A", 102, 502);
+    host.elapse(20);
+    const { flows } = host.agent.findFlows({}, 10, host.nowMs);
+    expect(flows.map(({ end }) => end)).toEqual(["closed by the remote first"]);
+  });
+
+  it("send the same bytes, and count the same", { timeout: 1_800_000 }, () => {
+    const random = createRandom(SEED);
+    const flows = Array.from({ length: CLIENTS + SERVERS + VISITORS }, (_, place) => flowOf(random, place, place));
+    /** First two packets of visitors that the pipeline passes on, by service, and how many the kernel has taken. */
+    const beginnings = new Map<string, { passed: number; taken: number }>();
     for (let sent = 0; sent < PACKETS; sent++) {
       if (random.below(CHANGE_EVERY) === 0) {
         const change = randomChange(random);
@@ -330,22 +279,40 @@ it.skipIf(!isRoot)(`kernel and pipeline of a host send the same bytes (${needsRo
       const place = random.below(flows.length);
       const flow = flows[place]!;
       const { from, packet: narrow } = nextPacket(random, flow);
-      const packet = flow.family === "ipv6" ? widened(narrow) : narrow;
-      const { dipId, locator } = FAMILIES[flow.family];
+      const packet = flow.at === "ipv6" ? widened(narrow) : narrow;
+      const { dipId, locator } = MACHINES[flow.at];
       // sometimes a router in the tunnel reports congestion
       const ecn = random.below(50) === 0 ? 3 : narrow[1]! & 3;
       const tunnelled = encapsulate(packet, MUX, locator, ecn);
       const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
-      const { toWire } = same(`packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`, (host) =>
-        from === "machine" ? host.fromMachineOf(dipId, packet) : host.wireTo(dipId, fromMux),
+      const before = kernel.translated;
+      const { toWire, toMachine } = same(
+        `packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`,
+        (host) => (from === "machine" ? host.fromMachineOf(dipId, packet) : host.wireTo(dipId, fromMux)),
       );
+      const isVisitor = place >= CLIENTS + SERVERS;
+      const isRefused = flow.packets === 0 && from === "remote" && toMachine.length === 0;
+      if (isVisitor && flow.packets < 2 && !isRefused) {
+        const name = `${flow.protocol} ${flow.vip} at ${flow.at}, from the ${from}`;
+        const { passed = 0, taken = 0 } = beginnings.get(name) ?? {};
+        beginnings.set(name, { passed: passed + 1, taken: taken + kernel.translated - before });
+      }
       flow.packets++;
       if (flow.vip === null && toWire[0] !== undefined)
         flow.vip = `${VIP}:${/:(\d+) >/.exec(read(toWire[0]).flow)![1]}`; // its port is the host's choice
-      if (random.below(500) === 0 || flow.packets > flow.packetsMax) flows[place] = flowOf(place, sent);
+      const isOver = flow.packets > flow.packetsMax || (isRefused && (isVisitor || flow.protocol === "udp"));
+      if (random.below(500) === 0 || isOver) flows[place] = flowOf(random, place, sent);
     }
     expect(kernel.translated / PACKETS).toBeGreaterThan(0.5);
-  } finally {
-    kernel.close();
-  }
+    expect(beginnings.size).toBe(2 * VISITED.length);
+    // A change of the endpoints between a first packet and its answer leaves the answer to the agent.
+    expect([...beginnings].filter(([, { passed, taken }]) => taken < 0.6 * passed)).toEqual([]);
+    same("the agent reads all records", (host) => host.elapse(1_000));
+    const [actual, expected] = hosts.map(({ agent }) => {
+      const { drops, vips, dips } = agent.telemetry.counters();
+      return { drops, vips, dips };
+    });
+    expect(actual).toEqual(expected);
+    expect(expected!.drops.security_group).toBeGreaterThan(0);
+  });
 });

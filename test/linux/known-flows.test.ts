@@ -1,10 +1,11 @@
 /** Known flows in the kernel's maps, when the way to their machine changes and when a new process takes them over. */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { OPEN } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
 import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "../../lib/linux/bpf/bpf-batch.js";
-import { loadHostObject } from "../../lib/linux/bpf/host-programs.js";
+import { loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
 import { KnownFlows, type MachineInterfaces } from "../../lib/linux/bpf/known-flows.js";
 import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
 import { addressWords } from "../../lib/packet/address-words.js";
@@ -89,15 +90,12 @@ it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which c
 });
 
 it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)", () => {
-  const mapsOf = (...names: readonly string[]): ReadonlyMap<string, number> =>
-    new Map(names.map((name) => [name, host.map(name).fd]));
-  const connections = new NewConnections(mapsOf("endpoints", "connections", "log_state", "log_packets"));
-  const flows = new KnownFlows({ maps: mapsOf("flows", "records", "muxes"), tookOver: false }, connections);
+  const maps = mapsOf(host, SHARED_MAPS);
+  const connections = new NewConnections(maps);
+  const flows = new KnownFlows({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
-  const { locator, vip, vipPort, dip, dipPort } = FLOW;
-  flows.setEndpoints(
-    dipIds.map((dipId) => ({ dipId, locator, vip, vipPort: vipPort + dipId, dip, dipPort, mssBytes: 1_440 })),
-  );
+  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN };
+  flows.setEndpoints(dipIds.map((dipId) => ({ ...endpoint, dipId, vipPort: FLOW.vipPort + dipId })));
   const set = vi.spyOn(connections, "setEndpoints");
   for (const dipId of dipIds) flows.connect(dipId, MACHINE);
   flows.flush();

@@ -1,5 +1,6 @@
 /** The kernel answers the probes of MUXes for an agent that is late, and goes on beginning connections meanwhile. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { OPEN } from "../../lib/dataplane/guard.js";
 import {
   appendHostProbe,
   HOST_ANSWER,
@@ -62,7 +63,7 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
     routes.replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     routes.setTap(LOOPBACK);
     for (const { host } of [IPV4, IPV6]) object.map("addresses").set(addressKey(words(host)), Uint32Array.of(LOCATOR));
-    connections = new NewConnections(mapsOf(object, ["endpoints", "connections", "log_state", "log_packets"]));
+    connections = new NewConnections(maps);
     flows = new KnownFlows({ maps, tookOver: false }, connections);
     flows.setMuxes([words(IPV4.mux), words(IPV6.mux)]);
   });
@@ -113,7 +114,7 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
   it("begins connections for a late agent only while its answers pass the agent's device", () => {
     flows.connect(1, { from: LOOPBACK, to: LOOPBACK, address: words(DIP), frame: null });
     const ends = { locator: words(DIP), vip: words(VIP), vipPort: 80, dip: words(DIP), dipPort: 8_080 };
-    flows.setEndpoints([{ dipId: 1, ...ends, mssBytes: 1_400 }]);
+    flows.setEndpoints([{ dipId: 1, vipId: 1, protocol: 6, ...ends, mssBytes: 1_400, vipGuard: OPEN, machineGuard: OPEN }]);
     connections.waiting();
     age("log_state", 3, 3_000);
     const syn = encapsulate(tcp("198.51.100.7:40000", `${VIP}:80`, "S"), MUX, DIP);

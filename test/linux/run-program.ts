@@ -53,6 +53,14 @@ export class ProgramRun {
     };
   }
 
+  /** Runs the filter of a packet socket on an IPv4 packet. True: the socket gets it. */
+  accepts(packet: Uint8Array): boolean {
+    const frame = new Uint8Array(ETHERNET_BYTES + packet.length); // the test run removes one header
+    frame.set(packet, ETHERNET_BYTES);
+    this.#run(frame, 0x0800, false);
+    return this.#options.getUint32(56, true) !== 0;
+  }
+
   close(): void {
     this.#memory.free();
   }

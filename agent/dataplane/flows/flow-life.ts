@@ -116,6 +116,9 @@ export class FlowLife {
 
   tick(nowMs: number, out: PacketBatch): void {
     if (this.#startedMs === Infinity) this.#startedMs = nowMs;
+    const { tallies } = this.#parts.known;
+    this.#refusedAtMs = Math.max(this.#refusedAtMs, tallies.untrackedTcpAtMs);
+    this.#refusedUdpAtMs = Math.max(this.#refusedUdpAtMs, tallies.untrackedUdpAtMs);
     this.#resets.send(out);
   }
 
@@ -388,11 +391,11 @@ export class FlowLife {
     const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.#isUnanswered(entry));
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
+    known.takeBack(entry);
     if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
       return;
     }
-    known.takeBack(entry);
     if (knowsSequences(nat, entry)) sendResets(this.#parts, entry, this.#resets);
     else if (!nat.isDetached(entry)) sendKeepalive(this.#parts, entry, this.#resets);
     this.#report(entry, end, nowMs);

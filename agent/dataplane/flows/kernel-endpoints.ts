@@ -1,6 +1,6 @@
 /**
- * Selects the endpoints whose new TCP connections the kernel translates from the SYN on. For these, the pipeline
- * decides the same about every client, and the machine's port belongs to one endpoint. All others stay with the
+ * Selects the endpoints whose new flows the kernel translates from the first packet on. For these, the pipeline decides
+ * about a client by the security groups alone, and the machine's port belongs to one endpoint. All others stay with the
  * pipeline.
  */
 import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
@@ -8,19 +8,23 @@ import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplan
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { isIpv6Number } from "../tables/addresses.js";
+import { GuardCompiler } from "../tables/guard-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
- * away in between. Connections to the former port then have ended, or are known flows.
+ * away in between. Connections to the former port then have ended, or are known flows. Unanswered
+ * datagrams are never known flows, so UDP waits for its idle time if that is longer.
  */
 const SETTLED_MS = 300_000;
 
 interface MachinePort {
   readonly dipPort: number;
-  /** Time in ms of its last change. */
-  readonly sinceMs: number;
+  /** Time in ms for which flows to this port may outlast it without being known flows. */
+  readonly lastingMs: number;
+  /** Time in ms from which no such flows to a former port remain. */
+  readonly settledMs: number;
   /** Time in ms at which the endpoint was removed. */
   readonly goneMs?: number;
 }
@@ -33,22 +37,22 @@ export class KernelEndpoints {
 
   select(tables: HostTables, fabricMtuBytes: number, nowMs: number): readonly KernelEndpoint[] {
     const found: KernelEndpoint[] = [];
-    const before = [...this.#ports].filter(([, { goneMs = nowMs }]) => nowMs - goneMs < SETTLED_MS);
+    const before = [...this.#ports].filter(([, { goneMs = nowMs, lastingMs }]) => nowMs - goneMs < lastingMs);
     const lastPorts = new Map(before);
+    const guards = new GuardCompiler(tables.security);
     this.#ports = new Map();
     this.dueMs = Infinity;
     for (const item of tables.items()) {
-      if (item.kind !== "endpoint" || item.protocol !== PROTOCOL_TCP) continue;
+      if (item.kind !== "endpoint") continue;
       const key = hostItemKey(item);
       const last = lastPorts.get(key);
-      const { dipPort } = item;
-      const sinceMs = last === undefined ? -Infinity : last.dipPort === dipPort ? last.sinceMs : nowMs;
-      this.#ports.set(key, { dipPort, sinceMs });
+      const port = portAfter(last, item, nowMs);
+      this.#ports.set(key, port);
       if (found.length === KERNEL_ENDPOINTS_MAX) continue;
-      const endpoint = isPlain(item) ? endpointOf(tables, item, fabricMtuBytes) : null;
+      const endpoint = isPlain(item) ? endpointOf(tables, item, guards, fabricMtuBytes) : null;
       if (endpoint === null) continue;
-      if (nowMs - sinceMs >= SETTLED_MS) found.push(endpoint);
-      else this.dueMs = Math.min(this.dueMs, sinceMs + SETTLED_MS);
+      if (nowMs >= port.settledMs) found.push(endpoint);
+      else this.dueMs = Math.min(this.dueMs, port.settledMs);
     }
     for (const [key, last] of before)
       if (!this.#ports.has(key)) this.#ports.set(key, { ...last, goneMs: last.goneMs ?? nowMs });
@@ -56,32 +60,48 @@ export class KernelEndpoints {
   }
 }
 
-/** True for one TCP port that is open to all clients. */
-const isPlain = ({ protocol, port, dipPort, floating, ended, regionOnly, groups = [] }: HostEndpointItem): boolean =>
-  protocol === PROTOCOL_TCP &&
-  port !== 0 &&
-  dipPort !== 0 &&
-  floating === undefined &&
-  ended === undefined &&
-  regionOnly === undefined &&
-  groups.length === 0;
+function portAfter(last: MachinePort | undefined, item: HostEndpointItem, nowMs: number): MachinePort {
+  const { protocol, dipPort, idleSeconds = 0 } = item;
+  const lastingMs = Math.max(SETTLED_MS, protocol === PROTOCOL_TCP ? 0 : idleSeconds * 1_000);
+  if (last === undefined) return { dipPort, lastingMs, settledMs: -Infinity };
+  const settledMs = last.dipPort === dipPort ? last.settledMs : Math.max(last.settledMs, nowMs + last.lastingMs);
+  return { dipPort, lastingMs, settledMs };
+}
 
-function endpointOf(tables: HostTables, item: HostEndpointItem, fabricMtuBytes: number): KernelEndpoint | null {
+/** True for one port that takes new flows from all networks, and translates their address. */
+const isPlain = ({ port, dipPort, floating, ended, regionOnly }: HostEndpointItem): boolean =>
+  port !== 0 && dipPort !== 0 && floating === undefined && ended === undefined && regionOnly === undefined;
+
+function endpointOf(
+  tables: HostTables,
+  item: HostEndpointItem,
+  guards: GuardCompiler,
+  fabricMtuBytes: number,
+): KernelEndpoint | null {
   const { endpoints, addresses } = tables;
-  const { dipId, dipPort, port } = item;
+  const { dipId, vipId, protocol, dipPort, port, groups = [] } = item;
   const slot = tables.findDip(dipId);
-  if (slot === NOT_FOUND || tables.groupsOf(slot).length > 0) return null;
+  if (slot === NOT_FOUND) return null;
   const vip = addresses.find(item.vip);
   const dip = tables.address[slot]!; // a slot in use
-  const only = endpoints.findOnlyByDipPort(dipId, PROTOCOL_TCP, dipPort);
-  if (isIpv6Number(vip) !== isIpv6Number(dip) || only !== endpoints.find(vip, PROTOCOL_TCP, port, dipId)) return null;
+  const only = endpoints.findOnlyByDipPort(dipId, protocol, dipPort);
+  const isIpv6 = isIpv6Number(vip);
+  if (isIpv6 !== isIpv6Number(dip) || only !== endpoints.find(vip, protocol, port, dipId)) return null;
+  // as in `refusalOf`
+  const vipGuard = guards.compile(groups, { isIpv6, protocol, port, through: [] });
+  const machineGuard = guards.compile(tables.groupsOf(slot), { isIpv6, protocol, port: dipPort, through: groups });
+  if (vipGuard === null || machineGuard === null) return null;
   return {
     dipId,
+    vipId,
+    protocol,
+    vipGuard,
+    machineGuard,
     locator: addresses.wordsOf(tables.locator(slot)),
     vip: addresses.wordsOf(vip),
     vipPort: port,
     dip: addresses.wordsOf(dip),
     dipPort,
-    mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6Number(vip) ? 6 : 4),
+    mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6 ? 6 : 4),
   };
 }

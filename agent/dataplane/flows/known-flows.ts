@@ -1,7 +1,7 @@
 /**
  * Known flows: the kernel translates their packets without the pipeline (`lib/linux/bpf/host.h`).
  *
- *     new connection to a simple endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
+ *     new flow to a simple endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
  *     record --packets, bytes, acknowledgements, every second--> NAT entry, counters, health
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
@@ -37,6 +37,7 @@ import { CLOSING, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
+import { KernelTallies } from "./kernel-tallies.js";
 import { endOfRemote, hasBothFins, restoreTcp, trackKnownAcks } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
@@ -65,6 +66,7 @@ export interface KnownParts {
 export class KnownFlows {
   /** Flows of the previous process that are still in use, longest idle first. */
   readonly inherited: readonly InheritedFlow[];
+  readonly tallies: KernelTallies;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
   readonly #kernel: KernelFlows | null;
@@ -90,8 +92,9 @@ export class KnownFlows {
   #next = 0;
   #tickedMs = 0;
   #muxes = "";
-  /** Version of the tables from which the kernel's endpoints were selected. */
+  /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
   #selectionVersion = 0;
+  #securityVersion = 0;
   readonly #endpoints = new KernelEndpoints();
   /** Scopes of captures. Their flows stay with the pipeline. */
   #watched: readonly CaptureScope[] = [];
@@ -99,6 +102,7 @@ export class KnownFlows {
   constructor(kernel: KernelFlows | null, parts: KnownParts) {
     this.#kernel = kernel;
     this.#parts = parts;
+    this.tallies = new KernelTallies(kernel, parts);
     const entries = kernel === null ? 0 : parts.nat.capacity;
     const records = kernel === null ? 0 : kernel.records.length / RECORD_WORDS;
     this.#recordOf = new Int32Array(entries).fill(NOT_FOUND);
@@ -231,6 +235,7 @@ export class KnownFlows {
     if (this.#kernel === null) return;
     const passedMs = Math.min(nowMs - this.#tickedMs, ROUND_MS);
     this.#tickedMs = nowMs;
+    this.tallies.take(nowMs);
     if (nowMs >= this.#endpoints.dueMs) this.#updateEndpoints();
     for (let left = ADDED_MAX; left > 0 && this.#youngCount > 0; left--) {
       const index = this.#youngFirst;
@@ -256,6 +261,8 @@ export class KnownFlows {
   #updateEndpoints(): void {
     const { tables, fabricMtuBytes } = this.#parts;
     this.#selectionVersion = tables.selectionVersion;
+    this.#securityVersion = tables.security.version;
+    this.tallies.take(this.nowMs);
     const endpoints = this.#endpoints.select(tables, fabricMtuBytes, this.nowMs);
     this.#kernel?.setEndpoints(this.#watched.length > 0 ? [] : endpoints);
   }
@@ -264,7 +271,8 @@ export class KnownFlows {
   tablesChanged(): void {
     if (this.#kernel === null) return;
     const { tables, addresses } = this.#parts;
-    if (tables.selectionVersion !== this.#selectionVersion) this.#updateEndpoints();
+    if (tables.selectionVersion !== this.#selectionVersion || tables.security.version !== this.#securityVersion)
+      this.#updateEndpoints();
     const muxes = tables.muxAddresses();
     const name = muxes.join();
     if (name === this.#muxes) return;

@@ -6,7 +6,7 @@ import { parseIpv4 } from "../../../lib/core/address.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 
-interface Prefix {
+export interface Prefix {
   readonly text: string;
   readonly isIpv6: boolean;
   /** Four words each. An IPv4 prefix uses only the last one. */
@@ -51,6 +51,10 @@ export function isInPrefix(prefix: Prefix, addresses: Addresses, address: number
     (words[at + 3]! & mask[3]!) === network[3]
   );
 }
+
+/** True if every address of `inner` is in `outer`. Both have one family. */
+export const includesPrefix = (outer: Prefix, inner: Prefix): boolean =>
+  outer.mask.every((mask, at) => (mask & (~inner.mask[at]! | (outer.network[at]! ^ inner.network[at]!))) === 0);
 
 export class PrefixList {
   readonly #addresses: Addresses;

@@ -12,7 +12,7 @@
  */
 import type { HostGroupItem, SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
-import { isInPrefix, parsePrefix } from "./prefix-list.js";
+import { isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
 
 export type SecurityDirection = SecurityRuleItem["direction"];
 
@@ -30,11 +30,13 @@ export interface NewFlow {
   readonly isProbe: boolean;
 }
 
-interface Rule {
+export interface Rule {
   readonly direction: SecurityDirection;
   /** IANA number; 0: all protocols. */
   readonly protocol: number;
   readonly ports: readonly (readonly [number, number])[];
+  /** Addresses of the peers; null: the rule does not depend on them. */
+  readonly prefix: Prefix | null;
   readonly matchesPeer: (flow: NewFlow) => boolean;
   readonly allows: boolean;
   readonly priority: number;
@@ -44,6 +46,8 @@ const PROTOCOLS = { tcp: 6, udp: 17, icmp: 1, all: 0 } as const;
 const ICMPV6 = 58;
 
 export class SecurityGroups {
+  /** Increases whenever a group changes. */
+  version = 0;
   readonly #addresses: Addresses;
   readonly #groups = new Map<string, readonly Rule[]>();
   /** Merged rules by group names. It is emptied when a group changes. */
@@ -59,11 +63,13 @@ export class SecurityGroups {
       item.rules.map((rule) => compile(rule, this.#addresses)),
     );
     this.#merged.clear();
+    this.version++;
   }
 
   remove(item: HostGroupItem): void {
     this.#groups.delete(item.group);
     this.#merged.clear();
+    this.version++;
   }
 
   knows(group: string): boolean {
@@ -73,18 +79,19 @@ export class SecurityGroups {
   /** True if the groups in `named` allow the flow. Without groups every flow is allowed. */
   allows(named: readonly string[], flow: NewFlow): boolean {
     if (named.length === 0) return true;
-    const rules = this.#rulesOf(named);
+    const rules = this.rulesOf(named);
     if (rules === null) return false; // (G2)
     let guarded = false;
     for (const rule of rules) {
       if (rule.direction !== flow.direction) continue;
       guarded = true;
-      if (matches(rule, flow)) return rule.allows;
+      if (matchesService(rule, flow) && rule.matchesPeer(flow)) return rule.allows;
     }
     return !guarded; // (G1)
   }
 
-  #rulesOf(named: readonly string[]): readonly Rule[] | null {
+  /** Rules of the groups in the order in which they are tried. Null: a group is not known. */
+  rulesOf(named: readonly string[]): readonly Rule[] | null {
     const key = named.join(" ");
     let rules = this.#merged.get(key);
     if (rules === undefined) {
@@ -101,14 +108,15 @@ export class SecurityGroups {
   }
 }
 
-function matches(rule: Rule, flow: NewFlow): boolean {
+/** True if the rule applies to the protocol and port of the flow. */
+export function matchesService(rule: Rule, flow: NewFlow): boolean {
   const protocol = flow.protocol === ICMPV6 ? PROTOCOLS.icmp : flow.protocol;
   if (rule.protocol !== 0 && rule.protocol !== protocol) return false;
-  if (rule.ports.length > 0 && !rule.ports.some(([low, high]) => flow.port >= low && flow.port <= high)) return false;
-  return rule.matchesPeer(flow);
+  return rule.ports.length === 0 || rule.ports.some(([low, high]) => flow.port >= low && flow.port <= high);
 }
 
 function compile(rule: SecurityRuleItem, addresses: Addresses): Rule {
+  const prefix = parsePrefix(rule.peer);
   return {
     direction: rule.direction,
     protocol: PROTOCOLS[rule.protocol],
@@ -116,19 +124,19 @@ function compile(rule: SecurityRuleItem, addresses: Addresses): Rule {
       const [low = "", high = low] = text.split("-");
       return [Number(low), Number(high)] as const;
     }),
-    matchesPeer: peerMatcher(rule.peer, addresses),
+    prefix,
+    matchesPeer: peerMatcher(rule.peer, prefix, addresses),
     allows: rule.action === "allow",
     priority: rule.priority,
   };
 }
 
-function peerMatcher(peer: string, addresses: Addresses): (flow: NewFlow) => boolean {
+function peerMatcher(peer: string, prefix: Prefix | null, addresses: Addresses): (flow: NewFlow) => boolean {
   if (peer === "probe") return ({ isProbe }) => isProbe;
   if (peer.startsWith("sg:")) {
     const group = peer.slice("sg:".length);
     return ({ through }) => through.includes(group);
   }
-  const prefix = parsePrefix(peer);
   // Probes come from the host, which belongs to no prefix.
   return ({ peer: address, isProbe }) => prefix !== null && !isProbe && isInPrefix(prefix, addresses, address);
 }

@@ -1,81 +1,82 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// New connections from a MUX to an endpoint of this host. The kernel translates their packets from the SYN on, and logs
-// the headers. The agent reads the log every 20 ms, and before it does anything else. Its pipeline then tracks the
-// connections as if it had translated these packets, and soon adds those that last to the known flows.
+// New TCP connections and UDP flows from a MUX to an endpoint of this host. The kernel translates them from the first
+// packet on, and logs the headers (host-log.h). The agent soon adds those that last to the known flows.
 //
-//   SYN from a MUX -> endpoint? -> `connections` -> machine        the next packets of both ends follow for a second
-//                                       '-> log  -> agent
+//   SYN or datagram -> endpoint? -> security groups -> `young_flows` -> machine
+//                                                            '-> log -> agent
 //
-// The agent gets the packets themselves if it has not kept up with the log, and for endpoints with security groups,
-// floating IP or several ways to one port of the machine, which it does not add to `endpoints`.
+// The next packets of both ends follow for a second after the SYN, or after the client's latest datagram. The agent
+// gets the packets themselves if it has not kept up with the log, and for endpoints that it has not added here
+// (`agent/dataplane/flows/kernel-endpoints.ts`). host-floods.h limits both ways to the agent.
 #pragma once
-#include "host-probes.h"
+#include "host-floods.h"
+#include "host-guards.h"
+#include "host-log.h"
 
-#define LOG_SIZE 16384
-#define LOG_SPARE 1024 // for packets that other processors are writing
-// All headers of nearly every packet. The length is fixed, because an agent takes over its forerunner's log.
-#define HEAD_BYTES 144
-#define YOUNG_SEEN 1000 // life of a connection here, in units of 2^20 ns
-#define ALIVE_SEEN 1000 // the same for the silence of the agent
+#define YOUNG_SEEN 1000 // life of a flow here, in units of 2^20 ns
+#define WELL_KNOWN_PORT_MAX 1023
 
-// Ports in network order. `at`: locator of the machine.
+// `at`: locator of the machine. The port is in network order.
 struct endpoint_key {
   struct address at, vip;
-  __u32 port;
+  __u16 port, protocol;
 };
 // Translation of packets to the machine and from it. `from`: index of the interface that the machine sends by. `mss`:
-// longest segment that fits the tunnel.
+// longest segment that fits the tunnel. `tally`: place in `tallies`.
 struct endpoint {
   struct flow in, out;
-  __u32 from, mss;
-};
-// `epoch` 0: the machine has begun a connection with these ports.
-struct connection {
-  struct endpoint_key endpoint;
-  __u32 epoch, begun;
-};
-// The agent changes `epoch` to end all connections here; 0: the kernel begins none. `read`: number of packets that the
-// agent has read. `alive`: when it last looked. Without it the kernel begins no connections.
-struct log_state {
-  __u32 epoch, written, read, alive;
-};
-// `number` is set last: the packet's number, starting with 1. `interface` 0: the wire. `seen`: as in `struct record`.
-struct logged {
-  __u32 number, interface, length, seen;
-  __u8 head[HEAD_BYTES];
+  __u32 from, mss, tally, vip_guard, machine_guard;
 };
 
-HASH_MAP(endpoints, struct endpoint_key, struct endpoint, 16384);
+enum stage {
+  WITH_AGENT, // the agent gets the packets, without a limit
+  TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
+  UNLOGGED,   // the agent learns of the flow with the client's next packet
+  OPENING,    // logged, and it has a token of its endpoint
+  LOGGED,
+};
+// `epoch`: that of the log; 0 in the first two stages.
+struct young_flow {
+  struct endpoint_key endpoint;
+  __u32 epoch, begun;
+  enum stage stage;
+};
+
+// By port in network order. 1: an endpoint leads to this port of some machine.
+struct served {
+  __u8 ports[65536];
+};
+
+// Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.
+HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
+SHARED_ARRAY(served_ports, struct served, 1);
 // The key is that of packets from the machine.
-LRU_MAP(connections, struct flow_key, struct connection, 65536);
-SHARED_ARRAY(log_state, struct log_state, 1);
-SHARED_ARRAY(log_packets, struct logged, LOG_SIZE);
+LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
 
 static __always_inline bool is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-// True for sources that the pipeline may refuse, because no router forwards them (`lib/packet/address-scope.ts`).
-static __always_inline bool is_odd_source(const struct address *source) {
-  const __u32 *word = source->word;
-  __u32 high = bpf_ntohl(word[0]);
-  if (high || word[1]) return high >> 22 == IPV6_LINK_LOCAL || high >> 24 == IPV6_MULTICAST;
-  if (word[2] != bpf_htonl(IPV4_MAPPED)) return true;
-  __u32 address = bpf_ntohl(word[3]);
-  __u32 first = address >> 24;
-  return first == 0 || first == LOOPBACK || address >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
+static __always_inline bool is_mapped(const struct address *address) {
+  return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
 }
 
-// True if the agent has read the log lately, or will do so: it is only late.
-static __always_inline bool is_logged_for_agent(const struct log_state *state, __u32 now) {
-  return now - state->alive <= ALIVE_SEEN || is_agent_late(now);
+// True for addresses that the pipeline may refuse, because no router forwards them (`lib/packet/address-scope.ts`).
+static __always_inline bool is_odd_address(const struct address *address, bool is_ipv6) {
+  __u32 high = bpf_ntohl(address->word[0]);
+  if (is_ipv6) return (!high && !address->word[1]) || high >> 22 == IPV6_LINK_LOCAL || high >> 24 == IPV6_MULTICAST;
+  __u32 ipv4 = bpf_ntohl(address->word[3]);
+  __u32 first = ipv4 >> 24;
+  return first == 0 || first == LOOPBACK || ipv4 >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
 }
 
-// True while the kernel translates the connection. For a late agent, its time counts until the agent's last look.
-static __always_inline bool is_young(const struct connection *known, const struct log_state *state, __u32 now) {
-  if (known->epoch != state->epoch) return false;
-  return now - known->begun <= YOUNG_SEEN || ((__s32)(state->alive - known->begun) <= YOUNG_SEEN && is_agent_late(now));
+static __always_inline bool is_of_tcp(const struct hit *hit) { return (__u8)hit->key.protocol == IPPROTO_TCP; }
+
+// True while the kernel translates the flow. For a late agent, its time counts until the agent's last look.
+static __always_inline bool is_young(const struct young_flow *young, const struct log_state *state, __u32 now) {
+  if (!young->epoch || young->epoch != state->epoch) return false;
+  return now - young->begun <= YOUNG_SEEN || ((__s32)(state->alive - young->begun) <= YOUNG_SEEN && is_agent_late(now));
 }
 
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
@@ -87,76 +88,168 @@ static __always_inline bool has_usual_options(struct __sk_buff *skb, const struc
          option[1] == TCP_OPTION_MSS_BYTES;
 }
 
-// Handles a packet that `classify` has left to the agent. Returns KNOWN if it belongs to a new connection. Without
-// `commit` it changes nothing.
-static __always_inline enum verdict classify_connection(struct __sk_buff *skb, enum side side, struct hit *hit,
-                                                        bool commit) {
-  if (!hit->has_key || (__u8)hit->key.protocol != IPPROTO_TCP) return FOR_AGENT;
-  if (side != WIRE && (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN) {
-    // The machine begins a connection itself. The agent then decides about a client that uses the same ports.
-    struct connection taken = {};
-    if (commit) bpf_map_update_elem(&connections, &hit->key, &taken, BPF_ANY);
-    return FOR_AGENT;
-  }
-  __u32 now = seen_now();
-  struct log_state *state = only_value(&log_state);
-  if (!state || !state->epoch || state->written - state->read >= LOG_SIZE - LOG_SPARE) return FOR_AGENT;
-  __u32 ip_bytes = ip_header_bytes(hit->is_ipv6);
-  if (hit->outer_bytes + ip_bytes + hit->tcp_bytes > HEAD_BYTES) return FOR_AGENT;
-  if ((hit->tcp_flags & TCP_SYN) && !has_usual_options(skb, hit)) return FOR_AGENT;
+// True if the kernel can translate the packet as the pipeline does, and the log can hold all that the pipeline reads.
+static __always_inline bool is_usual(struct __sk_buff *skb, const struct hit *hit) {
+  if (!hit->has_valid_length) return false;
+  if (!is_of_tcp(hit)) return !RELOAD(skb, gso_size); // several datagrams in one packet
+  if (hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + hit->tcp_bytes > HEAD_BYTES) return false;
+  return !(hit->tcp_flags & TCP_SYN) || has_usual_options(skb, hit);
+}
 
-  struct endpoint *endpoint;
-  struct connection *known;
-  if (side == WIRE) {
-    struct endpoint_key to = {hit->key.at, hit->key.destination, hit->key.destination_port};
-    endpoint = hit->outer_bytes ? bpf_map_lookup_elem(&endpoints, &to) : 0;
-    if (!endpoint) return FOR_AGENT;
-    struct flow_key inside = {endpoint->in.address, hit->key.source,      {{0, 0, 0, endpoint->from}},
-                              endpoint->in.port,    hit->key.source_port, IPPROTO_TCP};
-    if (is_opening(hit->tcp_flags)) {
-      if (!is_logged_for_agent(state, now) || is_odd_source(&hit->key.source) ||
-          is_same(&hit->key.source, &endpoint->in.address))
-        return FOR_AGENT;
-      // an open flow of the client or of the machine has these ports
-      if (bpf_map_lookup_elem(&flows, &hit->key) || bpf_map_lookup_elem(&flows, &inside)) return FOR_AGENT;
-      known = bpf_map_lookup_elem(&connections, &inside);
-      if (known && !known->epoch) return FOR_AGENT;
-      struct connection begun = {to, state->epoch, now};
-      if (commit) bpf_map_update_elem(&connections, &inside, &begun, BPF_ANY);
-    } else {
-      known = bpf_map_lookup_elem(&connections, &inside);
-      if (!known || !is_young(known, state, now) || known->endpoint.port != to.port ||
-          !is_same(&known->endpoint.vip, &to.vip))
-        return FOR_AGENT;
-    }
-    hit->flow = &endpoint->in;
-  } else {
-    known = bpf_map_lookup_elem(&connections, &hit->key);
-    if (!known || !is_young(known, state, now)) return FOR_AGENT;
-    endpoint = bpf_map_lookup_elem(&endpoints, &known->endpoint);
-    if (!endpoint) return FOR_AGENT;
-    hit->flow = &endpoint->out;
-  }
+// Sets the translation of a packet whose flow is not known yet. `mss`: longest segment that fits the tunnel.
+static __always_inline enum verdict translate_by(struct hit *hit, struct flow *flow, __u32 mss) {
+  hit->flow = flow;
   hit->record = 0;
-  hit->mss_max = hit->tcp_flags & TCP_SYN && hit->tcp_bytes > sizeof(struct tcphdr) ? endpoint->mss : 0;
+  hit->mss_max = hit->tcp_flags & TCP_SYN && hit->tcp_bytes > sizeof(struct tcphdr) ? mss : 0;
   return KNOWN;
 }
 
-// Logs the headers of a packet, before it is changed.
-static __always_inline void log_packet(struct __sk_buff *skb, enum side side) {
-  __u32 bytes = skb->len - ETH_HLEN;
+// Notes a flow that the kernel does not translate.
+static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
+  struct young_flow left = {.stage = stage};
+  bpf_map_update_elem(&young_flows, inside, &left, BPF_ANY);
+}
+
+static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
+  return bpf_map_lookup_elem(&tallies, &endpoint->tally);
+}
+
+// ---- packets of a client ----
+
+static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit) {
+  return (struct endpoint_key){hit->key.at, hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
+}
+
+// Returns the endpoint of a packet from the wire; 0: it has none here.
+static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
+  struct endpoint_key key = endpoint_key_of(hit);
+  return hit->outer_bytes ? bpf_map_lookup_elem(&vip_endpoints, &key) : 0;
+}
+
+// Key of the machine's answers.
+static __always_inline struct flow_key inside_key_of(const struct hit *hit, const struct endpoint *endpoint) {
+  return (struct flow_key){endpoint->in.address, hit->key.source,      {{0, 0, 0, endpoint->from}},
+                           endpoint->in.port,    hit->key.source_port, (__u8)hit->key.protocol};
+}
+
+static __always_inline bool is_allowed(const struct hit *hit, const struct endpoint *endpoint) {
+  return passes(endpoint->vip_guard, &hit->key.source) && passes(endpoint->machine_guard, &hit->key.source);
+}
+
+// True for a packet that a peer relays to a MUX on this server.
+static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *hit) {
+  __u16 id;
+  return !hit->outer_is_ipv6 && !bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id) &&
+         id == bpf_htons(RELAY_ID);
+}
+
+// True if the pipeline would begin a flow with this packet, and change nothing but its destination.
+static __always_inline bool may_begin(struct __sk_buff *skb, const struct hit *hit, const struct endpoint *endpoint,
+                                      const struct flow_key *inside) {
+  const struct flow_key *key = &hit->key;
+  if (is_odd_address(&key->source, hit->is_ipv6) || hit->is_ipv6 == is_mapped(&key->destination)) return false;
+  if (is_same(&key->source, &endpoint->in.address)) return false; // hairpin
+  if (!endpoint->in.interface && is_relayed(skb, hit)) return false;
+  // Without an entry, the pipeline would take the answer to such a port for a request of the machine.
+  if (!is_of_tcp(hit) && bpf_ntohs(key->source_port) <= WELL_KNOWN_PORT_MAX) return false;
+  // an open flow of the client or of the machine has these ports
+  if (bpf_map_lookup_elem(&flows, key) || bpf_map_lookup_elem(&flows, inside)) return false;
+  return is_allowed(hit, endpoint);
+}
+
+// Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
+static __always_inline enum stage stage_after(const struct hit *hit, bool continues, struct tally *tally,
+                                              const struct log_state *state, __u32 now) {
+  if (is_of_tcp(hit)) return may_log_opening(tally, now) ? OPENING : UNLOGGED;
+  if (unread_packets(state) >= LOG_SIZE / 2) return UNLOGGED; // the rest is for answers and for TCP
+  return continues || may_log_opening(tally, now) ? LOGGED : UNLOGGED;
+}
+
+static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct hit *hit, bool commit) {
+  struct endpoint *endpoint = endpoint_of(hit);
+  struct log_state *state = endpoint ? log_with_room() : 0;
+  if (!state || !state->epoch || !is_usual(skb, hit)) return FOR_AGENT;
+  __u32 now = seen_now();
+  struct flow_key inside = inside_key_of(hit, endpoint);
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
+  bool continues = young && is_young(young, state, now) && young->endpoint.port == hit->key.destination_port &&
+                   is_same(&young->endpoint.vip, &hit->key.destination);
+  if (is_of_tcp(hit) && !is_opening(hit->tcp_flags)) {
+    if (!young || !continues) return FOR_AGENT;
+    if (commit && young->stage != LOGGED) {
+      struct tally *tally = young->stage == OPENING ? tally_of(endpoint) : 0;
+      if (tally) note_handshake(tally);
+      young->stage = LOGGED;
+    }
+    return translate_by(hit, &endpoint->in, endpoint->mss);
+  }
+  if ((young && young->stage == TAKEN) || !is_logged_for_agent(state, now)) return FOR_AGENT;
+  if (!may_begin(skb, hit, endpoint, &inside)) return FOR_AGENT;
+  struct tally *tally = commit ? tally_of(endpoint) : 0;
+  if (tally) {
+    struct young_flow begun = {endpoint_key_of(hit), state->epoch, now, stage_after(hit, continues, tally, state, now)};
+    if (begun.stage == UNLOGGED) count_unlogged(skb, hit, tally);
+    bpf_map_update_elem(&young_flows, &inside, &begun, BPF_ANY);
+  }
+  return translate_by(hit, &endpoint->in, endpoint->mss);
+}
+
+// Decides whether the agent gets a packet from the wire that the kernel does not translate. Call it once per packet.
+static __always_inline bool admit(const struct hit *hit) {
+  struct endpoint *endpoint = hit->has_key ? endpoint_of(hit) : 0;
+  if (!endpoint) return true;
+  struct flow_key inside = inside_key_of(hit, endpoint);
+  if (bpf_map_lookup_elem(&young_flows, &inside) || bpf_map_lookup_elem(&flows, &hit->key)) return true;
+  struct tally *tally = tally_of(endpoint);
+  if (!tally) return true;
+  if (may_admit_stranger(tally, seen_now())) {
+    leave_to_agent(&inside, WITH_AGENT);
+    return true;
+  }
+  __sync_fetch_and_add(is_allowed(hit, endpoint) ? &tally->limited : &tally->denied, 1);
+  return false;
+}
+
+// ---- packets of a machine ----
+
+// Notes what a machine's packet says about a flow that the kernel does not translate. `young` may be 0.
+static __always_inline void note_other_flow(const struct hit *hit, const struct young_flow *young) {
+  if (hit->tcp_flags & TCP_RST) {
+    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &hit->key); // it is a stranger again
+    return;
+  }
+  bool begins = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
+  // A SYN-ACK may answer a flood.
+  bool is_news = begins ? !young || young->stage != TAKEN : !young && !(hit->tcp_flags & TCP_SYN);
+  if (is_news) leave_to_agent(&hit->key, begins ? TAKEN : WITH_AGENT);
+}
+
+static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct hit *hit, bool commit) {
+  struct served *served = only_value(&served_ports);
+  if (!served || !served->ports[hit->key.source_port]) return FOR_AGENT;
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
   struct log_state *state = only_value(&log_state);
-  if (!state) return;
-  __u32 number = __sync_fetch_and_add(&state->written, 1);
-  __u32 at = number & (LOG_SIZE - 1);
-  struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
-  if (!logged) return;
-  logged->interface = side == WIRE ? 0 : interface_of(skb);
-  logged->length = bytes;
-  logged->seen = seen_now();
-  if (bytes > HEAD_BYTES) bytes = HEAD_BYTES;
-  if (bytes < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, bytes)) logged->length = 0;
-  __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
+  bool is_syn = (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
+  if (!young || !state || is_syn || !is_young(young, state, seen_now())) {
+    if (commit) note_other_flow(hit, young);
+    return FOR_AGENT;
+  }
+  if ((hit->tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST) return FOR_AGENT; // it may hold it back (second-chance.ts)
+  struct endpoint *endpoint = bpf_map_lookup_elem(&vip_endpoints, &young->endpoint);
+  if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
+  struct tally *tally = commit && young->stage == UNLOGGED ? tally_of(endpoint) : 0;
+  if (tally) count_unlogged(skb, hit, tally);
+  return translate_by(hit, &endpoint->out, endpoint->mss);
+}
+
+// ---- both ----
+
+// Handles a packet that `classify` has left to the agent. Returns KNOWN if it belongs to a young flow. Without `commit`
+// it changes nothing.
+static __always_inline enum verdict classify_connection(struct __sk_buff *skb, enum side side, struct hit *hit,
+                                                        bool commit) {
+  if (!hit->has_key) return FOR_AGENT;
+  return side == WIRE ? classify_request(skb, hit, commit) : classify_answer(skb, hit, commit);
 }
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.

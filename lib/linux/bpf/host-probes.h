@@ -48,7 +48,7 @@ static __always_inline bool read_probe(struct __sk_buff *skb, __u32 outer_bytes,
 }
 
 // Notes a tunnel packet from the tap device if it is an answer.
-static __noinline int note_answer(struct __sk_buff *skb, __u32 outer_bytes) {
+static inline __noinline int note_answer(struct __sk_buff *skb, __u32 outer_bytes) {
   struct probe answer;
   struct answers *last = last_answers();
   if (!last || !read_probe(skb, outer_bytes, HOST_ANSWER, &answer)) return 0;
@@ -77,7 +77,7 @@ static __always_inline bool turn_around(struct __sk_buff *skb, __u32 source_at, 
 }
 
 // Answers a datagram of a MUX if it is a probe and the agent is late. The agent has its own copy. Returns the action.
-static __noinline int answer_if_late(struct __sk_buff *skb, __u32 outer_bytes, bool is_ipv6) {
+static inline __noinline int answer_if_late(struct __sk_buff *skb, __u32 outer_bytes, bool is_ipv6) {
   struct probe probe;
   struct answers *last = last_answers();
   struct routing *routing = routing_state();

@@ -39,13 +39,13 @@ export const DELIVERED = 0x41;
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
+/** Maps of host-log.h. Programs of older agents lack them. */
+const LOG_MAPS = ["log_state", "log_packets"] as const;
+/** Maps of connections.h and host-probes.h. Each process has its own. */
+const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps that other objects share. */
-export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS] as const;
-/** Maps of connections.h. Programs of older agents lack them. */
-const CONNECTION_MAPS = ["endpoints", "connections", "log_state", "log_packets"] as const;
-/** Maps of host-probes.h. Each process has its own. */
-const PROBE_MAPS = ["answers"] as const;
-const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...CONNECTION_MAPS]);
+export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS, ...LOG_MAPS, ...YOUNG_MAPS] as const;
+const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS]);
 
 const BPF_F_IPV6 = 1 << 7;
 const OBJECT = programFile("host.bpf.o");
@@ -53,8 +53,6 @@ const OBJECT = programFile("host.bpf.o");
 export class HostPrograms {
   /** Descriptors of the shared maps by name, for other objects that read them. */
   readonly maps: ReadonlyMap<string, number>;
-  /** Descriptors of the maps for new connections by name. */
-  readonly connectionMaps: ReadonlyMap<string, number>;
   /** True if the maps come from an earlier agent. */
   readonly tookOver: boolean;
   readonly #addresses: BpfMap;
@@ -68,10 +66,8 @@ export class HostPrograms {
     this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
     const object = loadHostObject(this.tookOver ? kept : new Map());
     this.maps = mapsOf(object, SHARED_MAPS);
-    this.connectionMaps = mapsOf(object, CONNECTION_MAPS);
     this.#addresses = object.map("addresses");
-    const all = new Map([...this.maps, ...this.connectionMaps, ...mapsOf(object, PROBE_MAPS)]);
-    const reload = (): BpfObject => loadHostObject(all);
+    const reload = (): BpfObject => loadHostObject(this.maps);
     this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
   }
 

@@ -9,7 +9,7 @@
 //      not do that while the first connection is open.
 // (W2) Datagrams are answered the way that the latest one came.
 #pragma once
-#include "host-routes.h"
+#include "connections.h"
 
 // Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
 #define PROBE_SOURCE 0xa9fe6401

@@ -18,15 +18,17 @@ volatile const __u64 ipv6_flag = 0;
 // Passes a translated packet from the wire to its machine.
 static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit) {
   const struct flow *flow = hit->flow;
+  // The programs of host-ways.h must note that the flow came by a VIP.
+  bool may_be_first = !hit->record && (!is_of_tcp(hit) || hit->tcp_flags & TCP_SYN);
   if (!flow->interface) {
     __u32 card = entry_card(&hit->key.source, interface_of(skb));
-    return card == interface_of(skb) ? TC_ACT_OK : enter_at(skb, card); // no further program runs
+    return card == interface_of(skb) && !may_be_first ? TC_ACT_OK : enter_at(skb, card); // no further program runs
   }
   if (flow->has_far_end) {
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
     return bpf_redirect_peer(flow->interface, 0);
   }
-  if (hit->tcp_flags & TCP_SYN) skb->mark = DELIVERED;
+  if (may_be_first) skb->mark = DELIVERED;
   return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
 }
 
@@ -59,10 +61,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
       hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
     return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
   if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
-  if (hit.record)
-    count(hit.record, side != WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit.outer_bytes, hit.acknowledged);
-  else
-    log_packet(skb, side);
+  report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
     return lose(NOT_REWRITTEN);
@@ -120,7 +119,8 @@ static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side si
   struct hit hit;
   if (skb->pkt_type == PACKET_OUTGOING || classify(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT)
     return false;
-  return !has_datagrams(skb, side, &hit) && classify_connection(skb, side, &hit, false) == FOR_AGENT;
+  if (has_datagrams(skb, side, &hit) || classify_connection(skb, side, &hit, false) != FOR_AGENT) return false;
+  return side != WIRE || admit(&hit);
 }
 
 // A function of its own, so that its stack frame and that of `is_for_mux` do not add up.

@@ -75,7 +75,8 @@ struct ip {
   __u8 inner_family;
 };
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
-// option of a SYN. `record`: 0 for connections of connections.h.
+// option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
+// `has_valid_length`: the length in the transport header fits the packet.
 struct hit {
   struct flow_key key;
   struct flow *flow;
@@ -83,7 +84,7 @@ struct hit {
   __u32 acknowledged, mss_max;
   __u16 checksum; // of an inner IPv4 header
   __u8 outer_bytes;
-  bool outer_is_ipv6, is_ipv6, is_congested, has_key;
+  bool outer_is_ipv6, is_ipv6, is_congested, has_key, has_valid_length, is_unlogged;
   __u8 tcp_flags, tcp_bytes;
 };
 
@@ -204,6 +205,7 @@ static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enu
   at += inner.bytes;
   hit->is_ipv6 = inner.is_ipv6;
   hit->checksum = inner.checksum;
+  int transport_bytes = inner.total_bytes - inner.bytes;
   if (inner.protocol == IPPROTO_TCP) {
     struct tcphdr copy;
     const struct tcphdr *tcp = header_at(skb, access, at, &copy, sizeof copy);
@@ -213,12 +215,14 @@ static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enu
     hit->acknowledged = bpf_ntohl(tcp->ack_seq);
     hit->tcp_flags = tcp_flags_of(tcp);
     hit->tcp_bytes = tcp_bytes_of(tcp);
+    hit->has_valid_length = hit->tcp_bytes >= sizeof copy && hit->tcp_bytes <= transport_bytes;
   } else {
     struct udphdr copy;
     const struct udphdr *udp = inner.protocol == IPPROTO_UDP ? header_at(skb, access, at, &copy, sizeof copy) : 0;
     if (!udp) return false;
     hit->key.source_port = udp->source;
     hit->key.destination_port = udp->dest;
+    hit->has_valid_length = bpf_ntohs(udp->len) >= sizeof copy && bpf_ntohs(udp->len) <= transport_bytes;
   }
   hit->key.source = inner.source;
   hit->key.destination = inner.destination;

@@ -2,6 +2,7 @@
  * Known flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in memory
  * that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system call.
  */
+import type { Guard } from "../../dataplane/guard.js";
 import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
 import {
   type KernelFlows,
@@ -10,6 +11,7 @@ import {
   type KnownFlow,
   RECORD_SEEN,
   RECORD_WORDS,
+  type Tally,
 } from "../../dataplane/known-flow.js";
 import type { AddressWords } from "../../packet/ipv6.js";
 import { isIpv4Words } from "../../packet/address-words.js";
@@ -111,25 +113,42 @@ export class KnownFlows implements KernelFlows {
     this.#updateEndpoints();
   }
 
-  #updateEndpoints(): void {
-    this.#hasNewMachines = false;
-    this.#connections?.setEndpoints(this.#endpoints.flatMap((endpoint) => this.#endpointRecord(endpoint) ?? []));
+  takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {
+    const endpoints = this.#endpoints;
+    for (let place = 0; place < endpoints.length; place++) {
+      const tally = this.#connections?.takeTally(place) ?? null;
+      if (tally !== null) take(endpoints[place]!, tally);
+    }
   }
 
-  /** Null: the machine is not connected, or is this server itself, or has a locator that the kernel cannot remove. */
-  #endpointRecord(endpoint: KernelEndpoint): EndpointRecord | null {
-    const { dipId, locator, vip, vipPort, dip, dipPort, mssBytes } = endpoint;
+  #updateEndpoints(): void {
+    this.#hasNewMachines = false;
+    const connections = this.#connections;
+    if (connections === null) return;
+    const endpoints = this.#endpoints;
+    const guards = endpoints.flatMap(({ vipGuard, machineGuard }) => [vipGuard, machineGuard]);
+    const numbers = connections.guards.replace(guards);
+    connections.setEndpoints(endpoints.flatMap((each, place) => this.#endpointRecord(each, place, numbers) ?? []));
+  }
+
+  /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
+  #endpointRecord(endpoint: KernelEndpoint, place: number, numbers: ReadonlyMap<Guard, number>): EndpointRecord | null {
+    const { dipId, protocol, locator, vip, vipPort, dip, dipPort, mssBytes, vipGuard, machineGuard } = endpoint;
     const machine = this.#machines.get(dipId);
-    if (machine === undefined || machine.to === 0 || !this.#canTranslate({ locator, remote: vip })) return null;
+    if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
     const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
     writeAddress(key, ENDPOINT_KEY.at, locator);
     writeAddress(key, ENDPOINT_KEY.vip, vip);
     key.setUint16(ENDPOINT_KEY.port, vipPort);
+    key.setUint16(ENDPOINT_KEY.protocol, protocol, true);
     const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
     writeTranslation(value, ENDPOINT.in, dip, dipPort, hopTo(machine));
     writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
     value.setUint32(ENDPOINT.mss, mssBytes, true);
+    value.setUint32(ENDPOINT.tally, place, true);
+    value.setUint32(ENDPOINT.vip_guard, numbers.get(vipGuard)!, true);
+    value.setUint32(ENDPOINT.machine_guard, numbers.get(machineGuard)!, true);
     return { key, value };
   }
 

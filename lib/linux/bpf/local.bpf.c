@@ -4,10 +4,10 @@
 // The agent uses a tap device, on which it gets the packets that only it can handle. If the agent ends, the tap device
 // disappears and such packets are dropped. They never leave with the server's own address.
 //
-//   ananta_leaving   each card, egress    of a VIP's connection:  known flow -> DIP:port -> VIP:port -> network
-//                                                                 else       -> agent
+//   ananta_leaving   each card, egress    of a VIP's connection:  known or young -> DIP:port -> VIP:port -> network
+//                                                                 else           -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
-//   ananta_calling   each card, ingress   records connections to the DIP itself
+//   ananta_calling   each card, ingress   records connections to the DIP itself, and those that `ananta_wire` begins
 //   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
 // All other packets pass unchanged. `ananta_wire` (host.bpf.c) handles tunnel packets from MUXes.
@@ -30,12 +30,14 @@ static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   return has_flag(&packet.source, SERVER) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
 }
 
-// Translates a packet of a known flow, and returns its action. `otherwise`: action for all other packets.
-static __noinline int send_known(struct __sk_buff *skb, int otherwise) {
+// Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
+static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
-  if (classify(skb, CABLE, IN_PLACE, uplink, &hit) != KNOWN) return otherwise;
-  count(hit.record, true, skb->gso_segs, skb->len - ETH_HLEN, hit.acknowledged);
-  if (translate(skb, &hit, true, ipv6_flag)) return lose(NOT_REWRITTEN);
+  enum verdict verdict = classify(skb, CABLE, IN_PLACE, uplink, &hit);
+  if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit, true);
+  if (verdict != KNOWN) return otherwise;
+  report(skb, &hit, FROM_SERVER);
+  if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);
   const struct hop *hop = hop_of(&hit);
   // On the same card, the kernel's own choice of the router stays.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
@@ -47,19 +49,20 @@ static __noinline int send_known(struct __sk_buff *skb, int otherwise) {
 SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   enum owner owner = owner_of_leaving(skb);
   if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
-  int action = send_known(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
+  int action = send_translated(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
 }
 
 SEC("tc") int ananta_calling(struct __sk_buff *skb) {
+  struct packet packet;
+  bool is_call = parse(skb, ETH_HLEN, &packet) && may_call(&packet);
   if (skb->mark == DELIVERED) {
+    if (is_call) note_delivered(&packet);
     skb->mark = 0;
     bpf_skb_change_type(skb, PACKET_HOST);
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
-  struct packet packet;
-  if (parse(skb, ETH_HLEN, &packet) && may_call(&packet) && has_flag(&packet.destination, SERVER))
-    note_direct(&packet, uplink);
+  if (is_call && has_flag(&packet.destination, SERVER)) note_direct(&packet, uplink);
   return TC_ACT_UNSPEC;
 }
 

@@ -1,11 +1,13 @@
 /**
- * New connections that the kernel translates by itself, and its log of their packets (`connections.h`). The state of
- * the log and its records are in memory that this process shares with the kernel, so reading needs no system call.
+ * New flows that the kernel translates by itself (`connections.h`), and its log of their packets (`host-log.h`). The
+ * log and the counters of endpoints are in memory that this process shares with the kernel, so reading needs no system
+ * call.
  */
 import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
+import type { Tally } from "../../dataplane/known-flow.js";
 import { inWords } from "../../dataplane/struct-layout.js";
 import { BpfMap } from "./bpf.js";
-import { readMap } from "./bpf-batch.js";
+import { HostGuards } from "./host-guards.js";
 import { copyOf, nameOfKey } from "./host-programs.js";
 import { seenNow } from "./seen-clock.js";
 import { mapMemory } from "../system.js";
@@ -13,9 +15,14 @@ import { mapMemory } from "../system.js";
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
 const LOGGED = inWords(structs.logged);
+const TALLY = inWords(structs.tally);
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
-const HEAD_BYTES = lengths.logged.head;
+const HEAD_WORDS = lengths.logged.head / 4;
+
+/** Values of `LoggedPacket.interface` that are no index, as in host-log.h. */
+export const FROM_WIRE = 0;
+export const FROM_SERVER = -1;
 
 /** Key and value of an endpoint as in connections.h. */
 export interface EndpointRecord {
@@ -24,7 +31,7 @@ export interface EndpointRecord {
 }
 
 export interface LoggedPacket {
-  /** Index of the interface that received a machine's packet; 0: it came from the wire. */
+  /** Index of the interface that received a machine's packet, `FROM_WIRE` or `FROM_SERVER`. */
   interface: number;
   /** Length of the IP packet, of which the log has only the headers. */
   length: number;
@@ -35,28 +42,31 @@ export interface LoggedPacket {
 }
 
 export class NewConnections {
+  readonly guards: HostGuards;
   readonly #endpoints: BpfMap;
-  readonly #connections: BpfMap;
+  readonly #servedPorts: Uint8Array;
+  readonly #young: BpfMap;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
-  readonly #bytes: Uint8Array;
+  readonly #tallies: Uint32Array;
+  /** Values of `#tallies` when they were last taken. */
+  readonly #taken: Uint32Array;
   readonly #stored = new Map<string, EndpointRecord>();
-  readonly #packet = { interface: 0, length: 0, seen: 0, head: new Uint8Array(HEAD_BYTES) };
+  readonly #head = new Int32Array(HEAD_WORDS);
+  readonly #packet = { interface: 0, length: 0, seen: 0, head: new Uint8Array(this.#head.buffer) };
   #epoch: number;
 
-  /** `maps`: descriptors of `HostPrograms.connectionMaps`. */
+  /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.#endpoints = new BpfMap(maps.get("endpoints")!); // all four are there, also below
-    this.#connections = new BpfMap(maps.get("connections")!);
+    this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
+    this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
+    this.#servedPorts = new Uint8Array(mapMemory(structs.served.sizeof, maps.get("served_ports")).bytes);
+    this.#young = new BpfMap(maps.get("young_flows")!);
     this.#state = new Int32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
-    const log = mapMemory(LOG_SIZE * structs.logged.sizeof, maps.get("log_packets")).bytes;
-    this.#log = new Int32Array(log);
-    this.#bytes = new Uint8Array(log);
+    this.#log = new Int32Array(mapMemory(LOG_SIZE * structs.logged.sizeof, maps.get("log_packets")).bytes);
+    this.#tallies = new Uint32Array(mapMemory(MAPS.tallies.entries * structs.tally.sizeof, maps.get("tallies")).bytes);
+    this.#taken = new Uint32Array(this.#tallies.length);
     this.#epoch = this.#state[STATE.epoch]!;
-    // endpoints of an earlier process
-    readMap(this.#endpoints.fd, MAPS.endpoints, (key, value) => {
-      this.#stored.set(nameOfKey(key), { key: copyOf(key), value: copyOf(value) });
-    });
   }
 
   /** Replaces all endpoints. The kernel then begins connections to these, and has no earlier ones. */
@@ -76,14 +86,34 @@ export class NewConnections {
       this.#endpoints.set(key, value);
       this.#stored.set(name, { key: copyOf(key), value: copyOf(value) });
     }
+    const served = new Uint8Array(this.#servedPorts.length);
+    for (const { value } of records) served[value.getUint16(structs.endpoint.in + structs.flow.port, true)] = 1;
+    this.#servedPorts.set(served);
     if (wanted.size === 0) return;
     this.#epoch = (this.#epoch + 1) | 0 || 1; // never 0
     Atomics.store(this.#state, STATE.epoch, this.#epoch);
   }
 
-  /** Ends a connection. `key`: that of packets from its machine (`struct flow_key`). */
+  /** Ends a flow. `key`: that of packets from its machine (`struct flow_key`). */
   end(key: DataView): void {
-    this.#connections.delete(key);
+    this.#young.delete(key);
+  }
+
+  /** Returns what the kernel has counted at a place in `tallies` since the last call; null: nothing. */
+  takeTally(place: number): Tally | null {
+    const at = place * TALLY.words;
+    const packets = this.#increase(at + TALLY.packets);
+    const bytes = this.#increase(at + TALLY.bytes);
+    const denied = this.#increase(at + TALLY.denied);
+    const limited = this.#increase(at + TALLY.limited);
+    return packets + bytes + denied + limited === 0 ? null : { packets, bytes, denied, limited };
+  }
+
+  #increase(word: number): number {
+    const before = this.#taken[word]!; // a word of a tally, also below
+    const now = this.#tallies[word]!;
+    this.#taken[word] = now;
+    return (now - before) >>> 0;
   }
 
   /** Makes the kernel pass all new connections to this process. */
@@ -106,16 +136,15 @@ export class NewConnections {
     const state = this.#state;
     const number = state[STATE.read]!;
     if (number === Atomics.load(state, STATE.written)) return null;
-    const at = (number & (LOG_SIZE - 1)) * structs.logged.sizeof;
     const log = this.#log;
-    const word = at >> 2;
+    const word = (number & (LOG_SIZE - 1)) * LOGGED.words;
     if (Atomics.load(log, word + LOGGED.number) !== ((number + 1) | 0)) return null; // another processor is writing it
     const packet = this.#packet;
     packet.interface = log[word + LOGGED.interface]!;
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
-    const bytes = this.#bytes;
-    for (let byte = 0; byte < HEAD_BYTES; byte++) packet.head[byte] = bytes[at + structs.logged.head + byte]!;
+    const head = this.#head;
+    for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
     Atomics.store(state, STATE.read, (number + 1) | 0);
     return packet;
   }

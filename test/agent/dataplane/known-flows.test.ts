@@ -41,8 +41,8 @@ const text = (words: AddressWords): string => formatWords(words[0], words[1], wo
 class Kernel implements KernelFlows {
   readonly records = new Uint32Array(40 * RECORD_WORDS);
   muxes: readonly string[] = [];
-  /** "vip > dip" of each endpoint whose new connections it translates. */
-  endpoints: readonly string[] = [];
+  /** Endpoints whose new flows it translates. */
+  selected: readonly KernelEndpoint[] = [];
   tookOver = false;
   readonly #flows = new Map<number, { readonly version: number; readonly flow: KnownFlow }>();
 
@@ -59,11 +59,17 @@ class Kernel implements KernelFlows {
   flush(): void {}
   endConnection(): void {}
   clean(): void {}
+  takeTallies(): void {}
 
   setEndpoints(endpoints: readonly KernelEndpoint[]): void {
-    this.endpoints = endpoints.map(
-      ({ vip, vipPort, dip, dipPort }) => `${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`,
-    );
+    this.selected = endpoints;
+  }
+
+  /** "vip > dip" of each of these with TCP. */
+  get endpoints(): readonly string[] {
+    return this.selected
+      .filter(({ protocol }) => protocol === 6)
+      .map(({ vip, vipPort, dip, dipPort }) => `${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`);
   }
 
   setMuxes(muxes: readonly AddressWords[]): void {
@@ -135,7 +141,7 @@ it("the kernel learns a flow again by the new locator of its machine", () => {
   expect([kernel.flows, kernel.locators]).toEqual([[INBOUND], ["10.5.0.1"]]);
 });
 
-it("the kernel begins connections only to ports that all clients may use in one way", () => {
+it("the kernel begins connections only to ports that treat all allowed clients alike", () => {
   const kernel = new Kernel();
   const bench = benchOf(kernel);
   expect(kernel.endpoints).toEqual([`${VIP}:80 > ${DIP}:8080`]);
@@ -144,7 +150,6 @@ it("the kernel begins connections only to ports that all clients may use in one 
     { ended: true },
     { floating: true },
     { regionOnly: true },
-    { groups: ["default/web"] },
     { dipPort: 8_080 }, // then two VIP ports lead to it
   ] as const) {
     bench.change(upsert({ ...endpoint, ...special }));
@@ -181,6 +186,35 @@ it("the kernel begins no connections to another port soon after a service came b
   bench.elapse(300_000);
   change(upsert(endpointItem(80, 8_082)));
   expect(endpoints(), "after a long time").toBe(`${VIP}:80 > ${DIP}:8082`);
+});
+
+it("the kernel begins no UDP flows to another port before unanswered ones to the former port have ended", () => {
+  const kernel = new Kernel();
+  const syslog = (dipPort: number): HostItem => ({ ...endpointItem(514, dipPort, 1, VIP, 17), idleSeconds: 900 }) as HostItem;
+  const bench = benchOf(kernel, [dipItem(1), syslog(514)]);
+  const portsAfter = (ms: number): readonly number[] => {
+    bench.elapse(ms);
+    return kernel.selected.map(({ dipPort }) => dipPort);
+  };
+  expect(portsAfter(20)).toEqual([514]);
+  bench.change(upsert(syslog(1_514)));
+  expect([20, 899_000, 1_000].map(portsAfter)).toEqual([[], [], [1_514]]);
+});
+
+it("the kernel gets guarded endpoints while their rules fit its table, and the pipeline serves the others", () => {
+  const kernel = new Kernel();
+  const allowed = { direction: "in", protocol: "all", ports: [], action: "allow" } as const;
+  const rules = Array.from({ length: 256 }, (_, at) => ({ ...allowed, peer: `198.51.${at}.0/24`, priority: 1 + at }));
+  const items: readonly HostItem[] = [
+    { ...dipItem(1), groups: ["default/many"] } as HostItem,
+    { kind: "group", group: "default/many", rules },
+    muxItem(),
+    ...Array.from({ length: 300 }, (_, at) => endpointItem(1_000 + at, 1_000 + at)),
+  ];
+  const bench = new AgentBench(items, { kernel, layout: { ...SMALL_LAYOUT, endpoints: 300 } });
+  bench.elapse(20);
+  expect(kernel.selected.map(({ machineGuard }) => machineGuard.length)).toEqual(new Array(256).fill(256));
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:1299`, "S")).toMachine).toHaveLength(1);
 });
 
 it("the kernel gets as many endpoints as its table holds", () => {

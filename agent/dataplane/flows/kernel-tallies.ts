@@ -1,0 +1,42 @@
+/** Adds the packets that the kernel has kept from the pipeline during a flood to the counters of the host. */
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import type { KernelEndpoint, KernelFlows, Tally } from "../../../lib/dataplane/known-flow.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import type { HostCounters } from "../counters.js";
+import type { HostTables } from "../tables/tables.js";
+
+interface TallyParts {
+  readonly tables: HostTables;
+  readonly counters: HostCounters;
+}
+
+export class KernelTallies {
+  /** Times in ms at which the kernel last served a flow that has no NAT entry. */
+  untrackedTcpAtMs = -Infinity;
+  untrackedUdpAtMs = -Infinity;
+  readonly #kernel: KernelFlows | null;
+  readonly #parts: TallyParts;
+
+  constructor(kernel: KernelFlows | null, parts: TallyParts) {
+    this.#kernel = kernel;
+    this.#parts = parts;
+  }
+
+  take(nowMs: number): void {
+    this.#kernel?.takeTallies((endpoint, tally) => this.#count(endpoint, tally, nowMs));
+  }
+
+  #count({ dipId, vipId, protocol }: KernelEndpoint, { packets, bytes, denied, limited }: Tally, nowMs: number): void {
+    const { tables, counters } = this.#parts;
+    counters.receivedPackets += denied + limited;
+    counters.drops[DROP.security_group]! += denied;
+    counters.drops[DROP.flood_limit]! += limited;
+    counters.untracked += packets;
+    const slot = tables.findDip(dipId);
+    if (packets + bytes === 0 || slot === NOT_FOUND) return;
+    counters.countKnown(slot, counters.vipPlace(vipId), packets, bytes);
+    if (protocol === PROTOCOL_TCP) this.untrackedTcpAtMs = nowMs;
+    else this.untrackedUdpAtMs = nowMs;
+  }
+}

@@ -1,0 +1,55 @@
+/**
+ * Compiles security groups to guards for the kernel. In a group the first rule that matches decides, and in a guard the
+ * longest prefix. Both agree without the rules whose prefix lies within that of an earlier rule, which never decide.
+ */
+import { type Guard, GUARD_ENTRIES_MAX, OPEN } from "../../../lib/dataplane/guard.js";
+import { NO_ADDRESS } from "./addresses.js";
+import { includesPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
+import { matchesService, type NewFlow, type SecurityGroups } from "./security-groups.js";
+
+/** Inbound flows that differ only in the address of their peer. */
+export interface Service extends Pick<NewFlow, "protocol" | "port" | "through"> {
+  readonly isIpv6: boolean;
+}
+
+const ALL_IPV4 = parsePrefix("0.0.0.0/0")!;
+const ALL_IPV6 = parsePrefix("::/0")!;
+
+/** Compiles guards for one version of the groups. */
+export class GuardCompiler {
+  readonly #groups: SecurityGroups;
+  readonly #compiled = new Map<string, Guard | null>();
+  /** Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards. */
+  #budget = GUARD_ENTRIES_MAX;
+
+  constructor(groups: SecurityGroups) {
+    this.#groups = groups;
+  }
+
+  /** Returns the guard that the groups in `named` have for a service. Null: the host has too many rules. */
+  compile(named: readonly string[], service: Service): Guard | null {
+    if (named.length === 0) return OPEN;
+    const name = JSON.stringify([named, service]);
+    if (!this.#compiled.has(name)) this.#compiled.set(name, this.#compile(named, service));
+    return this.#compiled.get(name) ?? null;
+  }
+
+  #compile(named: readonly string[], { isIpv6, ...service }: Service): Guard | null {
+    const all = this.#groups.rulesOf(named);
+    if (all === null) return []; // (G2)
+    if (all.length > this.#budget) return null;
+    this.#budget -= all.length;
+    const rules = all.filter(({ direction }) => direction === "in");
+    if (rules.length === 0) return OPEN; // (G1)
+    const flow: NewFlow = { ...service, direction: "in", peer: NO_ADDRESS, isProbe: false };
+    const everybody = isIpv6 ? ALL_IPV6 : ALL_IPV4;
+    const deciding: { readonly prefix: Prefix; readonly allows: boolean }[] = [];
+    for (const rule of rules) {
+      const prefix = rule.prefix ?? (rule.matchesPeer(flow) ? everybody : null);
+      if (prefix?.isIpv6 !== isIpv6 || !matchesService(rule, flow)) continue;
+      if (!deciding.some((earlier) => includesPrefix(earlier.prefix, prefix)))
+        deciding.push({ prefix, allows: rule.allows });
+    }
+    return deciding.map(({ prefix, allows }) => ({ prefix: prefix.text, allows }));
+  }
+}

@@ -1,0 +1,14 @@
+/** Security groups in the form that the kernel's programs use (`lib/linux/bpf/host-guards.h`). */
+import { HOST_BPF } from "./kernel-layouts.js";
+
+/**
+ * Judges the new flows to one port by the address of their peer. The longest prefix decides, and a peer that matches
+ * none does not pass. All prefixes have the family of the flows.
+ */
+export type Guard = readonly { readonly prefix: string; readonly allows: boolean }[];
+
+/** Lets the flows of both families pass. */
+export const OPEN: Guard = [{ prefix: "::/0", allows: true }];
+
+/** Maximum number of prefixes in all guards of a host. */
+export const GUARD_ENTRIES_MAX: number = HOST_BPF.maps.guards.entries;

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Limits on the work that the packets to one endpoint make for the agent. Each endpoint has its own, so that a flood at
+// one does not affect others.
+//
+//   openings    new flows that are logged. A completed handshake returns its token, so only floods and single
+//               datagrams reach this limit. Further flows are served without the log, as the pipeline serves flows for
+//               which its table has no room.
+//   strangers   flows without any state here whose packets go to the agent: segments of connections that have moved,
+//               and clients that a security group denies. Packets of further flows are dropped.
+#pragma once
+#include "host.h"
+
+#define ENDPOINTS_MAX 16384
+
+// Rates are flows in 2^20 ns. At this one, a flood of SYNs takes half of the agent's room for half-open connections.
+#define OPENINGS_RATE 1
+#define OPENINGS_BURST 4096 // with their answers, half of the log
+#define STRANGERS_RATE 4
+#define STRANGERS_BURST 1024 // half of the ring of the agent's socket
+
+// Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
+struct tally {
+  __u32 openings_due, strangers_due; // see `take_token`
+  __u32 packets, bytes;              // served without the log
+  __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
+};
+
+SHARED_ARRAY(tallies, struct tally, ENDPOINTS_MAX);
+
+// Token bucket in one word (GCRA). `due`: time at which it is full again. Times are in tokens. Returns false if the
+// bucket is empty.
+static __always_inline bool take_token(__u32 *due, __u32 now, __u32 burst) {
+  __u32 taken = *due - now;
+  if (taken > 2 * burst)
+    *due = now; // that time has passed
+  else if (taken >= burst)
+    return false;
+  __sync_fetch_and_add(due, 1);
+  return true;
+}
+
+static __always_inline bool may_log_opening(struct tally *tally, __u32 now) {
+  return take_token(&tally->openings_due, now * OPENINGS_RATE, OPENINGS_BURST);
+}
+
+static __always_inline void note_handshake(struct tally *tally) { __sync_fetch_and_add(&tally->openings_due, -1); }
+
+static __always_inline bool may_admit_stranger(struct tally *tally, __u32 now) {
+  return take_token(&tally->strangers_due, now * STRANGERS_RATE, STRANGERS_BURST);
+}
+
+// Counts a packet that is served without the log.
+static __always_inline void count_unlogged(struct __sk_buff *skb, struct hit *hit, struct tally *tally) {
+  hit->is_unlogged = true;
+  __sync_fetch_and_add(&tally->packets, 1);
+  __sync_fetch_and_add(&tally->bytes, skb->len - ETH_HLEN - hit->outer_bytes);
+}

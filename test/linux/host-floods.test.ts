@@ -1,0 +1,130 @@
+/** Floods from random sources stay in the kernel of a host, and real flows go on meanwhile (`host-floods.h`). */
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { DIP, endpointItem, MUX, type Sent, VIP } from "../agent/dataplane/agent-kit.js";
+import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
+import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
+import { isRoot, needsRoot } from "./namespace.js";
+
+const CLIENT = "198.51.100.7:40000";
+const ITEMS: readonly HostItem[] = [
+  ...MACHINE_ITEMS,
+  endpointItem(80, 8_080),
+  endpointItem(443, 8_443),
+  endpointItem(53, 53, 1, VIP, 17),
+  { ...endpointItem(22, 22), groups: ["default/missing"] } as HostItem,
+];
+/** Number of packets after which a limit must have been reached. */
+const FLOOD_MAX = 8_192;
+
+const stranger = (number: number): string => `198.18.${(number >> 8) & 255}.${number & 255}:${2_000 + (number >> 16)}`;
+const tunnelled = (packet: Uint8Array): Uint8Array => encapsulate(packet, MUX, DIP);
+const flowsOf = ({ toWire, toMachine }: Sent): readonly string[] =>
+  [...toWire, ...toMachine].map((packet) => read(packet).flow);
+
+describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
+  let kernel: HostKernel;
+  let host: KernelHost;
+  const hears = (packet: Uint8Array): boolean => kernel.hears(tunnelled(packet));
+  /** True if the kernel translates a packet from a MUX and logs it. */
+  const logs = (packet: Uint8Array): boolean => {
+    kernel.catchUp(host);
+    const before = kernel.logged;
+    expect(kernel.fromWire(1, tunnelled(packet))).not.toBeNull();
+    kernel.catchUp(host);
+    return kernel.logged > before;
+  };
+
+  beforeEach(() => {
+    kernel = new HostKernel();
+    kernel.buckets = "frozen";
+    host = new KernelHost(kernel, ITEMS);
+    host.elapse(20); // the kernel learns the endpoints
+  });
+  afterEach(() => kernel.close());
+
+  it.each([
+    { what: "SYNs", packet: (from: string) => tcp(from, `${VIP}:80`, "S") },
+    { what: "datagrams", packet: (from: string) => udp(from, `${VIP}:53`) },
+  ])("of $what are logged up to a limit, which is that of one endpoint", ({ packet }) => {
+    let count = 0;
+    while (count < FLOOD_MAX && logs(packet(stranger(count)))) count++;
+    expect(count).toBeGreaterThanOrEqual(4_096);
+    expect(count).toBeLessThan(FLOOD_MAX);
+    expect(logs(tcp(CLIENT, `${VIP}:443`, "S"))).toBe(true);
+  });
+
+  it("are not what clients cause who complete their handshakes", () => {
+    for (let count = 0; count < 5_000; count++)
+      for (const flags of ["S", "A"]) {
+        kernel.fromWire(1, tunnelled(tcp(stranger(count), `${VIP}:80`, flags)));
+        kernel.catchUp(host);
+      }
+    expect([kernel.translated, kernel.logged]).toEqual([10_000, 10_000]);
+  });
+
+  it("of SYNs are answered and counted, and a real connection gets its entry with its handshake", () => {
+    kernel.buckets = "empty";
+    for (const client of [stranger(1), CLIENT]) {
+      expect(hears(tcp(client, `${VIP}:80`, "S"))).toBe(false);
+      expect(flowsOf(host.fromMux(tcp(client, `${VIP}:80`, "S")))).toEqual([`${client} > ${DIP}:8080`]);
+      expect(flowsOf(host.fromMachine(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
+    }
+    host.elapse(20);
+    expect([kernel.translated, kernel.logged, host.agent.untracked()]).toEqual([4, 0, 4]);
+    expect([...host.agent.telemetry.counters().vips.values()]).toMatchObject([{ packets: 4, bytes: 160 }]);
+    host.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
+    host.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A"));
+    host.elapse(20);
+    expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "established" }]);
+  });
+
+  it("of datagrams leave no entries, and the agent translates an answer that comes too late for the kernel", () => {
+    kernel.buckets = "empty";
+    const answer = udp(`${DIP}:53`, CLIENT);
+    expect(logs(udp(CLIENT, `${VIP}:53`))).toBe(false);
+    expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
+    host.change({ op: "upsert", item: endpointItem(81, 81) }); // ends all young flows
+    host.elapse(20);
+    expect([kernel.translated, host.agent.telemetry.gauges().flows]).toEqual([2, 0]);
+    expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
+    expect(kernel.translated).toBe(2);
+  });
+
+  it("of datagrams do not keep a flow with a second one from its entry", () => {
+    kernel.buckets = "empty";
+    expect([logs(udp(CLIENT, `${VIP}:53`)), logs(udp(CLIENT, `${VIP}:53`))]).toEqual([false, true]);
+    expect(host.agent.telemetry.gauges().flows).toBe(1);
+  });
+
+  it("of ACKs reach the agent up to a limit, which is that of one endpoint", () => {
+    let count = 0;
+    while (count < FLOOD_MAX && hears(tcp(stranger(count), `${VIP}:80`, "A"))) count++;
+    expect(count).toBeGreaterThanOrEqual(1_024);
+    expect(hears(tcp(CLIENT, `${VIP}:443`, "A"))).toBe(true);
+    host.elapse(20);
+    expect(host.drops()).toEqual({ flood_limit: 1 });
+  });
+
+  it("do not keep segments from the agent whose flow it was asked about, or the machine has", () => {
+    const [moved, refused, open, unknown] = [1, 2, 3, 4].map(stranger) as [string, string, string, string];
+    const isHeard = (client: string): boolean => hears(tcp(client, `${VIP}:80`, "A"));
+    expect([moved, refused].map(isHeard)).toEqual([true, true]);
+    kernel.buckets = "empty";
+    host.fromMachine(tcp(`${DIP}:8080`, refused, "R"));
+    host.fromMachine(tcp(`${DIP}:8080`, open, "A"));
+    expect([moved, refused, open, unknown].map(isHeard)).toEqual([true, false, true, false]);
+    expect(hears(tcp(unknown, `${VIP}:10400`, "A")), "a port of no endpoint").toBe(true);
+  });
+
+  it("of denied clients are counted, and have records up to the limit", () => {
+    expect(hears(tcp(CLIENT, `${VIP}:22`, "S"))).toBe(true);
+    host.fromMux(tcp(CLIENT, `${VIP}:22`, "S"));
+    kernel.buckets = "empty";
+    const syn = tcp(stranger(1), `${VIP}:22`, "S");
+    expect([hears(syn), kernel.fromWire(1, tunnelled(syn))]).toEqual([false, null]);
+    host.elapse(20);
+    expect(host.drops()).toEqual({ security_group: 2 });
+    expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "security_group" }]);
+  });
+});

@@ -1,0 +1,193 @@
+/**
+ * A Host Agent whose packets pass its tc programs first, one by one and without interfaces. It has a machine with a DIP
+ * of each family, and the server itself is a third DIP. Tunnels to all use IPv4.
+ */
+import assert from "node:assert/strict";
+import type { AgentDataplaneOptions } from "../../agent/dataplane/agent-dataplane.js";
+import { DipsOfPort } from "../../agent/io/dips-of-port.js";
+import { LoggedPackets } from "../../agent/io/logged-packets.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { HOST_BPF, LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { inWords, structOf } from "../../lib/dataplane/struct-layout.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import {
+  addressKey,
+  DELIVERED,
+  loadHostObject,
+  LOCATOR,
+  MACHINE,
+  mapsOf,
+  SERVER,
+  SHARED_MAPS,
+} from "../../lib/linux/bpf/host-programs.js";
+import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
+import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
+import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { seenNow } from "../../lib/linux/bpf/seen-clock.js";
+import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
+import { mapMemory } from "../../lib/linux/system.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { AgentBench, DIP, dipItem, muxItem, type Sent } from "../agent/dataplane/agent-kit.js";
+import { ProgramRun } from "./run-program.js";
+import { wide } from "./wide.js";
+
+export const MACHINES = {
+  ipv4: { dipId: 1 as DipId, address: DIP, locator: DIP },
+  ipv6: { dipId: 2 as DipId, address: wide(DIP), locator: "10.0.0.2" },
+  server: { dipId: 3 as DipId, address: "10.0.0.3", locator: "10.0.0.3" },
+} as const;
+
+/** Items of these machines and of one MUX. */
+export const MACHINE_ITEMS: readonly HostItem[] = [
+  ...Object.values(MACHINES).map(({ dipId, address, locator }) => dipItem(dipId, address, locator)),
+  muxItem(),
+  { kind: "internal", prefix: "10.0.0.0/8" },
+];
+
+/** Index of the interface on which test runs receive packets: loopback. */
+const INTERFACE = 1;
+const TALLY = inWords(HOST_BPF.structs.tally);
+/** Token buckets of an endpoint, as in `host-floods.h`. */
+const BUCKETS = [
+  { word: TALLY.openings_due, rate: 1, burst: 4_096 },
+  { word: TALLY.strangers_due, rate: 4, burst: 1_024 },
+];
+/** Number of endpoints whose buckets `HostKernel.buckets` controls. */
+const ENDPOINTS = 16;
+
+/** Maps and programs of the host. */
+export class HostKernel {
+  readonly flows: KnownFlows;
+  /** "frozen": the token buckets get no new tokens, however slowly a test runs. */
+  buckets: "running" | "frozen" | "empty" = "running";
+  /** Numbers of packets that the programs have translated, and of those that they have also logged. */
+  translated = 0;
+  logged = 0;
+  readonly #host = loadHostObject();
+  readonly #maps = mapsOf(this.#host, SHARED_MAPS);
+  readonly #local = new BpfObject(
+    LOCAL_OBJECT,
+    structOf(LOCAL_BPF.constants, { uplink: INTERFACE, tap: INTERFACE, ipv6_flag: 0 }),
+    this.#maps,
+  );
+  readonly #connections = new NewConnections(this.#maps);
+  readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
+  readonly #runs = new Map<string, ProgramRun>();
+  readonly #log: LoggedPackets;
+  #lastSeen = seenNow();
+
+  constructor() {
+    const maps = this.#maps;
+    const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
+    new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
+    this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
+    const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
+    for (const { dipId, address, locator } of Object.values(MACHINES)) {
+      const isServer = dipId === MACHINES.server.dipId;
+      const flags = Uint32Array.of(MACHINE | (isServer ? SERVER : LOCATOR));
+      for (const each of [address, locator]) this.#host.map("addresses").set(addressKey(addressWords(each)!), flags);
+      const to = isServer ? 0 : INTERFACE;
+      this.flows.connect(dipId, { from: INTERFACE, to, address: addressWords(address)!, frame: null });
+      (isServer ? ofServer : ofCable).set(address as IpAddress, dipId);
+    }
+    this.#log = new LoggedPackets(this.#connections, (index) => (index === FROM_SERVER ? ofServer : ofCable));
+  }
+
+  /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */
+  fromWire(dipId: number, tunnelled: Uint8Array): Uint8Array | null {
+    const { action, packet, mark } = this.#run(this.#host, "ananta_wire").tc(tunnelled);
+    if (action === "drop") return null;
+    if (dipId !== MACHINES.server.dipId) assert.equal(action, "redirect");
+    else if (action !== "pass") this.#enter(packet, mark);
+    this.translated++;
+    return packet;
+  }
+
+  fromMachine(dipId: number, sent: Uint8Array): Uint8Array | null {
+    const isServer = dipId === MACHINES.server.dipId;
+    const run = isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
+    const { action, packet } = run.tc(sent);
+    if (action === (isServer ? "redirect" : "drop")) return null;
+    assert.equal(action, isServer ? "next" : "redirect");
+    this.translated++;
+    return packet;
+  }
+
+  /** True if the agent's socket gets a packet from the wire. */
+  hears(tunnelled: Uint8Array): boolean {
+    return this.#run(this.#host, "hears_wire").accepts(tunnelled);
+  }
+
+  /** Passes a packet of the agent to the server itself. */
+  deliverToServer(packet: Uint8Array): void {
+    this.#enter(packet, this.#run(this.#local, "ananta_arriving").tc(packet).mark);
+  }
+
+  /** Passes the packets in the log to the agent. */
+  catchUp({ agent, nowMs }: AgentBench): void {
+    this.#log.pass((batch) => {
+      this.logged += batch.count;
+      agent.track(batch, nowMs);
+    });
+  }
+
+  close(): void {
+    for (const run of this.#runs.values()) run.close();
+    this.#local.close();
+    this.#host.close();
+  }
+
+  #enter(packet: Uint8Array, mark: number): void {
+    assert.equal(mark, DELIVERED);
+    assert.equal(this.#run(this.#local, "ananta_calling").tc(packet, mark).action, "pass");
+  }
+
+  #run(object: BpfObject, program: string): ProgramRun {
+    const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
+    this.#runs.set(program, run);
+    this.#connections.waiting(); // the agent lives
+    if (this.buckets !== "running") this.#holdBuckets();
+    return run;
+  }
+
+  #holdBuckets(): void {
+    const now = seenNow();
+    for (let at = 0; at < this.#tallies.length; at += TALLY.words)
+      for (const { word, rate, burst } of BUCKETS)
+        if (this.buckets === "empty") this.#tallies[at + word] = now * rate + 2 * burst;
+        else this.#tallies[at + word]! += (now - this.#lastSeen) * rate;
+    this.#lastSeen = now;
+  }
+}
+
+export class KernelHost extends AgentBench {
+  readonly #kernel: HostKernel;
+
+  constructor(kernel: HostKernel, items: readonly HostItem[], options: Partial<AgentDataplaneOptions> = {}) {
+    super(items, { ...options, kernel: kernel.flows });
+    this.#kernel = kernel;
+    this.agent.beforeChange(() => kernel.catchUp(this));
+  }
+
+  override elapse(ms: number): Sent {
+    this.#kernel.catchUp(this);
+    return super.elapse(ms);
+  }
+
+  override wireTo(dipId: number, packet: Uint8Array): Sent {
+    const translated = this.#kernel.fromWire(dipId, packet);
+    if (translated !== null) return { toWire: [], toMachine: [translated] };
+    this.#kernel.catchUp(this);
+    const sent = super.wireTo(dipId, packet);
+    if (dipId === MACHINES.server.dipId) for (const each of sent.toMachine) this.#kernel.deliverToServer(each);
+    return sent;
+  }
+
+  override fromMachineOf(dipId: number, packet: Uint8Array): Sent {
+    const translated = this.#kernel.fromMachine(dipId, packet);
+    if (translated !== null) return { toWire: [translated], toMachine: [] };
+    this.#kernel.catchUp(this);
+    return super.fromMachineOf(dipId, packet);
+  }
+}
