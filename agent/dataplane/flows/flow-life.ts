@@ -304,7 +304,9 @@ export class FlowLife {
       nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
     const state = nat.state(entry);
     const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
-    const queue = isAnswer ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
+    // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle time.
+    const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
+    const queue = isAnswer || mayBeFlood ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
   }

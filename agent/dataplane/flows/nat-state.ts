@@ -181,6 +181,10 @@ export class NatState {
     return this.queues.capacity;
   }
 
+  get isCrowded(): boolean {
+    return 4 * this.size > 3 * this.capacity;
+  }
+
   findInside(dip: number, remote: number, dipPort: number, remotePort: number, protocol: number, slot: number): number {
     const ports = (dipPort << 16) | remotePort;
     const hash = this.#hasher.ipv4(dip, remote, ports, protocol, 0);
@@ -371,7 +375,7 @@ export class NatState {
   /** Entry that is past its lifetime or must give way, or `NOT_FOUND`. */
   nextExpired(nowMs: number): number {
     const { queues } = this;
-    const isCrowded = 4 * this.size > 3 * this.capacity; // (N3)
+    const { isCrowded } = this; // (N3)
     for (let queue = HALF_OPEN; queue < IDLE_CLASS_FIRST + this.#idleClasses.count; queue++) {
       const datagrams = queue + LINGERING_DATAGRAMS;
       let entry = queues.expired(queue, nowMs);

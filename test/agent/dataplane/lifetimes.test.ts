@@ -154,3 +154,18 @@ it.each([
     expect(host.flowCount).toBeLessThanOrEqual(0.75 * SMALL_LAYOUT.flows);
   }
 });
+
+it("a flood of datagrams that the machine answers leaves room for real flows, which keep their idle time", () => {
+  const host = new EitherHost(4, HOST);
+  const ask = (client: string): void => {
+    host.fromMux(udp(client, `${VIP}:53`));
+    host.fromMachine(udp(`${DIP}:53`, client));
+  };
+  for (let second = 0; second < 60; second++) {
+    for (let port = 2_001; port <= 2_100; port++) ask(`198.51.100.${second}:${port}`);
+    if (second === 30) for (let times = 0; times < 2; times++) ask("192.0.2.7:5000");
+    host.pass(1);
+    expect(host.flowCount).toBeLessThanOrEqual(0.875 * SMALL_LAYOUT.flows);
+  }
+  expect(host.fromMachine(udp(`${DIP}:53`, "192.0.2.7:5000"))).toEqual([`${VIP}:53 > 192.0.2.7:5000`]);
+});
