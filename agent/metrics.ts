@@ -16,6 +16,18 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       read: one(({ counters }) => counters.received.packets),
     },
     {
+      name: "ananta_agent_processed_packets_total",
+      help: "Received packets that the process has forwarded or dropped itself, and not the kernel.",
+      type: "counter",
+      read: () => [{ value: agent.dataplane.pipelinePackets().processed }],
+    },
+    {
+      name: "ananta_agent_tracked_packets_total",
+      help: "Received packets that the kernel has forwarded, and whose headers the process has read from its log.",
+      type: "counter",
+      read: () => [{ value: agent.dataplane.pipelinePackets().tracked }],
+    },
+    {
       name: "ananta_agent_received_bytes_total",
       help: "Bytes from the wire and from VMs.",
       type: "counter",
@@ -106,7 +118,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_untracked_packets_total",
-      help: "Packets of inbound flows that were served without an entry of the NAT table, because it had no room for them.",
+      help: "Packets of inbound flows that were served without an entry of the NAT table, because it had no room for them or the kernel kept a flood from it.",
       type: "counter",
       read: () => [{ value: agent.dataplane.untracked() }],
     },

@@ -235,6 +235,10 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     same("tick", (host) => host.elapse(20));
     const [actual, expected] = hosts.map(({ agent, nowMs }) => agent.findFlows({}, 10, nowMs).flows);
     expect([kernel.translated, expected!.length]).toEqual([2, 1]);
+    expect(hosts.map(({ agent }) => agent.pipelinePackets())).toEqual([
+      { processed: 0, tracked: 2 },
+      { processed: 2, tracked: 0 },
+    ]);
     expect(actual).toEqual(expected);
   });
 

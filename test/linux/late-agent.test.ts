@@ -114,7 +114,9 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
   it("begins connections for a late agent only while its answers pass the agent's device", () => {
     flows.connect(1, { from: LOOPBACK, to: LOOPBACK, address: words(DIP), frame: null });
     const ends = { locator: words(DIP), vip: words(VIP), vipPort: 80, dip: words(DIP), dipPort: 8_080 };
-    flows.setEndpoints([{ dipId: 1, vipId: 1, protocol: 6, ...ends, mssBytes: 1_400, vipGuard: OPEN, machineGuard: OPEN }]);
+    flows.setEndpoints([
+      { dipId: 1, vipId: 1, protocol: 6, ...ends, mssBytes: 1_400, vipGuard: OPEN, machineGuard: OPEN },
+    ]);
     connections.waiting();
     age("log_state", 3, 3_000);
     const syn = encapsulate(tcp("198.51.100.7:40000", `${VIP}:80`, "S"), MUX, DIP);

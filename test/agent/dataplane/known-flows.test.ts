@@ -190,7 +190,8 @@ it("the kernel begins no connections to another port soon after a service came b
 
 it("the kernel begins no UDP flows to another port before unanswered ones to the former port have ended", () => {
   const kernel = new Kernel();
-  const syslog = (dipPort: number): HostItem => ({ ...endpointItem(514, dipPort, 1, VIP, 17), idleSeconds: 900 }) as HostItem;
+  const syslog = (dipPort: number): HostItem =>
+    ({ ...endpointItem(514, dipPort, 1, VIP, 17), idleSeconds: 900 }) as HostItem;
   const bench = benchOf(kernel, [dipItem(1), syslog(514)]);
   const portsAfter = (ms: number): readonly number[] => {
     bench.elapse(ms);
