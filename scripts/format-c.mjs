@@ -1,4 +1,4 @@
-// Formats the C of the BPF programs with clang-format.
+// Formats the C of the BPF programs and of the load generators with clang-format.
 //   --check    changes nothing, and fails if a file is not formatted
 //
 // Versions of clang-format break lines differently, so only the one of Debian 12 is used. Without it, `--check` passes
@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const VERSION = 14;
-const FOLDERS = ["lib/linux/bpf", "test/linux"];
+const FOLDERS = ["lib/linux/bpf", "test/linux", "test/bench/real/programs"];
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const isCheck = process.argv.includes("--check");

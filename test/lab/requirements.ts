@@ -3,7 +3,10 @@ import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 
-const PACKAGES: Readonly<Record<string, readonly string[]>> = {
+/** Programs by the name of their Debian package. */
+export type Packages = Readonly<Record<string, readonly string[]>>;
+
+const PACKAGES: Packages = {
   bird2: ["bird"],
   "bind9-dnsutils": ["dig"],
   "bind9-utils": ["named-checkzone"],
@@ -34,16 +37,16 @@ const PLACES = [...(process.env["PATH"] ?? "").split(":"), "/usr/sbin", "/sbin"]
 const isInstalled = (program: string): boolean => PLACES.some((place) => existsSync(join(place, program)));
 
 /** Returns the packages that this machine lacks. */
-export const missingPackages = (): readonly string[] =>
-  Object.entries(PACKAGES).flatMap(([name, programs]) => (programs.every(isInstalled) ? [] : [name]));
+export const missingPackages = (packages = PACKAGES): readonly string[] =>
+  Object.entries(packages).flatMap(([name, programs]) => (programs.every(isInstalled) ? [] : [name]));
 
-/** Returns the reason why the lab cannot run here, or null. */
-export function whyNot(): string | null {
+/** Returns the reason why the lab cannot run here, or null. `more`: needed beside those of the lab. */
+export function whyNot(more: Packages = {}): string | null {
   if (process.platform !== "linux") return "the lab needs Linux: it is made of network namespaces";
   if (process.getuid?.() !== 0) return "the lab makes network namespaces and needs root; run it with sudo";
   if (spawnSync("unshare", ["--net", "--mount", "true"]).status !== 0)
     return "this machine does not allow network namespaces; a container needs more rights for them";
-  const missing = missingPackages();
+  const missing = missingPackages({ ...PACKAGES, ...more });
   return missing.length === 0
     ? null
     : `programs are missing; install them with: apt-get install -y ${missing.join(" ")}`;

@@ -6,6 +6,7 @@ import "../../../lib/runtime/node/compile-early.js";
 import { mapStacksOnDemand, stackOf } from "../../../lib/runtime/stacks.js";
 import { buildOf } from "./build-of.js";
 import { machineText } from "./machine.js";
+import { takeParts } from "./parts.js";
 import { tmpdir } from "node:os";
 
 export interface Option {
@@ -24,13 +25,16 @@ export interface Benchmark<Name extends string> {
   readonly options: Readonly<Record<Name, Option>>;
   /** True if the benchmark can compare this build with that of another commit, `--against COMMIT`. */
   readonly comparesBuilds?: boolean;
+  /** Names of the parts that `--only WORDS` can select. */
+  readonly parts?: readonly string[];
   /**
    * Runs the benchmark and returns the RESULT. An error means exit code 1 and no RESULT. `against`: folder of the
-   * build to compare with, or null.
+   * build to compare with, or null. `parts`: the selected ones.
    */
   run(
     options: Readonly<Record<Name, number>>,
     against: string | null,
+    parts: readonly string[],
   ): Promise<Readonly<Record<string, number | null>>>;
 }
 
@@ -46,11 +50,10 @@ export async function runBenchmark<Name extends string>(benchmark: Benchmark<Nam
   mapStacksOnDemand();
   const args = process.argv.slice(2);
   const against = benchmark.comparesBuilds === true ? takeAgainst(args) : null;
+  const parts = benchmark.parts === undefined ? [] : takeParts(args, benchmark.parts);
   const options = against === "" ? "--against needs a commit" : parse(benchmark, args);
-  if (typeof options === "string") {
-    process.stderr.write(`ananta: ${options}\n`);
-    process.exit(2);
-  }
+  if (typeof options === "string") refuse(options);
+  if (typeof parts === "string") refuse(parts);
   if (options === null) {
     print(usage(benchmark));
     process.exit(0);
@@ -59,7 +62,7 @@ export async function runBenchmark<Name extends string>(benchmark: Benchmark<Nam
   print(benchmark.question);
   print(machineText(tmpdir()));
   try {
-    const result = await benchmark.run(options, folder);
+    const result = await benchmark.run(options, folder, parts);
     print(`RESULT ${JSON.stringify(result)}`);
   } catch (caught) {
     process.stderr.write(`ananta: ${caught instanceof Error ? (stackOf(caught) ?? caught.message) : String(caught)}\n`);
@@ -68,18 +71,28 @@ export async function runBenchmark<Name extends string>(benchmark: Benchmark<Nam
   process.exit(0);
 }
 
+function refuse(problem: string): never {
+  process.stderr.write(`ananta: ${problem}\n`);
+  process.exit(2);
+}
+
 /** Removes `--against COMMIT` from the arguments and returns the commit, or null. */
 function takeAgainst(args: string[]): string | null {
   const at = args.indexOf("--against");
   return at < 0 ? null : (args.splice(at, 2)[1] ?? "");
 }
 
-function usage<Name extends string>({ name, question, options, comparesBuilds }: Benchmark<Name>): string {
+function usage<Name extends string>({ name, question, options, comparesBuilds, parts }: Benchmark<Name>): string {
   const rows = (Object.entries(options) as [Name, Option][]).map(
     ([option, { meaning, default: preset }]) => `  --${option} N`.padEnd(24) + `${meaning} (default ${preset})`,
   );
   if (comparesBuilds === true)
     rows.push("  --against COMMIT".padEnd(24) + "compare this build with that of another commit, too");
+  if (parts !== undefined)
+    rows.push(
+      "  --only WORDS".padEnd(24) + "only the parts with these words in their names:",
+      `    ${parts.join(" ")}`,
+    );
   return [`Usage: npm run bench -- ${name} [options]`, "", question, "", ...rows].join("\n");
 }
 

@@ -11,6 +11,10 @@ export function percentile(values: Float64Array | number[], share: number): numb
 
 const ascending = (a: number, b: number): number => a - b;
 
+/** NaN without values, because nothing was measured then. */
+export const sumOf = (values: readonly number[]): number =>
+  values.length === 0 ? Number.NaN : values.reduce((sum, value) => sum + value);
+
 export interface Spread {
   readonly median: number;
   readonly min: number;

@@ -6,8 +6,8 @@ import { setTimeout } from "node:timers/promises";
 import { Program } from "../../lab/site/commands.js";
 import { print, progress } from "../measure/benchmark.js";
 import { resultNumber, spreadOf, spreadText } from "../measure/statistics.js";
-import { iperf, readIperf, readWrk, wrk } from "./measure.js";
-import { makeTwins, WAYS, type Way } from "./site.js";
+import { iperf, readIperf, readWrk, wrk } from "./tools.js";
+import { makeTwins, type Way, wayOf } from "./site.js";
 
 const TURN_MS = 25;
 /** Each host gets this many times `seconds` of traffic in a measurement. */
@@ -23,17 +23,21 @@ const CLIENTS: readonly Client[] = [
   {
     unit: "requests/s",
     command: (way, seconds) => wrk(way, seconds, "kept"),
-    rate: (output) => readWrk(output).perSecond,
+    rate: (output) => {
+      const { perSecond, failed } = readWrk(output);
+      if (failed > 0) throw new Error(`wrk has failed:\n${output}`);
+      return perSecond;
+    },
   },
   {
     unit: "Gbit/s",
     command: (way, seconds) => iperf(way, "up", seconds),
-    rate: (output) => readIperf(output).sum_received.bits_per_second,
+    rate: (output) => readIperf(output).perSecond,
   },
 ];
 
 /** The ways through host1 and host2. */
-const TWINS = WAYS.filter(({ agent }) => agent !== null);
+const TWINS = [wayOf("kernel"), wayOf("pipeline")];
 
 /** Returns the smallest median of the ratios of a rate with records to the same rate without them. */
 export async function compareRecords(rounds: number, seconds: number): Promise<number | null> {

@@ -1,31 +1,36 @@
 /**
- * The site of `bench:real`: the lab's servers around one router, with one machine on each of three hosts. All
- * ways lead over the same number and kind of cables:
+ * The site of `bench:real`: the lab's servers around one router. All ways to a container lead over the same number and
+ * kind of cables, apart from the one to a MUX and back:
  *
- *     client --- router -+- (mux1) -- host1 --- web1      known flows in the kernel
- *                        +- (mux2) -- host2 --- web2      all packets through the pipelines
- *                        +----------- host3 --- web3      no load balancer: the host forwards, with or without DNAT
+ *     client --- router -+- (mux1) -+- host1 --- web1      known flows in the kernel
+ *                        |          |        `-- guarded   the same with security groups
+ *                        |          `- host5               the server itself is the machine
+ *                        +- (mux2) --- host2 --- web2      all packets through the pipelines
+ *                        +------------ host3 --- web3      no load balancer and no netfilter; HAProxy's backend
+ *                        +------------ host4 --- web4      nftables: DNAT and masquerade
  */
 import { setTimeout } from "node:timers/promises";
-import { whyNot } from "../../lab/requirements.js";
+import { whyNot, type Packages } from "../../lab/requirements.js";
 import { isReady, startAgent, startMux } from "../../lab/site/ananta.js";
 import { on, until } from "../../lab/site/commands.js";
 import { service, TENANT } from "../../lab/site/objects.js";
-import { muxCable, serverSide, type Addresses, type Machine } from "../../lab/site/plan.js";
+import { hostCable, muxCable, serverSide, type Addresses, type Machine } from "../../lab/site/plan.js";
 import { stopProcess } from "../../lab/site/processes.js";
 import { down, downIfInterrupted, expectNone, up } from "../../lab/site/site.js";
 import { progress } from "../measure/benchmark.js";
 
-export type WayName = "direct" | "kernel" | "pipeline" | "nftables";
+export type WayName = "direct" | "kernel" | "pipeline" | "nftables" | "guarded" | "server" | "haproxy";
 
 export type Tunnel = "udp" | "ip-in-ip";
 
 export interface Way {
   readonly name: WayName;
   readonly title: string;
-  /** Address at which the client reaches the machine's web server and iperf3. */
+  /** Address at which the client reaches the machine's services. */
   readonly address: string;
   readonly webPort: number;
+  readonly dnsPort: number;
+  readonly machine: Machine;
   /** Ananta's processes on this way; null: none. */
   readonly mux: string | null;
   readonly agent: string | null;
@@ -38,38 +43,43 @@ const machineOn = (host: number): Machine => ({
   ipv4: `10.1.${host}.1`,
   ipv6: `fd00:1:${host}::1`,
 });
-export const MACHINES = [1, 2, 3].map(machineOn);
-const vipOf = (host: number): Addresses => ({ ipv4: `203.0.113.${host}`, ipv6: `2001:db8:113::${host}` });
+const [PLAIN, BEHIND_NFTABLES] = [machineOn(3), machineOn(4)];
+const GUARDED: Machine = { name: "guarded", host: 1, cable: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
+const SERVER: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
+export const MACHINES = [machineOn(1), machineOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER];
+const vipOf = (n: number): Addresses => ({ ipv4: `203.0.113.${n}`, ipv6: `2001:db8:113::${n}` });
 /** VIP whose host and MUX are upgraded. */
 export const UPGRADED = vipOf(1);
-/** An address that the router sends to host3, where nftables translates it. */
-const TRANSLATED = "10.1.3.2";
-const PLAIN = machineOn(3);
+/** An address that the router sends to host4, where nftables translates it. */
+const TRANSLATED = "10.1.4.2";
+
+/** Ports of the machines' services, and those to which a load balancer leads. */
+export const BACKEND_PORTS = { webPort: 8080, dnsPort: 5353 } as const;
+const PUBLIC_PORTS = { webPort: 80, dnsPort: 53 } as const;
+
+const byVip = (name: WayName, title: string, vip: number, machine: Machine, mux = "mux1"): Way => {
+  return { name, title, address: vipOf(vip).ipv4, ...PUBLIC_PORTS, machine, mux, agent: `host${machine.host}` };
+};
+const withoutVip = (name: WayName, title: string, address: string, machine: Machine): Way => {
+  const ports = address === machine.ipv4 ? BACKEND_PORTS : PUBLIC_PORTS;
+  return { name, title, address, ...ports, machine, mux: null, agent: null };
+};
 
 export const WAYS: readonly Way[] = [
-  { name: "direct", title: "without a load balancer", address: PLAIN.ipv4, webPort: 8080, mux: null, agent: null },
-  {
-    name: "kernel",
-    title: "known flows in the kernel",
-    address: vipOf(1).ipv4,
-    webPort: 80,
-    mux: "mux1",
-    agent: "host1",
-  },
-  {
-    name: "pipeline",
-    title: "all packets through the pipelines",
-    address: vipOf(2).ipv4,
-    webPort: 80,
-    mux: "mux2",
-    agent: "host2",
-  },
-  { name: "nftables", title: "nftables DNAT at the host", address: TRANSLATED, webPort: 80, mux: null, agent: null },
+  withoutVip("direct", "without a load balancer", PLAIN.ipv4, PLAIN),
+  byVip("kernel", "Ananta", 1, machineOn(1)),
+  byVip("guarded", "Ananta, security groups", 3, GUARDED),
+  byVip("server", "Ananta, to the server itself", 5, SERVER),
+  byVip("pipeline", "Ananta, pipelines only", 2, machineOn(2), "mux2"),
+  withoutVip("nftables", "nftables at the host", TRANSLATED, BEHIND_NFTABLES),
+  withoutVip("haproxy", "HAProxy on the MUX's server", serverSide(muxCable(1)).ipv4, PLAIN),
 ];
 
+export const wayOf = (name: WayName): Way => WAYS.find((way) => way.name === name)!; // each name has a way
+
 /** Lets the router send a VIP's packets to one MUX only: BIRD's own routes have a higher metric. */
-const routeVip = (host: number, mux: number): Promise<string> =>
-  on("router", `ip route replace ${vipOf(host).ipv4}/32 via ${serverSide(muxCable(mux)).ipv4} metric 1`);
+export const routeVip = (address: string, mux: number): Promise<string> =>
+  on("router", `ip route replace ${address}/32 via ${serverSide(muxCable(mux)).ipv4} metric 1`);
 
 /**
  * Makes the two ways through Ananta equal to one of them, except that only the host `keeper` keeps records of flows.
@@ -77,7 +87,7 @@ const routeVip = (host: number, mux: number): Promise<string> =>
  */
 export async function makeTwins(like: WayName, keeper: 1 | 2): Promise<void> {
   for (const n of [1, 2]) {
-    await routeVip(n, like === "kernel" ? 1 : 2);
+    await routeVip(vipOf(n).ipv4, like === "kernel" ? 1 : 2);
     await stopProcess(`host${n}`);
     startAgent(n, MACHINES, { fast: like === "kernel", flowRecords: n === keeper ? undefined : 0 });
   }
@@ -88,9 +98,9 @@ export async function makeTwins(like: WayName, keeper: 1 | 2): Promise<void> {
 /** Exit code when this machine lacks a requirement, as in `npm run lab`. */
 const CANNOT_RUN = 3;
 
-/** Ends the process if this machine cannot have the site, or has one already. */
-export async function expectRoomForSite(): Promise<void> {
-  const problem = whyNot();
+/** Ends the process if this machine cannot have the site, or has one already. `more`: needed beside the lab's. */
+export async function expectRoomForSite(more: Packages = {}): Promise<void> {
+  const problem = whyNot(more);
   if (problem !== null) {
     process.stderr.write(`ananta: ${problem}\n`);
     process.exit(CANNOT_RUN);
@@ -115,22 +125,26 @@ async function makeSite(tunnel: Tunnel): Promise<void> {
     { muxes: 2, managers: 1, wiring: "star" },
     {
       machines: MACHINES,
-      agents: [1, 2],
+      agents: [1, 2, SERVER.host],
       startMux: (n) => startMux(n, { fast: n === 1, tunnel }),
-      startAgent: (n) => startAgent(n, MACHINES, { fast: n === 1 }),
+      startAgent: (n) => startAgent(n, MACHINES, { fast: n !== 2 }),
       manifests: [TENANT, ...[1, 2].flatMap((n) => service(`web${n}`, vipOf(n), [machineOn(n)], false))],
       vip: vipOf(1),
     },
   );
   // The lab's cables cut segments and compute checksums, as network cards do. Here no processor time may go into that.
   await on("router", "for name in $(ls /sys/class/net | grep -v lo); do ethtool -K $name tx on; done");
-  for (const n of [1, 2]) await routeVip(n, n);
-  await on("router", `ip route add ${TRANSLATED}/32 via ${serverSide(10 + PLAIN.host).ipv4}`);
+  for (const n of [1, 2]) await routeVip(vipOf(n).ipv4, n);
+  await on("router", `ip route add ${TRANSLATED}/32 via ${serverSide(hostCable(BEHIND_NFTABLES.host)).ipv4}`);
+  for (const { host } of [PLAIN, BEHIND_NFTABLES]) await on(`host${host}`, "sysctl -qw net.ipv4.ip_forward=1");
+  // NAT makes a server track all its connections, so the direct path has another host.
   await on(
-    "host3",
-    `sysctl -qw net.ipv4.ip_forward=1
-     nft 'table ip bench { chain in { type nat hook prerouting priority dstnat;
-       ip daddr ${TRANSLATED} tcp dport 80 dnat to ${PLAIN.ipv4}:8080
-       ip daddr ${TRANSLATED} dnat to ${PLAIN.ipv4}; }; }'`,
+    `host${BEHIND_NFTABLES.host}`,
+    `nft 'table ip bench {
+       chain in { type nat hook prerouting priority dstnat;
+         ip daddr ${TRANSLATED} tcp dport 80 dnat to ${BEHIND_NFTABLES.ipv4}:8080
+         ip daddr ${TRANSLATED} dnat to ${BEHIND_NFTABLES.ipv4}; }
+       chain out { type nat hook postrouting priority srcnat; ip saddr ${BEHIND_NFTABLES.ipv4} masquerade; }
+     }'`,
   );
 }

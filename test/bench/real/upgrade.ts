@@ -9,7 +9,7 @@ import { on, Program, until } from "../../lab/site/commands.js";
 import { stopProcess } from "../../lab/site/processes.js";
 import { nextHops } from "../../lab/site/router.js";
 import { print, progress } from "../measure/benchmark.js";
-import { MACHINES, type Tunnel, UPGRADED } from "./site.js";
+import { MACHINES, routeVip, type Tunnel, UPGRADED } from "./site.js";
 
 const CONNECTIONS = 20;
 /** Time in ms for which connections are watched without an upgrade, and after each one. */
@@ -58,5 +58,6 @@ export async function measureUpgrades(tunnel: Tunnel): Promise<number> {
     return Math.max(...[...measured].slice(1).map(([, longestMs]) => longestMs));
   } finally {
     await client.stop("SIGKILL");
+    await routeVip(UPGRADED.ipv4, 1);
   }
 }
