@@ -7,6 +7,7 @@ import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
 import { structOf } from "../../dataplane/struct-layout.js";
 import { addressWords } from "../../packet/address-words.js";
 import type { AddressWords } from "../../packet/ipv6.js";
+import { close } from "../system.js";
 import { type BpfMap, BpfObject, programFile } from "./bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
@@ -62,7 +63,9 @@ export class HostPrograms {
   /** `uplink`: index of the interface at which an earlier agent may have left its programs. */
   constructor(uplink: number, hooks: HookKind = hookKind()) {
     this.#hooks = hooks;
-    const kept = new Map([...attachedMaps(FAMILY, [uplink])].filter(([name]) => KEPT_MAPS.has(name)));
+    const found = attachedMaps(FAMILY, [uplink]);
+    const kept = new Map([...found].filter(([name]) => KEPT_MAPS.has(name)));
+    for (const [name, fd] of found) if (!kept.has(name)) close(fd); // the kernel frees them with the earlier programs
     this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
     const object = loadHostObject(this.tookOver ? kept : new Map());
     this.maps = mapsOf(object, SHARED_MAPS);
