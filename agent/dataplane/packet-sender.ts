@@ -60,6 +60,7 @@ export class PacketSender {
 
   /** Sends the packet to its machine, with `address:port` as destination. */
   toMachine(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
+    if (packet.wasSent) return this.#countSent(packet, counter);
     const at = this.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;
     this.#setDestination(out.view, at, packet.inner, address, port);
@@ -71,11 +72,21 @@ export class PacketSender {
 
   /** Sends the packet to the router, with `vip:port` as source. */
   toWire(packet: HostPacket, vip: number, port: number, counter: number, out: PacketBatch): Verdict {
+    if (packet.wasSent) return this.#countSent(packet, counter);
     const at = this.copy(packet, WIRE_LINK, out);
     if (at < 0) return DROP.output_full;
     this.#setSource(out.view, at, packet.inner, vip, port);
     this.#clampMss(packet, at, out);
     this.#parts.counters.count(packet.slot, counter, packet.inner.totalBytes);
+    return DONE;
+  }
+
+  /** Counts a packet that the kernel has translated. It needs no copy. */
+  #countSent({ slot, inner: { totalBytes } }: HostPacket, counter: number): Verdict {
+    const { counters } = this.#parts;
+    counters.sentPackets++;
+    counters.sentBytes += totalBytes;
+    counters.count(slot, counter, totalBytes);
     return DONE;
   }
 
@@ -178,13 +189,13 @@ export class PacketSender {
   }
 
   /** Replaces the source of the packet that was written last, which is a copy of this one. */
-  replaceSource({ inner }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
-    this.#setSource(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
+  replaceSource({ inner, wasSent }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
+    if (!wasSent) this.#setSource(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
     return DONE;
   }
 
-  replaceDestination({ inner }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
-    this.#setDestination(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
+  replaceDestination({ inner, wasSent }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
+    if (!wasSent) this.#setDestination(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
     return DONE;
   }
 
