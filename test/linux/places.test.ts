@@ -83,6 +83,19 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       expect(await site.ask(site.outside, vip, 80)).toBe(CLIENT[family]);
     });
 
+    it("gets new flows from the kernel, also with security groups", async () => {
+      agent.apply(guarded({ protocol: "all" }));
+      const tracked = (): number => agent.dataplane.pipelinePackets().tracked;
+      for (const [begin, packets] of [
+        [() => site.ask(site.outside, vip, 80), 2],
+        [() => site.call(site.outside, vip, 80), 3],
+      ] as const) {
+        const before = tracked();
+        await begin();
+        await vi.waitFor(() => expect(tracked()).toBeGreaterThanOrEqual(before + packets), PATIENCE);
+      }
+    });
+
     it("carries 4 MB in both directions", async () => {
       expect(await (await site.call(site.outside, vip, 80)).hashOfEcho(bytes)).toBe(hash);
     });
