@@ -7,12 +7,14 @@
  */
 import { stringify } from "yaml";
 import { Command } from "commander";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
 import { documentFromWire, wireApplyObject } from "../../lib/documents/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { collect, shortName, printWarnings } from "../objects/changing.js";
+import { defaultMaxPorts, maxPortsOf, NOT_STATED, withMaxPorts } from "../../lib/objects/port-limit.js";
+import { surveyedView } from "../reading.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
@@ -81,13 +83,23 @@ async function changesOf(context: Context, command: Command) {
   await checkFeatureLevel(context, command, files);
   const stored = await storedObjects(client, files.objects);
   const byKey = new Map(stored.map((object) => [objectKey(object.ref), object]));
-  const changes = files.objects.map((wanted) => objectChange(byKey.get(objectKey(wanted.ref)) ?? null, wanted));
+  const objects = await withDefaultLimits(context, command, files.objects);
+  const changes = objects.map((wanted) => objectChange(byKey.get(objectKey(wanted.ref)) ?? null, wanted));
   const check = async (): Promise<void> => {
     const request = { objects: files.objects.map(wireApplyObject), dryRun: true, featureLevel: FEATURE_LEVEL_MAX };
     const { response } = await client.change(operator.apply, request).catch((caught: unknown) => files.refuse(caught));
     printWarnings(context, response.warnings);
   };
   return { changes, stored, check };
+}
+
+/** Fills in `maxPorts` as the Managers will. */
+async function withDefaultLimits(context: Context, command: Command, objects: readonly ApplyObject[]) {
+  const isOpen = ({ object }: ApplyObject): boolean => maxPortsOf(object) === NOT_STATED;
+  if (!objects.some(isOpen)) return objects;
+  const { featureLevel } = await surveyedView(context, command);
+  const maxPorts = defaultMaxPorts(featureLevel ?? FEATURE_LEVEL_FIRST);
+  return objects.map((wanted) => (isOpen(wanted) ? withMaxPorts(wanted, maxPorts) : wanted));
 }
 
 /**

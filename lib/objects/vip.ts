@@ -1,5 +1,5 @@
 /** Vip: a virtual address with its rules, its inbound NAT, and the pools that use it for outbound flows. */
-import { PORTS_PER_RANGE, RANGES_PER_SPACE, type SnatProtocol } from "../core/ports.js";
+import { PORT_RESERVE_LEVEL, PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
 import type { Definition } from "./definition.js";
 import {
   address,
@@ -23,7 +23,9 @@ import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping, isNamed } from "./unchecked.js";
 
 const RULES_MAX = 1_500;
-const SNAT_PORTS_MAX = RANGES_PER_SPACE * PORTS_PER_RANGE;
+
+/** Default of `outbound.maxPorts` below `PORT_RESERVE_LEVEL`; see `port-limit.ts`. */
+export const MAX_PORTS_DEFAULT = 1_024;
 
 /** Values of the enum `RuleProtocol` (operator.proto). */
 export const RULE_PROTOCOLS = { tcp: 6, udp: 17, tcp_udp: 256, all: 257 };
@@ -115,15 +117,15 @@ const outbound = record(
       isAlwaysShown: true,
       description: "BackendPools of the same tenant whose members use this Vip for outbound flows; 1 to 64.",
     }),
-    maxPorts: integer("a number of SNAT ports", PORTS_PER_RANGE, SNAT_PORTS_MAX, {
+    maxPorts: integer("a number of SNAT ports", PORTS_PER_RANGE, PORTS_PER_SPACE, {
       multipleOf: PORTS_PER_RANGE,
-      advice: `use a multiple of 8 from 8 to ${SNAT_PORTS_MAX}`,
-      default: 1_024,
-      description: `Maximum number of SNAT ports that one DIP may own here, per protocol: a multiple of 8 from 8 to ${SNAT_PORTS_MAX}.`,
+      advice: `use a multiple of 8 from 8 to ${PORTS_PER_SPACE}`,
+      default: MAX_PORTS_DEFAULT,
+      description: `Maximum number of SNAT ports that one DIP may own here, per protocol: a multiple of 8 from 8 to ${PORTS_PER_SPACE}, which is no limit. Left out: no limit; ${MAX_PORTS_DEFAULT} is the default only below feature level ${PORT_RESERVE_LEVEL}.`,
     }),
-    minPorts: integer("a number of SNAT ports", 0, SNAT_PORTS_MAX, {
+    minPorts: integer("a number of SNAT ports", 0, PORTS_PER_SPACE, {
       multipleOf: PORTS_PER_RANGE,
-      advice: `use 0 or a multiple of 8 up to ${SNAT_PORTS_MAX}`,
+      advice: `use 0 or a multiple of 8 up to ${PORTS_PER_SPACE}`,
       default: 0,
       description:
         "SNAT ports guaranteed to each possible member of the pools, per protocol; a multiple of 8. Refused when all minima together are more than 75 % of the Vip's ports.",

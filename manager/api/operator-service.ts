@@ -1,6 +1,7 @@
 /** Handlers that change and read objects (proto/ananta/v1/operator.proto). Any replica answers. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { checkOrigin } from "../projection/origin.js";
@@ -17,6 +18,7 @@ import { levelOfClient, withLaterFields } from "./objects/later-fields.js";
 import { checkMirrorTimes } from "./objects/mirror-times.js";
 import { levelProblems, problemsError } from "../../lib/documents/request-problems.js";
 import { objectPage } from "./objects/pages.js";
+import { leavesOutMaxPorts, withPortLimits } from "./objects/port-limits.js";
 import { warningsOf, wireObject } from "./objects/status.js";
 import { checkVipPrefixes } from "./objects/vip-prefixes.js";
 import type { Parts } from "./parts.js";
@@ -39,12 +41,13 @@ export async function applyObjects(
   const level = levelOfClient(request.featureLevel, given);
   const isOlder = level < FEATURE_LEVEL_MAX;
   const tenant = call.identity?.tenant ?? null;
-  if (isOlder || tenant !== null) await readPoint(replica, false, budget(call));
+  const mayMissLevel = state.featureLevel < PORT_RESERVE_LEVEL && messages.some(leavesOutMaxPorts);
+  if (isOlder || mayMissLevel || tenant !== null) await readPoint(replica, false, budget(call));
   const kept = isOlder ? withLaterFields(given, messages, level, state) : { objects: given, warnings: [] };
-  const { objects } = kept;
+  const { objects, warnings } = withPortLimits(kept.objects, messages, level, state);
   const store = async () => {
     const answer = await write(replica, objects, request, call);
-    return { ...answer, warnings: [...kept.warnings, ...answer.warnings] };
+    return { ...answer, warnings: [...kept.warnings, ...warnings, ...answer.warnings] };
   };
   if (tenant === null) return store();
   const problems = [

@@ -44,6 +44,17 @@ plan: 2 to create, 0 to configure, 0 unchanged
     expect(site.stored.size).toBe(0);
   });
 
+  test.each([
+    [6, "", "1024"],
+    [7, "", "64512"],
+    [7, ", maxPorts: 1024", "1024"],
+  ])("at feature level %i and with '%s' shows %s ports for a DIP", async (level, stated, ports) => {
+    const site = await new FakeSite("plan limit").start();
+    [site.featureLevel, site.featureLevelMax] = [level, level];
+    const run = await site.run("plan -f web.yaml", { files: { "web.yaml": manifest(100).replace("64}", `64${stated}}`) } });
+    expect(run.out).toContain(`1 of 100   ${ports} `);
+  });
+
   // Adding members reduces the ports of all others. The operator of the pool need not have the VIP's file.
   test("of a pool alone shows fields, DIPs that join, drain and leave, and the ports of VIPs that use it", async () => {
     const site = await siteWith(
