@@ -87,6 +87,7 @@ export class HostFragments {
   note(packet: HostPacket, nowMs: number): void {
     const value = packet.entry === NOT_FOUND ? UNTRANSLATED : packet.entry;
     this.#table.put(this.#hash, scopeOf(packet), this.#id, this.#source, value, nowMs);
+    if (packet.entry !== NOT_FOUND) this.#parts.nat.history.fragmented(packet.entry);
     this.#isNoted = true;
   }
 

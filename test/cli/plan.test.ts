@@ -51,7 +51,9 @@ plan: 2 to create, 0 to configure, 0 unchanged
   ])("at feature level %i and with '%s' shows %s ports for a DIP", async (level, stated, ports) => {
     const site = await new FakeSite("plan limit").start();
     [site.featureLevel, site.featureLevelMax] = [level, level];
-    const run = await site.run("plan -f web.yaml", { files: { "web.yaml": manifest(100).replace("64}", `64${stated}}`) } });
+    const run = await site.run("plan -f web.yaml", {
+      files: { "web.yaml": manifest(100).replace("64}", `64${stated}}`) },
+    });
     expect(run.out).toContain(`1 of 100   ${ports} `);
   });
 

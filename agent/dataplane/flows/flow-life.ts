@@ -301,7 +301,7 @@ export class FlowLife {
       nat.direction[entry] === OUTBOUND &&
       inner.sourcePort === DNS_PORT &&
       inner.protocol === PROTOCOL_UDP &&
-      nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
+      nat.history.hasAllAnswers(entry);
     const state = nat.state(entry);
     const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
     // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle time.

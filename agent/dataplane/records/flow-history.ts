@@ -46,6 +46,10 @@ const MUX = 9;
 const DROPPED = 10;
 /** Length of the last repeated packet of each side, 16 bits each. */
 const REPEATED_BYTES = 11;
+/** Two words: fragments of each side that are not the first of their datagram. */
+const LATER_FRAGMENTS = 12;
+/** 1 once a datagram of the flow was fragmented. */
+const IS_FRAGMENTED = 14;
 
 // Flags in STATE. The first two are for the remote; shifted by one, for the machine.
 const HAS_DATA = 1;
@@ -254,6 +258,23 @@ export class FlowHistory {
   /** Counts a fragment without ports and data. */
   countFragment(entry: number, side: number): void {
     this.#rare[(entry << SHIFT) + PACKETS + side]!++;
+    this.#rare[(entry << SHIFT) + LATER_FRAGMENTS + side]!++;
+  }
+
+  /** Notes the first fragment of a datagram. */
+  fragmented(entry: number): void {
+    this.#rare[(entry << SHIFT) + IS_FRAGMENTED] = 1;
+  }
+
+  isFragmented(entry: number): boolean {
+    return this.#rare[(entry << SHIFT) + IS_FRAGMENTED] === 1;
+  }
+
+  /** True if the remote has sent as many datagrams as the machine. A fragmented datagram counts once. */
+  hasAllAnswers(entry: number): boolean {
+    const at = (entry << SHIFT) + LATER_FRAGMENTS;
+    const answers = this.packets(entry, REMOTE) - this.#rare[at + REMOTE]!;
+    return answers >= this.packets(entry, MACHINE) - this.#rare[at + MACHINE]!;
   }
 
   /** Notes the address of the MUX that sent the first packet, as its number. */

@@ -12,6 +12,7 @@
  * Machines choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
  * SYN in four.
  */
+import { HELD_FRAGMENT_MS } from "../../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { readTimestamp, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
@@ -22,7 +23,6 @@ import { FIN_INSIDE, isAborted, knowsSequences, mayReuse, wasResetByRemote } fro
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { endOf } from "../records/flow-ends.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { NO_PORT, type TakenPorts } from "./port-search.js";
 
 /**
@@ -36,7 +36,7 @@ export function isOver(nat: NatState, entry: number): boolean {
   const protocol = nat.protocol(entry);
   if (protocol === PROTOCOL_TCP) return nat.isClosed(entry);
   if (protocol === PROTOCOL_UDP) return nat.state(entry) === UDP_ANSWERED;
-  return nat.history.packets(entry, REMOTE) >= nat.history.packets(entry, MACHINE);
+  return nat.history.hasAllAnswers(entry);
 }
 
 export class PortReuse implements TakenPorts {
@@ -101,7 +101,9 @@ export class PortReuse implements TakenPorts {
   #mayFollow(entry: number): boolean {
     const { nat } = this.#parts;
     if (!isOver(nat, entry) || isAborted(nat, entry)) return false;
-    if (nat.protocol(entry) !== PROTOCOL_TCP) return true;
+    // The first fragment of an answer makes the flow over, and the others still need its entry.
+    if (nat.protocol(entry) !== PROTOCOL_TCP)
+      return !nat.history.isFragmented(entry) || nat.queues.idleMs(entry, this.#nowMs) >= HELD_FRAGMENT_MS;
     const isOwnReset = nat.state(entry) === HOLD_RESET && !wasResetByRemote(nat, entry);
     if (isOwnReset && nat.queues.idleMs(entry, this.#nowMs) < OWN_RESET_MS) return false;
     const hasFin = (nat.tcpFlags[entry]! & FIN_INSIDE) !== 0;

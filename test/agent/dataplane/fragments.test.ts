@@ -263,3 +263,37 @@ describe("fragmented packets", () => {
     expect(bench.drops()).toEqual({});
   });
 });
+
+describe("the SNAT port of a DNS query with a fragmented answer", () => {
+  const RESOLVER = "192.0.2.53:53";
+
+  /** A machine with eight ports. Seven wait for their answers, and the last has sent this number of queries. */
+  function asked(queries: number) {
+    const bench = new AgentBench([...HOST, rangeItem(1_290, 1, 17)]);
+    const query = (port: number) => bench.fromMachine(udp(`${DIP}:${port}`, RESOLVER)).toWire;
+    for (let port = 4_000; port < 4_007; port++) query(port);
+    const [sent] = Array.from({ length: queries }, () => query(5_000)).flat();
+    const from = read(sent!).flow.split(" ")[0]!;
+    const answer = (id: number) => pieces(datagram(RESOLVER, from, new Uint8Array(3_000), id), 1_400);
+    const deliver = (parts: readonly Uint8Array[]) => parts.flatMap((part) => bench.fromMux(part).toMachine);
+    return { bench, query, answer, deliver };
+  }
+
+  it("stays until the later fragments have passed, and is free half a second after the answer", () => {
+    const { bench, query, answer, deliver } = asked(1);
+    const parts = answer(1);
+    const first = deliver(parts.slice(0, 1));
+    expect(query(6_000)).toEqual([]);
+    expect(reassembled([...first, ...deliver(parts.slice(1))])).toHaveLength(1);
+    expect(bench.elapse(400).toWire).toEqual([]);
+    expect(bench.elapse(200).toWire, "the query that has waited").toHaveLength(1);
+  });
+
+  it("stays for a third query after two answers, however many fragments they had", () => {
+    const { bench, query, answer, deliver } = asked(3);
+    deliver([...answer(1), ...answer(2)]);
+    bench.elapse(600);
+    expect(query(6_000)).toEqual([]);
+    expect(reassembled(deliver(answer(3)))).toHaveLength(1);
+  });
+});
