@@ -91,6 +91,15 @@ export interface MessageStream<Out, In> {
   readonly identity: Identity | null;
 }
 
+/** Serving end of a stream with messages in both directions. */
+export interface ServedStream<Out, In> extends MessageStream<Out, In> {
+  /**
+   * Stops or continues reading. While paused, the listener gets no message and no half-close, and flow control soon
+   * blocks the caller. Sending, `drained`, and other streams of the connection are not affected.
+   */
+  setPaused(isPaused: boolean): void;
+}
+
 export interface StreamListener<In> {
   message(message: In): void;
   /**
@@ -130,7 +139,7 @@ export type Handler =
   | {
       readonly kind: "bidi";
       readonly method: Method<unknown, unknown>;
-      handle(stream: MessageStream<unknown, unknown>): void;
+      handle(stream: ServedStream<unknown, unknown>): void;
     };
 
 /** Typed constructors of `Handler`s. Only here the message types are erased. */
@@ -150,7 +159,7 @@ export function serverStream<Request, Response>(
 
 export function bidi<Request, Response>(
   method: Method<Request, Response>,
-  handle: (stream: MessageStream<Response, Request>) => void,
+  handle: (stream: ServedStream<Response, Request>) => void,
 ): Handler {
   return { kind: "bidi", method, handle };
 }

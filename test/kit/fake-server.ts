@@ -1,7 +1,7 @@
 /** Server side of the virtual network. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
-import type { Handler, Log, Server } from "../../lib/runtime/env.js";
+import type { Handler, Log, ServedStream, Server } from "../../lib/runtime/env.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -175,7 +175,9 @@ class ServerConnection implements Endpoint {
   }
 }
 
-class ServerStream extends StreamEnd<unknown, unknown> {
+type StreamFrame = Exclude<Frame, { kind: "open" | "fin" }>;
+
+class ServerStream extends StreamEnd<unknown, unknown> implements ServedStream<unknown, unknown> {
   readonly peer: string;
   override readonly identity: Identity | null;
   readonly #connection: ServerConnection;
@@ -185,6 +187,9 @@ class ServerStream extends StreamEnd<unknown, unknown> {
   readonly #deadlineMs: number | null;
   #timer: ScheduledEvent | null = null;
   #over = false;
+  #isPaused = false;
+  /** Messages and the half-close that wait for the end of a pause. */
+  readonly #unread: StreamFrame[] = [];
 
   constructor(connection: ServerConnection, handler: Handler, streamId: number, timeoutMs: number | null) {
     super(connection.process, streamId, handler.method.path);
@@ -233,7 +238,21 @@ class ServerStream extends StreamEnd<unknown, unknown> {
     this.inbox.close(error);
   }
 
-  receive(frame: Exclude<Frame, { kind: "open" | "fin" }>): void {
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    if (isPaused || this.#over || this.#unread.length === 0) return;
+    this.process.schedule(0, () => {
+      while (!this.#isPaused && !this.#over && this.#unread.length > 0) this.#read(this.#unread.shift()!); // not empty
+    });
+  }
+
+  receive(frame: StreamFrame): void {
+    const isInOrder = frame.kind === "message" || frame.kind === "end";
+    if (isInOrder && (this.#isPaused || this.#unread.length > 0)) this.#unread.push(frame);
+    else this.#read(frame);
+  }
+
+  #read(frame: StreamFrame): void {
     switch (frame.kind) {
       case "message": {
         this.#request(frame.bytes);

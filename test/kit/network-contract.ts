@@ -11,6 +11,7 @@ import {
   type Handler,
   type MessageStream,
   type Method,
+  type ServedStream,
   type Server,
   bidi,
   serverStream,
@@ -96,7 +97,7 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
     let fixture: NetworkFixture;
     let server: Server;
     let channel: Channel;
-    let chats: MessageStream<Text, Text>[];
+    let chats: ServedStream<Text, Text>[];
     let calls: CallContext[];
 
     const handlers = (): Handler[] => [
@@ -131,7 +132,7 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       fixture.run(channel.call(m, { text }, { deadlineMs }));
     const failure = (m: Method<Text, Text>, text: string, deadlineMs = 2_000): Promise<AnantaError> =>
       fixture.run(rejection(channel.call(m, { text }, { deadlineMs })));
-    const openChat = async (): Promise<[MessageStream<Text, Text>, MessageStream<Text, Text>]> => {
+    const openChat = async (): Promise<[MessageStream<Text, Text>, ServedStream<Text, Text>]> => {
       const index = chats.length;
       const mine = channel.open(CHAT);
       await fixture.until(() => chats.length > index);
@@ -363,6 +364,37 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       mine.end();
       await fixture.until(() => atServer.closedCount > 0);
       expect(atServer.events).toHaveLength(sent + 1);
+    });
+
+    it("blocks the caller of a paused stream, still sends on it and serves other calls, and loses nothing", async () => {
+      const [mine, theirs] = await openChat();
+      const atClient = new Heard().on(mine);
+      const atServer = new Heard().on(theirs);
+      mine.send({ text: "first" });
+      await fixture.until(() => atServer.events.includes("first"));
+      const before = atServer.events.length;
+      theirs.setPaused(true);
+      const texts = Array.from({ length: 12 }, (_, at) => String(at).padEnd(65_536, "x"));
+      for (const text of texts) mine.send({ text });
+      theirs.send({ text: "while paused" });
+      await fixture.until(() => atClient.events.includes("while paused"));
+      await call(ECHO, "x");
+      await fixture.pass(50);
+      expect([atServer.events.length, atClient.drained]).toEqual([before, 0]);
+      theirs.setPaused(false);
+      await fixture.until(() => atServer.events.length === before + texts.length && atClient.drained > 0);
+      expect(atServer.events.slice(before)).toEqual(texts);
+    });
+
+    it("tells a paused stream that its caller has gone", async () => {
+      const [mine, theirs] = await openChat();
+      const atServer = new Heard().on(theirs);
+      theirs.setPaused(true);
+      for (const text of ["a", "b", "c"]) mine.send({ text });
+      await fixture.pass(10);
+      channel.close();
+      await fixture.until(() => atServer.closedCount > 0);
+      expect(atServer.error?.code).toBe("CANCELLED");
     });
 
     it("waits for open calls when it stops, then ends them", async () => {

@@ -4,7 +4,7 @@
  */
 import { nodeId, type LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { CallContext, MessageStream, StreamListener } from "../../lib/runtime/env.js";
+import type { CallContext, ServedStream, StreamListener } from "../../lib/runtime/env.js";
 import { managerConfig } from "../../manager/config.js";
 import type { Leader } from "../../manager/leader.js";
 import { Acknowledgements } from "../../manager/projection/acknowledgements.js";
@@ -34,12 +34,13 @@ const hex = (text: string): string => Buffer.from(text).toString("hex").padEnd(3
 export const bootIdOf = hex;
 
 /** One end of a stream: it records messages and the end, and the test opens and closes its flow-control window. */
-export class FakeStream<Out, In> implements MessageStream<Out, In> {
+export class FakeStream<Out, In> implements ServedStream<Out, In> {
   readonly peer = "test:1";
   readonly identity = null;
   readonly sent: Out[] = [];
   ended: AnantaError | null | undefined;
   reading = true;
+  isPaused = false;
   #listener: StreamListener<In> | null = null;
   readonly #incoming: MessageClass<In, In> | null;
 
@@ -56,6 +57,10 @@ export class FakeStream<Out, In> implements MessageStream<Out, In> {
 
   listen(listener: StreamListener<In>): void {
     this.#listener = listener;
+  }
+
+  setPaused(isPaused: boolean): void {
+    this.isPaused = isPaused;
   }
 
   end(error?: AnantaError): void {

@@ -1,7 +1,7 @@
 /** A process whose files have been replaced by an upgrade, before it is restarted. */
 import { expect, test, vi } from "vitest";
 import type { AnantaError } from "../../lib/core/errors.js";
-import type { MessageStream } from "../../lib/runtime/env.js";
+import type { ServedStream } from "../../lib/runtime/env.js";
 import { reflectionHandlers } from "../../lib/runtime/node/reflection.js";
 
 vi.mock("../../proto/gen/descriptors.js", () => {
@@ -11,9 +11,10 @@ vi.mock("../../proto/gen/descriptors.js", () => {
 test("reflection without its descriptors refuses the call, and the process goes on", async () => {
   const [handler] = reflectionHandlers(["ananta.v1.OperatorService"]);
   const refusal = await new Promise<AnantaError | undefined>((end) => {
-    const stream: MessageStream<unknown, unknown> = {
+    const stream: ServedStream<unknown, unknown> = {
       send: () => true,
       listen: () => undefined,
+      setPaused: () => undefined,
       end,
       peer: "127.0.0.1:1",
       identity: null,

@@ -15,7 +15,7 @@ import type { Socket } from "node:net";
 import { InvariantError } from "../../core/assert.js";
 import { AnantaError } from "../../core/errors.js";
 import type { Identity } from "../../core/identity.js";
-import type { CallContext, Clock, Handler, Log, MessageStream, Server, StreamListener, Timer } from "../env.js";
+import type { CallContext, Clock, Handler, Log, ServedStream, Server, StreamListener, Timer } from "../env.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -346,7 +346,7 @@ function encodedOnce(handler: Handler, message: unknown): Uint8Array {
   return bytes;
 }
 
-class ServerStream implements MessageStream<unknown, unknown> {
+class ServerStream implements ServedStream<unknown, unknown> {
   readonly peer: string;
   readonly identity: Identity | null;
   readonly #clock: Clock;
@@ -404,6 +404,18 @@ class ServerStream implements MessageStream<unknown, unknown> {
         if (!this.#isOver) this.#halfCloseTimer = this.#clock.setTimer(HALF_CLOSE_GRACE_MS, () => this.end());
       });
     });
+  }
+
+  setPaused(isPaused: boolean): void {
+    if (this.#handler.kind !== "bidi") return;
+    const call = this.#call as ServerDuplexStream<Uint8Array, Uint8Array>;
+    if (!isPaused) {
+      call.resume();
+      return;
+    }
+    // A paused stream would read 16 messages ahead, of up to 4 MB each, which `CallLimit` does not count.
+    (call as unknown as { _readableState: { highWaterMark: number } })._readableState.highWaterMark = 1;
+    call.pause();
   }
 
   send(message: unknown): boolean {

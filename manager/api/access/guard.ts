@@ -5,7 +5,7 @@
 import { assert } from "../../../lib/core/assert.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Identity } from "../../../lib/core/identity.js";
-import { bidi, type Handler, type Log, type MessageStream, type Network } from "../../../lib/runtime/env.js";
+import { bidi, type Handler, type Log, type Network, type ServedStream } from "../../../lib/runtime/env.js";
 import { type AnyAccess, type Caller, methodName, refused, rightTo } from "./rights.js";
 
 /** Maximum number of refusals that are remembered, more than misconfigured processes cause. */
@@ -45,7 +45,7 @@ export class Guard {
   }
 
   /** Returns the stream with a check of each request. Throws PERMISSION_DENIED if its caller may not open it. */
-  stream<Out, In>(access: AnyAccess, stream: MessageStream<Out, In>): MessageStream<Out, In> {
+  stream<Out, In>(access: AnyAccess, stream: ServedStream<Out, In>): ServedStream<Out, In> {
     const limit = this.limit(access, stream.identity);
     return limit === null ? stream : limited(stream, limit);
   }
@@ -85,13 +85,14 @@ function dryRunOnly(request: unknown, { identity, method }: Caller): unknown {
 }
 
 /** The stream, with a check of each message that arrives. The first refused message ends it. */
-function limited<Out, In>(stream: MessageStream<Out, In>, limit: Limit): MessageStream<Out, In> {
+function limited<Out, In>(stream: ServedStream<Out, In>, limit: Limit): ServedStream<Out, In> {
   let isRefused = false;
   return {
     peer: stream.peer,
     identity: stream.identity,
     send: (message) => stream.send(message),
     end: (error) => stream.end(error),
+    setPaused: (isPaused) => stream.setPaused(isPaused),
     listen: (listener) => {
       stream.listen({
         message: (message) => {

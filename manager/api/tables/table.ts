@@ -3,7 +3,7 @@
  * Its type follows from the generated service, so these do not compile: a missing row, a row without rights, the right
  * "own" without its check, and a handler for other messages.
  */
-import type { CallContext, MessageStream, Method } from "../../../lib/runtime/env.js";
+import type { CallContext, MessageStream, Method, ServedStream } from "../../../lib/runtime/env.js";
 import { type RequestsOf, servedCallsOf, type ServedCallsOf } from "../../../lib/runtime/method.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
@@ -40,7 +40,7 @@ export interface ServerStream<Request, Response> {
 
 export interface Bidi<Request, Response> {
   readonly ownAnswer?: never;
-  readonly handle: (api: Api, stream: MessageStream<Response, Request>) => void;
+  readonly handle: (api: Api, stream: ServedStream<Response, Request>) => void;
 }
 
 type RowOf<Generated, Request, Call> =
