@@ -60,7 +60,7 @@ export class QueueShares {
   served(key: string, count: number, { left, nowMs }: { readonly left: number; readonly nowMs: number }): void {
     const account = this.#accounts.get(key);
     if (account === undefined) {
-      if (left > 0) this.#accounts.set(key, { ...fresh(), backlogSinceMs: nowMs });
+      if (left > 0) this.#open(key, nowMs).backlogSinceMs = nowMs;
       return;
     }
     const { backlogSinceMs } = account;
@@ -87,8 +87,7 @@ export class QueueShares {
     key: string,
     { length, leastMs, nowMs }: { readonly length: number; readonly leastMs: number; readonly nowMs: number },
   ): number {
-    let account = this.#accounts.get(key);
-    if (account === undefined) this.#accounts.set(key, (account = fresh()));
+    const account = this.#accounts.get(key) ?? this.#open(key, nowMs);
     const { ratePerSecond } = account;
     const servedInMs = (length * 1_000) / ratePerSecond;
     const retryMs = Math.max(nowMs + leastMs, nowMs + servedInMs / 2, account.nextRetryMs);
@@ -99,6 +98,20 @@ export class QueueShares {
     }
     account.nextRetryMs = retryMs + 1_000 / (ratePerSecond * INVITED_PER_SERVED);
     return Math.ceil(retryMs - nowMs);
+  }
+
+  /** Removes the account of a key that has nothing waiting. */
+  forget(key: string): void {
+    this.#accounts.delete(key);
+  }
+
+  /** Adds an account, and removes those whose backlog is over: their keys may never be served again. */
+  #open(key: string, nowMs: number): Account {
+    for (const [other, { backlogSinceMs, nextRetryMs }] of this.#accounts)
+      if (backlogSinceMs === null && nextRetryMs <= nowMs) this.#accounts.delete(other);
+    const account = fresh();
+    this.#accounts.set(key, account);
+    return account;
   }
 
   /** Number of keys that have, or recently had, a backlog. */

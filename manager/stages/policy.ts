@@ -53,6 +53,7 @@ export const SNAT_MANAGEMENT: StagePolicy<"release" | "allocate"> = {
   name: "snat-management",
   priority: 5,
   batchMax: 1_024,
+  keyBatchMax: 128, // about the processor time that a batch costs anyway
   kinds: [
     {
       kind: "release",

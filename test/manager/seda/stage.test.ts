@@ -155,13 +155,14 @@ describe("a stage that pauses backlogs", () => {
   const SHARE = { waitTargetMs: 200, lengthMin: 1_000, retryAfterMaxMs: 30_000 };
 
   /** A stage whose batches of at most four events take `batchMs`. Two may be in progress. */
-  function site(batchMs = BATCH_MS) {
+  function site(batchMs = BATCH_MS, keyBatchMax = POLICY.batchMax) {
     const { time, clock } = virtualTime();
     const batches: { readonly atMs: number; readonly names: string }[] = [];
     let inProgress = 0;
     const stage: Stage<"usual", NamedEvent> = new Stage({
       policy: {
         ...POLICY,
+        keyBatchMax,
         kinds: [{ ...POLICY.kinds[1]!, kind: "usual", lengthMax: 1_000, waitMaxMs: 9e9, share: SHARE }],
       },
       executor: new Executor((error) => {
@@ -189,7 +190,7 @@ describe("a stage that pauses backlogs", () => {
           refused: (error) => expect.fail(error.message),
         });
     };
-    return { time, offer, batches };
+    return { time, stage, offer, batches };
   }
 
   test("lets a key with a backlog use all of the time while it is alone", async () => {
@@ -213,6 +214,23 @@ describe("a stage that pauses backlogs", () => {
       { atMs: 21, names: "aaaa" },
       { atMs: 26, names: "b" },
       { atMs: 41, names: "aaaa" },
+    ]);
+  });
+
+  test.each(["key", "stage"])("gives a key only a part of each batch while another %s is served", async (other) => {
+    const { time, stage, offer, batches } = site(BATCH_MS, 2);
+    offer("a", 4);
+    await time.advance(BATCH_MS + 1);
+    if (other === "key") offer("b");
+    else stage.yieldToOtherStage();
+    await time.advance(BATCH_MS + 1);
+    offer("a", 6);
+    await time.advance(100);
+    expect(batches.filter(({ names }) => names !== "b")).toEqual([
+      { atMs: 0, names: "aaaa" },
+      { atMs: 22, names: "aa" },
+      { atMs: 42, names: "aa" },
+      { atMs: 62, names: "aa" },
     ]);
   });
 
