@@ -202,6 +202,17 @@ function streamMetrics(manager: Manager): readonly Metric[] {
         (["dip", "tenant"] as const).map((by) => ({ labels: { by }, value: manager.pipeline.grantsRefusedByRate[by] })),
     },
     gauge(
+      "ananta_snat_windows_waiting",
+      "Pairs of a host's stream and a tenant whose requests for SNAT ports wait because the tenant has too many open.",
+      () => manager.tenantTurns.waitingCount,
+    ),
+    {
+      name: "ananta_snat_requests_refused_by_window_total",
+      help: "Requests for SNAT ports refused because they were sent beyond the window of their stream.",
+      type: "counter",
+      read: one(() => manager.tenantTurns.refusedCount),
+    },
+    gauge(
       "ananta_grants_waiting",
       "SNAT grants that are committed and wait until every live MUX has them in force; on the leader.",
       () => manager.pipeline.grantsWaiting,

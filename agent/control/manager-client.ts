@@ -214,12 +214,11 @@ export class ManagerClient {
   // ---- received messages ----
 
   #receive(message: FromManager, stream: Stream): void {
-    if (message.answers) {
-      for (const answer of message.answers.answers) this.#requests.answered(answer, stream);
-    } else if (message.beat) {
+    if (message.answers) this.#requests.answered(message.answers, stream);
+    else if (message.beat) {
       this.#portReports.beat(stream);
       if (message.beat.reportTraffic) this.#trafficReports.send(stream);
-    } else if (message.welcome) this.#welcome(message.welcome);
+    } else if (message.welcome) this.#welcome(message.welcome, stream);
     else if (message.flowReset) {
       const flows = this.#options.resetFlows(flowFilter(message.flowReset));
       stream.send({ flowsReset: { id: message.flowReset.id, flows } });
@@ -245,7 +244,8 @@ export class ManagerClient {
     this.#requests.heard(stream);
   }
 
-  #welcome(welcome: ananta.v1.AgentWelcome): void {
+  #welcome(welcome: ananta.v1.AgentWelcome, stream: Stream): void {
+    this.#requests.welcomed(stream, welcome.initialWindow);
     this.#hostId = welcome.hostId;
     this.#incarnation = welcome.incarnation;
     this.#options.dipsKnown(

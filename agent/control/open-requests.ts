@@ -2,7 +2,7 @@
  * [pure] Requests of an agent without a final answer. Session and sequence number identify a request for ever, so the
  * agent can send it repeatedly, to any replica, and the Managers execute it once.
  *
- *     add --> waits for a sequence number --> sent on the first stream --300 ms--> also on the second one --> answered
+ *     add --> waits for room --> sent on the first stream --300 ms--> also on the second one --> answered
  *
  * It is sent again when another stream becomes the first one, and after an answer that leaves its outcome open.
  *
@@ -10,6 +10,8 @@
  * (Q2) The sequence numbers of open requests span less than 64, because Managers store that many answers per session.
  * (Q3) A session that may have expired is not used again. Answers have only the sequence number, so a new session
  *      begins when no request is open, or after all streams were replaced.
+ * (Q4) A request gets its sequence number when the window of its tenant has room. The waiting requests of one tenant
+ *      therefore do not use up the numbers (Q2) that those of another need.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
@@ -31,6 +33,7 @@ export type RequestBody =
 export interface OpenRequest {
   readonly session: string;
   readonly sequence: number;
+  readonly tenant: string;
   readonly dipId: DipId;
   readonly protocol: PortProtocol;
   readonly body: RequestBody;
@@ -43,12 +46,12 @@ export interface OpenRequest {
   readonly attempts: number;
 }
 
-type Waiting = Pick<OpenRequest, "dipId" | "protocol" | "body">;
+type Waiting = Pick<OpenRequest, "tenant" | "dipId" | "protocol" | "body">;
 
 export class OpenRequests {
   readonly #unansweredMs: number;
   readonly #newSession: () => string;
-  readonly #waiting: Waiting[] = [];
+  #waiting: Waiting[] = [];
   readonly #open = new Map<number, OpenRequest>();
   #session: string;
   #nextSequence = 1;
@@ -66,19 +69,25 @@ export class OpenRequests {
     return this.#open.size + this.#waiting.length;
   }
 
+  /** True if requests wait for room. */
+  get hasWaiting(): boolean {
+    return this.#waiting.length > 0;
+  }
+
   add(request: Waiting): void {
     this.#waiting.push(request);
   }
 
   /**
    * Returns the requests to send now on each stream, and marks them as sent. `second` is null if there is no second
-   * stream.
+   * stream. `windowOf` returns the window of a tenant on the first stream.
    */
   due(
     nowMs: number,
     second: object | null,
+    windowOf: (tenant: string) => number = () => Infinity,
   ): { readonly onFirst: readonly OpenRequest[]; readonly onSecond: readonly OpenRequest[] } {
-    this.#number(nowMs);
+    this.#number(nowMs, windowOf);
     if (second !== null && second !== this.#copiedTo) {
       this.#copiedTo = second;
       for (const request of this.#open.values())
@@ -100,6 +109,16 @@ export class OpenRequests {
     }
     if (onFirst.length + onSecond.length > 0) this.#usedAtMs = nowMs;
     return { onFirst, onSecond };
+  }
+
+  /** Number of requests without a final answer, for each tenant of which some wait for room. */
+  backlogs(): ReadonlyMap<string, number> {
+    const backlogs = countByTenant(this.#waiting);
+    for (const { tenant } of this.#open.values()) {
+      const count = backlogs.get(tenant);
+      if (count !== undefined) backlogs.set(tenant, count + 1);
+    }
+    return backlogs;
   }
 
   find(sequence: number): OpenRequest | null {
@@ -138,17 +157,21 @@ export class OpenRequests {
     return longest;
   }
 
-  /** Assigns sequence numbers to waiting requests, as far as the window allows (Q2). */
-  #number(nowMs: number): void {
+  /** Assigns sequence numbers to waiting requests, as far as the session and the windows allow (Q2, Q4). */
+  #number(nowMs: number, windowOf: (tenant: string) => number): void {
     if (this.#waiting.length === 0) return;
     if (this.#open.size === 0 && this.#nextSequence > 1 && nowMs - this.#usedAtMs >= SESSION_REST_MS) this.#begin();
-    const [oldest] = this.#open.keys(); // the map is in order of sequence numbers
-    while (
-      this.#waiting.length > 0 &&
-      this.#nextSequence < (oldest ?? this.#nextSequence) + SESSION_WINDOW &&
-      this.#open.size < SESSION_WINDOW
-    ) {
-      const request = this.#waiting.shift()!; // not empty
+    const [oldest = this.#nextSequence] = this.#open.keys(); // the map is in order of sequence numbers
+    const openCounts = countByTenant(this.#open.values());
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    for (const request of waiting) {
+      const openCount = openCounts.get(request.tenant) ?? 0;
+      if (this.#nextSequence >= oldest + SESSION_WINDOW || openCount >= windowOf(request.tenant)) {
+        this.#waiting.push(request);
+        continue;
+      }
+      openCounts.set(request.tenant, openCount + 1);
       const session = this.#session;
       const sequence = this.#nextSequence++;
       const unsent = { sentAtMs: null, copiedAtMs: null, sendAtMs: nowMs, attempts: 0 };
@@ -166,4 +189,10 @@ export class OpenRequests {
     this.#session = this.#newSession();
     this.#nextSequence = 1;
   }
+}
+
+function countByTenant(requests: Iterable<Waiting>): Map<string, number> {
+  const counts = new Map<string, number>();
+  for (const { tenant } of requests) counts.set(tenant, (counts.get(tenant) ?? 0) + 1);
+  return counts;
 }

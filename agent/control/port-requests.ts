@@ -9,6 +9,7 @@
  *      second stream. When another stream becomes the first, all open requests are sent again with the same origins. No
  *      request is executed twice, and no answer is handled twice.
  * (A3) If the outcome of a request can no longer be known, the projection decides: the ranges that it shows are ours.
+ * (A4) New requests beyond the first stream's window for their tenant wait here (request-windows.ts).
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import { isTransient } from "../../lib/core/retry.js";
@@ -29,6 +30,7 @@ import type { HeldRanges } from "./held-ranges.js";
 import type { InForce } from "./in-force.js";
 import { OpenRequests, type OpenRequest } from "./open-requests.js";
 import { PortReserve, RESERVE_POLICY, type ReserveAction } from "./port-reserve.js";
+import { RequestWindows } from "./request-windows.js";
 
 type ToManager = ananta.v1.AgentToManager.$Properties;
 type FromManager = ananta.v1.ManagerToAgent;
@@ -75,6 +77,7 @@ export class PortRequests {
   readonly #requests: OpenRequests;
   readonly #reserve: PortReserve;
   readonly #heardAtMs = new WeakMap<Stream, number>();
+  readonly #windows = new WeakMap<Stream, RequestWindows>();
   /**
    * Grants that are not in force yet. The DIP requests no further ports before. `position`: what the view must reach;
    * index 0: the grant is in the queue of `inForce`.
@@ -124,6 +127,10 @@ export class PortRequests {
     this.#heardAtMs.set(stream, this.#options.env.clock.nowMs());
   }
 
+  welcomed(stream: Stream, initialWindow: number): void {
+    this.#windows.set(stream, new RequestWindows(initialWindow));
+  }
+
   /** Sends waiting requests, because another stream may now be the first one (A2). */
   streamsChanged(): void {
     this.#flushSoon();
@@ -154,7 +161,13 @@ export class PortRequests {
     }
   }
 
-  answered(answer: ananta.v1.SnatAnswer, stream: Stream): void {
+  answered({ answers, windows }: ananta.v1.SnatAnswers, stream: Stream): void {
+    this.#windows.get(stream)?.resize(windows);
+    for (const answer of answers) this.#answered(answer, stream);
+    if (this.#requests.hasWaiting) this.#flushSoon(); // (A4)
+  }
+
+  #answered(answer: ananta.v1.SnatAnswer, stream: Stream): void {
     const request = this.#requests.find(answer.sequence);
     if (request === null) return; // (A2): the same answer has arrived on the other stream
     if (stream !== this.#first) this.#preferAnsweringReplica(request);
@@ -270,8 +283,9 @@ export class PortRequests {
 
   #execute(action: ReserveAction<RangeRef>): void {
     const { dipId, protocol } = action;
+    const tenant = this.#options.inForce.view.dip(dipId)?.tenant ?? "";
     if (action.kind === "allocate") {
-      this.#requests.add({ dipId, protocol, body: { kind: "allocate", ports: action.ports } });
+      this.#requests.add({ tenant, dipId, protocol, body: { kind: "allocate", ports: action.ports } });
       return;
     }
     const held = action.ranges
@@ -281,7 +295,7 @@ export class PortRequests {
       if (this.#isStopped) return;
       if (ranges.length === 0) this.#reserve.abandoned(dipId, protocol);
       else {
-        this.#requests.add({ dipId, protocol, body: { kind: "release", ranges } });
+        this.#requests.add({ tenant, dipId, protocol, body: { kind: "release", ranges } });
         this.#flushSoon();
       }
     });
@@ -316,8 +330,11 @@ export class PortRequests {
       this.#requests.firstChanged();
     }
     const nowMs = this.#options.env.clock.nowMs();
-    const { onFirst, onSecond } = this.#requests.due(nowMs, second);
-    if (onFirst.length > 0) first.send({ requests: { requests: onFirst.map(wireRequest) } });
+    const windows = this.#windows.get(first);
+    const { onFirst, onSecond } = this.#requests.due(nowMs, second, (tenant) => windows?.sizeOf(tenant) ?? Infinity);
+    const wantedWindows = windows?.wanted(this.#requests.backlogs()) ?? [];
+    if (onFirst.length + wantedWindows.length > 0)
+      first.send({ requests: { requests: onFirst.map(wireRequest), wantedWindows } });
     if (onSecond.length > 0) second?.send({ requests: { requests: onSecond.map(wireRequest) } });
     if (
       standby === null ||

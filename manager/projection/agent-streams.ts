@@ -3,20 +3,20 @@
  *
  *   hello(DIPs, held ranges) -> register-host committed -> welcome (standby)
  *   activate(index in force) -> whole view or deltas up to muxSafeIndex (active); acknowledgements come back
- *   requests -> the leader's SNAT stage -> answers, once every live MUX has the grant in force
+ *   requests -> answers, once every live MUX has the grant in force (agent-requests.ts)
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { MessageStream } from "../../lib/runtime/env.js";
+import type { ServedStream } from "../../lib/runtime/env.js";
 import { HOST_ITEMS } from "../../lib/runtime/projection/host-item-codec.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import type { Leader } from "../leader.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { RegisterHostCommand } from "../state/commands/commands.js";
-import type { CommandResult } from "../state/commands/results.js";
 import type { Acknowledgements } from "./acknowledgements.js";
+import { AgentRequests, type RegisteredHost } from "./agent-requests.js";
 import { HostTraffics } from "./host-traffic.js";
 import { checkIdentity, ownIdentity } from "./identity.js";
 import { LeaderChanges } from "./leader-changes.js";
@@ -26,13 +26,14 @@ import { checkOrigin } from "./origin.js";
 import { HealthReports } from "./health-report.js";
 import { ReceiverSession, Sessions } from "./receiver-session.js";
 import { registration } from "./registration.js";
-import { checkCount, snatCommand } from "./snat-requests.js";
+import { INITIAL_WINDOW } from "./stream-windows.js";
+import { TenantTurns } from "./tenant-turns.js";
 import { Turns, type Step } from "./turns.js";
 
 type FromAgent = ananta.v1.AgentToManager;
 type ToAgent = ananta.v1.ManagerToAgent.$Properties;
 type HostAnswer = ananta.v1.HostAnswer;
-export type AgentStream = MessageStream<ToAgent, FromAgent>;
+export type AgentStream = ServedStream<ToAgent, FromAgent>;
 
 /**
  * Interval of heartbeats in ms. It is long because there are thousands of agents. An unanswered request reveals a
@@ -40,11 +41,6 @@ export type AgentStream = MessageStream<ToAgent, FromAgent>;
  */
 const BEAT_MS = 3_000;
 const REGISTER_DEADLINE_MS = 10_000;
-/**
- * Deadline of a request in ms: about the time after which a connection that waits for a port gives up. Its first packet
- * is held for 3 s.
- */
-const REQUEST_DEADLINE_MS = 5_000;
 /** Maximum number of agents updated directly after a commit. Later event-loop iterations update the others. */
 const PUMPS_AT_ONCE = 64;
 /** Time limit in ms for these updates: a host whose pools changed gets hundreds of items. */
@@ -53,7 +49,6 @@ const PUMP_MS = 5;
 const RESET_DEADLINE_MS = 500;
 /** Time in ms for a host to check flows. It waits 1.5 s for the answer of a machine. */
 const CHECK_DEADLINE_MS = 5_000;
-const REQUESTS_PER_MESSAGE_MAX = 4_096;
 
 export interface AgentStreamsOptions {
   readonly replica: ReplicaView;
@@ -64,6 +59,7 @@ export interface AgentStreamsOptions {
 export class AgentStreams {
   readonly portReports: PortReports;
   readonly traffic: HostTraffics;
+  readonly tenantTurns: TenantTurns;
   readonly #options: AgentSessionOptions;
   readonly #sessions = new Sessions<AgentSession>();
   #pumpedTo = 0 as LogIndex;
@@ -74,10 +70,12 @@ export class AgentStreams {
     const answers = new Turns(clock); // not behind a large view
     this.portReports = new PortReports(clock);
     this.traffic = new HostTraffics(clock);
+    this.tenantTurns = new TenantTurns(clock);
     this.#options = {
       ...options,
       portReports: this.portReports,
       traffic: this.traffic,
+      tenantTurns: this.tenantTurns,
       later: (step) => views.add(step),
       answerSoon: (step) => answers.add(step),
     };
@@ -211,14 +209,9 @@ function agentLimit(replica: ReplicaView): LogIndex {
 interface AgentSessionOptions extends AgentStreamsOptions {
   readonly portReports: PortReports;
   readonly traffic: HostTraffics;
+  readonly tenantTurns: TenantTurns;
   readonly later: (step: Step) => void;
   readonly answerSoon: (step: Step) => void;
-}
-
-/** Process of a host as registered in the log. */
-interface RegisteredHost {
-  readonly hostId: HostId;
-  readonly incarnation: number;
 }
 
 class AgentSession {
@@ -228,10 +221,8 @@ class AgentSession {
   readonly #leader: LeaderChanges;
   readonly #questions: Questions<HostAnswer>;
   readonly #health: HealthReports;
+  readonly #requests: AgentRequests;
   #registered: RegisteredHost | null = null;
-  #answers: ananta.v1.SnatAnswer.$Properties[] = [];
-  /** `#answers` will be sent in a later event-loop iteration. */
-  #willAnswer = false;
 
   constructor(stream: AgentStream, options: AgentSessionOptions, closed: () => void) {
     const { replica, later } = options;
@@ -240,6 +231,7 @@ class AgentSession {
     this.#leader = new LeaderChanges(replica);
     this.#questions = new Questions(replica.env.clock, RESET_DEADLINE_MS);
     this.#health = new HealthReports(replica);
+    this.#requests = new AgentRequests(stream, options);
     this.#session = new ReceiverSession(stream, {
       replica,
       later,
@@ -252,6 +244,7 @@ class AgentSession {
         options.portReports.gone(this);
         options.traffic.gone(this);
         this.#questions.close();
+        this.#requests.close();
         closed();
       },
     });
@@ -316,7 +309,7 @@ class AgentSession {
     else if (this.endIfReplaced()) return;
     else if (message.activate) this.#activate(this.#registered.hostId, message.activate);
     else if (message.ack) this.#acknowledge(this.#registered.hostId, message.ack);
-    else if (message.requests) this.#request(this.#registered, message.requests);
+    else if (message.requests) this.#requests.take(this.#registered, message.requests);
     else if (message.health) this.#health.take(this.#registered, message.health);
     else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
     else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
@@ -365,6 +358,7 @@ class AgentSession {
         dips: dips.map((dip) => ({ tenant: dip.tenant, address: dip.address, dipId: dip.dipId })),
         refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
         index: result.index,
+        initialWindow: INITIAL_WINDOW,
       },
     });
     this.#session.startBeats();
@@ -395,63 +389,5 @@ class AgentSession {
   #acknowledge(host: HostId, ack: ananta.v1.AgentAck): void {
     const index = this.#session.acknowledged(ack);
     if (index !== null) this.#options.acknowledgements.host(this, host, index);
-  }
-
-  #request(host: RegisteredHost, batch: ananta.v1.SnatRequests): void {
-    const requests = batch.requests;
-    checkCount(requests, REQUESTS_PER_MESSAGE_MAX, "requests");
-    const own = new Set(this.#options.replica.state.host(host.hostId)?.dips);
-    for (const request of requests) {
-      const sequence = request.origin?.sequence ?? 0;
-      try {
-        const origin = checkOrigin(request.origin);
-        const command = snatCommand(host, request);
-        // Checked before the leader queues the request: requests wait there by DIP, and one for a foreign DIP would
-        // delay the DIP's own.
-        if (!own.has(command.dipId))
-          throw new AnantaError("PERMISSION_DENIED", `dip_id: ${command.dipId} is not a DIP of this host`);
-        void this.#options.replica
-          .submit({ origin, command }, REQUEST_DEADLINE_MS)
-          .then((result) => this.#answer(sequence, result));
-      } catch (caught) {
-        const error = AnantaError.from(caught);
-        this.#answer(sequence, {
-          ok: false,
-          code: error.code,
-          message: error.message,
-          facts: error.facts,
-          index: 0 as LogIndex,
-        });
-      }
-    }
-  }
-
-  /** Sends the answers of one event-loop iteration in one message. Hosts take turns. */
-  #answer(sequence: number, result: CommandResult): void {
-    if (this.#session.isOver) return;
-    this.#answers.push(
-      result.ok
-        ? {
-            sequence,
-            index: result.index,
-            blocks: result.value.kind === "snat-allocated" ? result.value.blocks.map(encodeBlock) : [],
-          }
-        : {
-            sequence,
-            index: result.index,
-            code: result.code,
-            reason: result.message,
-            retryAfterMs: Number(result.facts["retryAfterMs"] ?? 0),
-          },
-    );
-    if (this.#willAnswer) return;
-    this.#willAnswer = true;
-    this.#options.answerSoon(() => {
-      this.#willAnswer = false;
-      const answers = this.#answers;
-      this.#answers = [];
-      if (!this.#session.isOver) this.#stream.send({ answers: { answers } });
-      return true;
-    });
   }
 }

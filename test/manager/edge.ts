@@ -113,6 +113,7 @@ export function edge() {
   };
   const raft = {
     status: () => ({ role, term }),
+    membershipIndex: () => 0,
     readIndex: () => {
       readPoints += 1;
       atReadPoint();
@@ -128,6 +129,7 @@ export function edge() {
     effects,
     muxSafeIndex,
     raft: () => raft,
+    leader: () => null,
     submit: (command: SubmittedCommand) => Promise.resolve(submit(command)),
     whenApplied: () => Promise.resolve(),
     whenCaughtUp: () => Promise.resolve(),

@@ -19,6 +19,7 @@ const SOURCES = [
   "manager/api/flows/",
   "manager/api/objects/",
   "manager/projection/address-wire.ts",
+  "manager/projection/agent-requests.ts",
   "manager/projection/agent-streams.ts",
   "manager/projection/origin.ts",
   "manager/projection/range-wire.ts",

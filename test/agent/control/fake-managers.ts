@@ -40,6 +40,10 @@ export class FakeCluster {
   refusal: { code: string; reason: string; retryAfterMs: number; index?: number } | null = null;
   /** Declared ranges that the answer refuses. */
   refusedRanges: ananta.v1.OwnedBlock.$Properties[] = [];
+  /** Window that welcomes name; 0: these Managers have none, like those of the releases. */
+  initialWindow = 0;
+  /** All windows that agents have asked for. */
+  readonly wantedWindows: ananta.v1.SnatWindow.$Properties[] = [];
   /** Leader that the next heartbeat of each stream names, if it is new there. */
   leader: { readonly address: string; readonly term: number } | null = null;
   readonly replicas: FakeReplica[] = [];
@@ -245,16 +249,18 @@ export class FakeReplica {
         item.kind === "dip" ? [{ tenant: item.tenant, address: item.address, dipId: item.dipId }] : [],
       );
       const { hostId, incarnation } = host;
-      session.stream.send({
-        welcome: { identity, hostId, incarnation, dips, refusedRanges: cluster.refusedRanges, index: cluster.index },
-      });
+      const { refusedRanges, index, initialWindow } = cluster;
+      session.stream.send({ welcome: { identity, hostId, incarnation, dips, refusedRanges, index, initialWindow } });
       this.#beat(session);
     } else if (message.activate) {
       session.sent = message.activate.clusterEpoch === cluster.epoch ? (message.activate.index ?? 0) : 0;
       if (session.sent === 0) this.#view(session);
       else this.#feed(session);
     } else if (message.ack) this.acks.push(message.ack);
-    else if (message.requests) for (const request of message.requests.requests ?? []) this.#request(session, request);
+    else if (message.requests) {
+      cluster.wantedWindows.push(...(message.requests.wantedWindows ?? []));
+      for (const request of message.requests.requests ?? []) this.#request(session, request);
+    }
   }
 
   #request(session: Session, request: Request): void {

@@ -216,6 +216,23 @@ describe("an agent's requests", () => {
     expect(agent.status().resyncs).toBe(1);
   });
 
+  it("wait at the agent while their window is full or closed, and ask for a larger one once for each size", async () => {
+    const { world, cluster, replicas } = await managers("windows");
+    [cluster.initialWindow, cluster.answers] = [1, false];
+    const { agent } = makeAgent(world.env("host-1"), "host-1", { timings: { unansweredMs: 60_000 } });
+    const resize = async (size: number): Promise<void> => {
+      for (const replica of replicas) replica.say({ answers: { windows: [{ tenant: "default", size }] } });
+      await world.advance(500);
+    };
+    await world.run(agent.start());
+    await world.advance(1_000);
+    expect([cluster.requests.length, cluster.wantedWindows]).toMatchObject([1, [{ tenant: "default", size: 2 }]]);
+    await resize(0);
+    expect([cluster.requests.length, cluster.wantedWindows.length]).toEqual([1, 2]);
+    await resize(2);
+    expect([cluster.requests.length, cluster.wantedWindows.length]).toEqual([2, 2]);
+  });
+
   it("are independent for two agents in one process", async () => {
     const { world, cluster } = await managers("two agents");
     const first = makeAgent(world.env("host-1"), "host-1", { dip: "10.1.1.1" });

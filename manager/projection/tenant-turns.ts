@@ -1,0 +1,100 @@
+/**
+ * Limits the open SNAT requests of each tenant, on all streams of agents to this replica together. Windows that need
+ * more (stream-windows.ts) wait in the tenant's queue, and get their turns in order as answers make room.
+ *
+ * The limit is what the tenant was recently answered in 150 ms. It therefore follows the leader's speed and the
+ * tenant's share of it, also on a follower, whose stream to the leader then carries no more of the tenant than that.
+ */
+import type { Clock } from "../../lib/runtime/env.js";
+import { QueueShares, type SharePolicy } from "../seda/queue-shares.js";
+
+/**
+ * The wait is below the 200 ms from which the leader's stage refuses requests, and the 300 ms after which an agent
+ * sends copies. `lengthMin` is twice a tenant's part of a batch.
+ */
+const OPEN_REQUESTS: SharePolicy = { waitTargetMs: 150, lengthMin: 256, retryAfterMaxMs: 30_000 };
+/** Minimum retry time in ms of a refused request. */
+const RETRY_MIN_MS = 200;
+
+export interface TurnTaker {
+  /** Called when the tenant has room. `isContended`: others wait for their turn. */
+  takeTurn(isContended: boolean): void;
+}
+
+/** State of a tenant, which exists as long as one of its windows does. */
+export interface TenantLoad {
+  readonly name: string;
+  /** Number of requests that are unanswered, or expected because a window was opened for them. */
+  requestCount: number;
+  windowCount: number;
+  /** Windows that wait for a turn, the oldest first. */
+  readonly queue: Set<TurnTaker>;
+}
+
+export class TenantTurns {
+  /** Number of requests that were refused because they were beyond their window. */
+  refusedCount = 0;
+  readonly #clock: Pick<Clock, "nowMs">;
+  readonly #shares = new QueueShares(OPEN_REQUESTS);
+  readonly #tenants = new Map<string, TenantLoad>();
+
+  constructor(clock: Pick<Clock, "nowMs">) {
+    this.#clock = clock;
+  }
+
+  get tenantCount(): number {
+    return this.#tenants.size;
+  }
+
+  /** Number of windows that wait for a turn. */
+  get waitingCount(): number {
+    let count = 0;
+    for (const { queue } of this.#tenants.values()) count += queue.size;
+    return count;
+  }
+
+  /** Counts a new window of the tenant. `leave` must follow. */
+  join(name: string): TenantLoad {
+    let tenant = this.#tenants.get(name);
+    if (tenant === undefined)
+      this.#tenants.set(name, (tenant = { name, requestCount: 0, windowCount: 0, queue: new Set() }));
+    tenant.windowCount++;
+    return tenant;
+  }
+
+  leave(tenant: TenantLoad): void {
+    if (--tenant.windowCount > 0) return;
+    this.#tenants.delete(tenant.name);
+    this.#shares.forget(tenant.name);
+  }
+
+  /** True if the tenant asks for more than it is given. */
+  isCongested(tenant: TenantLoad): boolean {
+    return tenant.queue.size > 0 || !this.#hasRoom(tenant);
+  }
+
+  /** Gives turns as long as the tenant has room. */
+  serve(tenant: TenantLoad): void {
+    for (const window of tenant.queue) {
+      if (!this.#hasRoom(tenant)) return;
+      tenant.queue.delete(window);
+      window.takeTurn(tenant.queue.size > 0);
+    }
+  }
+
+  /** Counts an executed request towards the tenant's rate. */
+  executed({ name, queue }: TenantLoad): void {
+    this.#shares.served(name, 1, { left: queue.size, nowMs: this.#clock.nowMs() });
+  }
+
+  /** Counts a refusal, and returns its retry time in ms. Refused requests get successive times. */
+  refuse({ name, requestCount }: TenantLoad): number {
+    this.refusedCount++;
+    const nowMs = this.#clock.nowMs();
+    return this.#shares.returnAfterMs(name, { length: requestCount, leastMs: RETRY_MIN_MS, nowMs });
+  }
+
+  #hasRoom({ name, requestCount }: TenantLoad): boolean {
+    return requestCount < this.#shares.lengthMax(name);
+  }
+}
