@@ -146,7 +146,11 @@ function checked({ host, request, isOwnDip }: HostRequest): SubmittedCommand {
 function answerOf(sequence: number, result: CommandResult): Answer {
   const { index } = result;
   if (result.ok)
-    return { sequence, index, blocks: result.value.kind === "snat-allocated" ? result.value.blocks.map(encodeBlock) : [] };
+    return {
+      sequence,
+      index,
+      blocks: result.value.kind === "snat-allocated" ? result.value.blocks.map(encodeBlock) : [],
+    };
   const retryAfterMs = Number(result.facts["retryAfterMs"] ?? 0);
   return { sequence, index, code: result.code, reason: result.message, retryAfterMs };
 }

@@ -1,7 +1,8 @@
 /**
  * Effect of one tenant's flood of SNAT requests on others. Five Managers and two MUXes run as processes. One tenant
  * keeps 100,000 requests open. An operator applies VIPs and a second tenant requests ports, both at a normal rate,
- * first without and then with the flood. test/bench/README.md describes the method.
+ * first without the flood, then with it, and then with further hosts that ignore their windows. test/bench/README.md
+ * describes the method.
  */
 import { once } from "node:events";
 import { join } from "node:path";
@@ -15,6 +16,7 @@ import { numberText, percentile, resultNumber } from "./measure/statistics.js";
 import { channelsTo, refused, TCP, UDP, VICTIM_DIPS } from "./overload/asking.js";
 import type { BystandersData, Round, RoundPlan } from "./overload/bystanders.js";
 import { FollowingAgent } from "./overload/following-agent.js";
+import { IgnoringSender } from "./overload/ignoring-sender.js";
 
 const MUX_CAPACITY = { rules: 16_384, snatRanges: 2 ** 20 };
 /** With two protocols this is the maximum number of sessions that one stream may begin. */
@@ -152,6 +154,13 @@ await runBenchmark({
       min: 1,
       max: FLOOD_HOSTS,
     },
+    windows: { meaning: "0: these hosts know no windows, like released agents", default: 1, min: 0, max: 1 },
+    ignoring: {
+      meaning: "further hosts that ignore windows and retry times, in the last part",
+      default: 4,
+      min: 1,
+      max: 64,
+    },
     profile: { meaning: "1: Managers and MUXes write CPU profiles to the current folder", default: 0, min: 0, max: 1 },
     "ports-from": { meaning: "where the search for free ports starts", default: 26_400, min: 1_024, max: 32_000 },
   },
@@ -163,7 +172,7 @@ await runBenchmark({
       profile: options.profile === 1,
     });
     try {
-      await configure(site, floodHosts);
+      await configure(site, floodHosts + options.ignoring);
       const leader = site.api.endpoints[(await site.leader()) ?? 0] ?? "";
       const bystanders = await Bystanders.start({
         clusterId: site.clusterId,
@@ -188,10 +197,23 @@ await runBenchmark({
             dips: hostDips(host),
             openPerDip: 2,
             oneSession: true,
+            obeysWindow: options.windows === 1,
           }),
         );
         agents.push(...(await Promise.all(starting)));
       }
+      const senders = await Promise.all(
+        Array.from({ length: options.ignoring }, (_, at) =>
+          IgnoringSender.start({
+            channel: site.env.network.connect(leader, { dedicated: true }),
+            clusterId: site.clusterId,
+            host: `flood-${floodHosts + at}`,
+            newId: () => hex(site.env.entropy(16)),
+            tenant: "flood",
+            dips: hostDips(floodHosts + at),
+          }),
+        ),
+      );
       progress(`${floodHosts} hosts with ${floodHosts * DIPS_PER_HOST} DIPs registered`);
       const { seconds } = options;
       const operator = await bystanders.measure({ seconds, who: "operator", first: 0 });
@@ -206,6 +228,15 @@ await runBenchmark({
       const flooded = await bystanders.measure({ seconds, who: "both", first: 20_000 });
       clearInterval(watch);
       progress("measured under the flood");
+      const { answered, granted } = flood;
+      const refusals = [...flood.refusals].sort(([, a], [, b]) => b - a);
+      for (const sender of senders) sender.flood();
+      const ignored = await bystanders.measure({ seconds, who: "both", first: 40_000 });
+      assert(
+        senders.every(({ isOver, answerCount }) => !isOver && answerCount > 0),
+        "the hosts that ignore their windows were served",
+      );
+      for (const sender of senders) sender.close();
       await flood.stop();
       assert(
         agents.every(({ isOver }) => !isOver),
@@ -214,11 +245,11 @@ await runBenchmark({
       print(`\n${numberText(floodHosts * DIPS_PER_HOST * 2)} requesters in the flood:`);
       tell("alone", { ...operator, grantMs: tenant.grantMs, refusals: tenant.refusals });
       tell("flooded", flooded);
-      print(
-        `  the flood got ${numberText(flood.answered)} answers, ${numberText(flood.granted)} of them grants; refused:`,
-      );
-      for (const [reason, count] of [...flood.refusals].sort(([, a], [, b]) => b - a))
-        print(`    ${reason.padEnd(24)} ${numberText(count)}`);
+      print(`    the flood got ${numberText(answered)} answers, ${numberText(granted)} of them grants`);
+      for (const [reason, count] of refusals) print(`    ${numberText(count)} were refused: ${reason}`);
+      tell("ignoring", ignored);
+      const read = senders.reduce((sum, { answerCount }) => sum + answerCount, 0);
+      print(`    ${senders.length} further hosts sent as fast as they could, and got ${numberText(read)} answers`);
       const third = Math.max(1, Math.floor(memory.length / 3));
       const mean = (values: readonly number[]): number => values.reduce((sum, one) => sum + one, 0) / values.length;
       print(
@@ -230,7 +261,10 @@ await runBenchmark({
         vipApplyP50Ms: resultNumber(percentile(operator.applyMs, 0.5), 1),
         vipApplyP99Ms: resultNumber(percentile(operator.applyMs, 0.99), 1),
         vipApplyFloodP99Ms: resultNumber(percentile(flooded.applyMs, 0.99), 1),
+        vipApplyIgnoringP99Ms: resultNumber(percentile(ignored.applyMs, 0.99), 1),
+        victimGrantAloneP99Ms: resultNumber(percentile(tenant.grantMs, 0.99), 1),
         victimGrantP99Ms: resultNumber(percentile(flooded.grantMs, 0.99), 1),
+        victimGrantIgnoringP99Ms: resultNumber(percentile(ignored.grantMs, 0.99), 1),
       };
     } finally {
       await site.stop();

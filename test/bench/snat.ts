@@ -132,9 +132,10 @@ async function measureGrants(plan: Plan, tls: boolean): Promise<Measured> {
       samples.push(tell({ subject: "random", requesters: 1, result }));
       idle = await idlePercent(site);
     }
-    if (!tls && points.length > 1) {
+    if (!tls && points.includes(UNARY_REQUESTERS)) {
       const unary = await UnaryClients.start(site, agents);
-      const loop = { requesters: UNARY_REQUESTERS, warmUpMs: WARM_UP_MS, measureMs };
+      // The streams have warmed up the grants, but not the code of unary calls.
+      const loop = { requesters: UNARY_REQUESTERS, warmUpMs: Math.max(WARM_UP_MS, warmMs / 2), measureMs };
       const result = await underOneLeader(() => unary.run(loop));
       samples.push(tell({ subject: "unary", requesters: UNARY_REQUESTERS, result }));
       unary.stop();
@@ -262,6 +263,7 @@ await runBenchmark({
     return {
       grantsPerSecond256: resultNumber(plain),
       grantsPerSecond256Tls: resultNumber(overTls),
+      unaryGrantsPerSecond256: resultNumber(median("unary", UNARY_REQUESTERS, (result) => result.perSecond)),
       cpuMicrosPerGrant256: resultNumber(
         median("stream", 256, (result) => result.cpuMicros),
         1,

@@ -148,7 +148,8 @@ describe("open requests", () => {
     let sessions = 0;
     return new OpenRequests(300, () => `session-${++sessions}`);
   };
-  const ask = (open: OpenRequests): void => open.add({ tenant: "a", dipId: dip, protocol: 6, body: { kind: "allocate", ports: 8 } });
+  const ask = (open: OpenRequests): void =>
+    open.add({ tenant: "a", dipId: dip, protocol: 6, body: { kind: "allocate", ports: 8 } });
 
   it("use sequence numbers that span less than the 64 that Managers store", () => {
     const open = requests();

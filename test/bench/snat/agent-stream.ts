@@ -1,19 +1,14 @@
 /**
  * Stream of one Host Agent to a Manager: it registers its DIPs and then requests ports for them. Requests of one
- * event-loop turn are sent as one message, as a real agent does (agent/control).
+ * event-loop turn are sent as one message, and those beyond its window wait, as in a real agent (agent/control).
  */
+import { RequestWindows } from "../../../agent/control/request-windows.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { AGENT_FOLLOW } from "../../../manager/api/methods.js";
-import type { ananta } from "../../../proto/gen/wire.js";
-import type { Channel } from "../../../lib/runtime/env.js";
+import { ananta } from "../../../proto/gen/wire.js";
+import type { Channel, Method } from "../../../lib/runtime/env.js";
+import { methodOf } from "../../../lib/runtime/method.js";
 
 export type Block = ananta.v1.RangeBlock.$Properties;
-type Answer = ananta.v1.SnatAnswer.$Properties;
-
-interface Waiting {
-  readonly resolve: (blocks: readonly Block[]) => void;
-  readonly reject: (error: Error) => void;
-}
 
 export interface AgentStreamOptions {
   readonly channel: Channel;
@@ -35,6 +30,8 @@ export interface AgentStreamOptions {
    * does not delay others. The Managers then have more sessions to store.
    */
   readonly oneSession?: boolean;
+  /** False sends requests whatever the window, as released agents do. Default true. */
+  readonly obeysWindow?: boolean;
   /** Called with the new leader's address after a change. */
   readonly leaderIs?: (address: string) => void;
 }
@@ -51,64 +48,67 @@ interface Requester {
 
 /**
  * Session of all requesters. Its open sequence numbers span less than 64, which is what Managers store, and a number
- * above 64 cannot begin it. Requests that must wait for either are queued here.
+ * above 64 cannot begin it.
  */
 interface SharedSession {
   id: string;
   next: number;
   /** True when the Managers know the session. */
   hasBegun: boolean;
-  readonly blocked: (() => void)[];
 }
 
 const SESSION_WINDOW = 64;
 
 interface Question {
   readonly requester: Requester;
+  /** Index of the requester. */
+  readonly at: number;
   readonly protocol: number;
   readonly ports: number;
-  readonly waiting: Waiting;
+  readonly resolve: (blocks: readonly Block[]) => void;
+  readonly reject: (error: Error) => void;
 }
 
 const CLUSTER_EPOCH = 1;
+export const FOLLOW: Method<ananta.v1.AgentToManager.$Properties, ananta.v1.ManagerToAgent> = methodOf(
+  ananta.v1.AgentService,
+  "follow",
+  ananta.v1,
+);
 
 export class AgentStream {
   readonly requesters: readonly Requester[];
   readonly #stream: ReturnType<typeof open>;
   readonly #newSession: () => string;
-  /** Waiting requests by sequence, ascending with `oneSession`. */
-  readonly #waiting = new Map<number, Waiting>();
+  /** Sent requests by sequence, ascending with `oneSession`. */
+  readonly #waiting = new Map<number, Question>();
   readonly #shared: SharedSession | null;
-  #batch: ananta.v1.SnatRequest.$Properties[] = [];
+  readonly #tenant: string;
+  readonly #windows: RequestWindows;
+  readonly #obeysWindow: boolean;
+  /** Requests that wait for the end of this event-loop turn, for the window, or for a sequence number. */
+  readonly #unsent: Question[] = [];
+  #willFlush = false;
   #over: Error | null = null;
 
   /** Resolves when the Managers know the host and its DIPs. */
   static start(options: AgentStreamOptions): Promise<AgentStream> {
-    const {
-      clusterId,
-      host,
-      bootId,
-      newSession,
-      tenant = "default",
-      dips,
-      openPerDip = 1,
-      oneSession = false,
-    } = options;
+    const { clusterId, host, bootId, newSession, tenant = "default", dips, openPerDip = 1 } = options;
     return new Promise((resolve, reject) => {
       const stream = open(options.channel);
       let started: AgentStream | null = null;
       stream.listen({
         message: (message) => {
           if (message.welcome) {
-            const byAddress = new Map((message.welcome.dips ?? []).map(({ address, dipId }) => [address, dipId ?? 0]));
+            const byAddress = new Map(message.welcome.dips.map(({ address, dipId }) => [address, dipId]));
             const ids = dips.flatMap((address) => Array<number>(openPerDip).fill(byAddress.get(address) ?? 0));
-            started = new AgentStream(stream, ids, newSession, oneSession);
+            started = new AgentStream(stream, ids, message.welcome.initialWindow, { ...options, tenant });
             resolve(started);
             if (options.follows === true) stream.send({ activate: { clusterEpoch: CLUSTER_EPOCH, index: 0 } });
           } else if (message.projection?.last === true)
-            stream.send({ ack: { clusterEpoch: CLUSTER_EPOCH, index: message.projection.index ?? 0 } });
-          else if (message.answers) started?.answered(message.answers.answers ?? []);
-          else if (message.beat?.leader) options.leaderIs?.(message.beat.leader.address ?? "");
+            stream.send({ ack: { clusterEpoch: CLUSTER_EPOCH, index: message.projection.index } });
+          else if (message.answers) started?.answered(message.answers);
+          else if (message.beat?.leader) options.leaderIs?.(message.beat.leader.address);
         },
         closed: (error) => {
           const reason = error ?? new AnantaError("UNAVAILABLE", "the stream ended");
@@ -130,12 +130,15 @@ export class AgentStream {
   private constructor(
     stream: ReturnType<typeof open>,
     dipIds: readonly number[],
-    newSession: () => string,
-    oneSession: boolean,
+    initialWindow: number,
+    { newSession, tenant, oneSession = false, obeysWindow = true }: AgentStreamOptions & { readonly tenant: string },
   ) {
+    this.#tenant = tenant;
+    this.#windows = new RequestWindows(obeysWindow ? initialWindow : 0);
+    this.#obeysWindow = obeysWindow;
     this.#stream = stream;
     this.#newSession = newSession;
-    this.#shared = oneSession ? { id: newSession(), next: 1, hasBegun: false, blocked: [] } : null;
+    this.#shared = oneSession ? { id: newSession(), next: 1, hasBegun: false } : null;
     this.requesters = dipIds.map((dipId) => ({ dipId, session: newSession(), round: 0 }));
   }
 
@@ -148,42 +151,9 @@ export class AgentStream {
     if (requester === undefined) throw new RangeError(`this agent has no requester ${at}`);
     if (this.#over !== null) return Promise.reject(this.#over);
     return new Promise((resolve, reject) => {
-      if (this.#shared !== null) {
-        this.#inTurn(this.#shared, { requester, protocol, ports, waiting: { resolve, reject } });
-        return;
-      }
-      const sequence = requester.round++ * this.requesters.length + at + 1;
-      const renew = (error: Error): void => {
-        // Its first request may not have been executed. Then the session never began, and no later request begins it.
-        if (AnantaError.from(error).facts["refusal"] === "SESSION_EXPIRED")
-          [requester.session, requester.round] = [this.#newSession(), 0];
-        reject(error);
-      };
-      const origin = { session: requester.session, sequence };
-      this.#post({ requester, protocol, ports, waiting: { resolve, reject: renew } }, origin);
+      this.#unsent.push({ requester, at, protocol, ports, resolve, reject });
+      this.#flushSoon();
     });
-  }
-
-  #inTurn(shared: SharedSession, question: Question): void {
-    if (this.#over !== null) {
-      question.waiting.reject(this.#over);
-      return;
-    }
-    const [oldest] = this.#waiting.keys();
-    if (!shared.hasBegun && shared.next > SESSION_WINDOW && oldest === undefined)
-      [shared.id, shared.next] = [this.#newSession(), 1];
-    const isBeyond = shared.next >= (oldest ?? shared.next) + SESSION_WINDOW;
-    if (isBeyond || (!shared.hasBegun && shared.next > SESSION_WINDOW)) {
-      shared.blocked.push(() => this.#inTurn(shared, question));
-      return;
-    }
-    this.#post(question, { session: shared.id, sequence: shared.next++ });
-  }
-
-  #post({ requester, protocol, ports, waiting }: Question, origin: { session: string; sequence: number }): void {
-    this.#waiting.set(origin.sequence, waiting);
-    if (this.#batch.length === 0) setImmediate(() => this.#flush());
-    this.#batch.push({ origin, dipId: requester.dipId, allocate: { protocol, ports } });
   }
 
   /** True when its stream has ended, with all its requests. */
@@ -193,39 +163,71 @@ export class AgentStream {
 
   /** Number of open requests. */
   get openCount(): number {
-    return this.#waiting.size;
+    return this.#waiting.size + this.#unsent.length;
   }
 
   close(): void {
     this.#stream.end();
   }
 
-  answered(answers: readonly Answer[]): void {
+  answered({ answers, windows }: ananta.v1.SnatAnswers): void {
+    if (this.#obeysWindow) this.#windows.resize(windows);
     for (const { sequence, index, blocks, code, reason, retryAfterMs } of answers) {
-      const waiting = this.#waiting.get(sequence ?? 0);
-      this.#waiting.delete(sequence ?? 0);
-      if (waiting === undefined) continue;
-      if (this.#shared !== null && (index ?? 0) > 0) this.#shared.hasBegun = true;
-      if ((code ?? "") === "") waiting.resolve(blocks ?? []);
-      else {
-        const facts = { refusal: code ?? "", retryAfterMs: retryAfterMs ?? 0 };
-        waiting.reject(new AnantaError("UNAVAILABLE", `${code ?? ""}: ${reason ?? ""}`, facts));
-      }
+      const question = this.#waiting.get(sequence);
+      this.#waiting.delete(sequence);
+      if (question === undefined) continue;
+      if (this.#shared !== null && index > 0) this.#shared.hasBegun = true;
+      // Its first request may not have been executed. Then the session never began, and no later request begins it.
+      if (code === "SESSION_EXPIRED") [question.requester.session, question.requester.round] = [this.#newSession(), 0];
+      if (code === "") question.resolve(blocks);
+      else question.reject(new AnantaError("UNAVAILABLE", `${code}: ${reason}`, { refusal: code, retryAfterMs }));
     }
-    for (const next of this.#shared?.blocked.splice(0) ?? []) next();
+    this.#flushSoon();
   }
 
   closed(error: Error): void {
     this.#over = error;
-    for (const { reject } of this.#waiting.values()) reject(error);
+    for (const { reject } of [...this.#waiting.values(), ...this.#unsent.splice(0)]) reject(error);
     this.#waiting.clear();
-    for (const next of this.#shared?.blocked.splice(0) ?? []) next();
+  }
+
+  #flushSoon(): void {
+    if (this.#willFlush || this.#unsent.length === 0) return;
+    this.#willFlush = true;
+    setImmediate(() => this.#flush());
   }
 
   #flush(): void {
-    this.#stream.send({ requests: { requests: this.#batch } });
-    this.#batch = [];
+    this.#willFlush = false;
+    const requests: ananta.v1.SnatRequest.$Properties[] = [];
+    const size = this.#windows.sizeOf(this.#tenant);
+    for (const question of this.#unsent) {
+      const origin = this.#waiting.size < size ? this.#nextOrigin(question) : null;
+      if (origin === null) break;
+      const { requester, protocol, ports } = question;
+      this.#waiting.set(origin.sequence, question);
+      requests.push({ origin, dipId: requester.dipId, allocate: { protocol, ports } });
+    }
+    this.#unsent.splice(0, requests.length);
+    const wantedWindows = this.#windows.wanted(
+      new Map(this.#unsent.length > 0 ? [[this.#tenant, this.openCount]] : []),
+    );
+    if (requests.length + wantedWindows.length > 0) this.#stream.send({ requests: { requests, wantedWindows } });
+  }
+
+  /** Returns null if the shared session has no sequence number now. */
+  #nextOrigin({ requester, at }: Question): { readonly session: string; readonly sequence: number } | null {
+    const shared = this.#shared;
+    if (shared === null)
+      return { session: requester.session, sequence: requester.round++ * this.requesters.length + at + 1 };
+    const [oldest] = this.#waiting.keys();
+    if (!shared.hasBegun && shared.next > SESSION_WINDOW) {
+      if (oldest !== undefined) return null;
+      [shared.id, shared.next] = [this.#newSession(), 1];
+    }
+    if (shared.next >= (oldest ?? shared.next) + SESSION_WINDOW) return null;
+    return { session: shared.id, sequence: shared.next++ };
   }
 }
 
-const open = (channel: Channel) => channel.open(AGENT_FOLLOW);
+const open = (channel: Channel) => channel.open(FOLLOW);
