@@ -24,9 +24,8 @@
  * oldest entry of a queue expires first. A busy flow is moved to the front of its queue only when its time is older
  * than `TOUCH_MS`.
  *
- * The kernel forwards known flows by itself (`known-flows.ts`) and stores the time of their last packet. The table
- * reads that time for every entry periodically, and before the entry expires, because the pipeline does not see these
- * packets.
+ * The kernel's program reads the table, and stores the time of each flow's last packet beside it. The table reads that
+ * time for every entry periodically, and before the entry expires, because the pipeline does not see these packets.
  *
  * Times are milliseconds modulo 2^32, signed, and ages are differences. All numbers are signed 32-bit words, so that
  * none is allocated on the heap.
@@ -36,7 +35,10 @@ import { IDLE_CLASSES_MAX, IdleClasses } from "../../lib/dataplane/idle-classes.
 import type { MuxLayout, MuxTimeouts } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
-import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { CLASS_BITS, CLASS_SHIFT, GENERATION, HASH, MEMBER, MEMBER_BITS, NEXT, PACKETS, PORTS } from "./flow-record.js";
+import { flowMemory, PREVIOUS, PROTOCOL, QUEUE, RECORD_SHIFT, REDIRECTED, SEEN, VIP } from "./flow-record.js";
+import { SOURCE0, SOURCE1, SOURCE2, SOURCE3 } from "./flow-record.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export const UNTRUSTED = 0;
@@ -64,29 +66,6 @@ const EXPIRE_MAX = 8_192;
  */
 const REFRESH_CALLS = 50;
 
-const RECORD_SHIFT = 4; // 16 words
-const SOURCE3 = 0;
-const PORTS = 1;
-const PROTOCOL = 2;
-const VIP = 3;
-const SOURCE0 = 4;
-const SOURCE1 = 5;
-const SOURCE2 = 6;
-const HASH = 7;
-/** `member | class << 22 | marks`; the class is the queue of the flow once it is trusted. */
-const MEMBER = 8;
-const GENERATION = 9;
-const SEEN = 10;
-const NEXT = 11; // next older entry
-const PREVIOUS = 12; // next newer entry
-const QUEUE = 13;
-const PACKETS = 14; // forwarded by the pipeline, without those that the kernel forwards by itself
-const REDIRECTED = 15; // state of FastPath, see `fastpath.ts`
-
-const MEMBER_BITS = 0x3f_ffff;
-const CLASS_SHIFT = 22;
-const CLASS_BITS = 0x3f;
-
 const NIL = -1;
 const FREE = -1;
 const QUEUES = 1 + 2 * IDLE_CLASSES_MAX;
@@ -96,13 +75,15 @@ export class FlowTable {
   size = 0;
   /** Number of new flows that got no entry because their quota was full. */
   refusedCount = 0;
+  /** Gives an entry to a flow of datagrams that only the kernel has. Returns it, or `NOT_FOUND`. */
+  adopt: ((hash: number, header: PacketHeader, vipId: number, ports: number) => number) | null = null;
   readonly #words: Int32Array;
   /** Sequence number of each flow's SYN. Only SYNs read it, so it is not in the record. */
   readonly #openings: Int32Array;
   readonly #buckets: Int32Array;
   readonly #mask: number;
   readonly #quotas: readonly [number, number];
-  readonly #lifetimesMs = new Int32Array(QUEUES);
+  readonly #lifetimesMs: Int32Array;
   readonly #classes = new IdleClasses();
   readonly #newest = new Int32Array(QUEUES).fill(NIL);
   readonly #oldest = new Int32Array(QUEUES).fill(NIL);
@@ -122,12 +103,12 @@ export class FlowTable {
     this.#kernel = kernel;
     this.capacity = layout.trustedFlows + layout.untrustedFlows;
     this.#quotas = [layout.untrustedFlows, layout.trustedFlows];
-    this.#words = new Int32Array(this.capacity << RECORD_SHIFT);
+    const { flowRecords, flowBuckets } = kernel?.memory ?? flowMemory(this.capacity);
+    this.#words = new Int32Array(flowRecords, 0, this.capacity << RECORD_SHIFT);
+    this.#buckets = new Int32Array(flowBuckets);
+    this.#mask = this.#buckets.length - 1;
     this.#openings = new Int32Array(this.capacity);
-    let buckets = 8;
-    while (buckets < this.capacity * 2) buckets *= 2;
-    this.#mask = buckets - 1;
-    this.#buckets = new Int32Array(buckets);
+    this.#lifetimesMs = kernel?.lifetimesMs ?? new Int32Array(QUEUES);
     this.#lifetimesMs[UNTRUSTED] = timeouts.untrustedMs;
     this.idleClass(timeouts.trustedMs); // the first class is `TRUSTED`
   }
@@ -153,6 +134,13 @@ export class FlowTable {
    * `expire` has removed it.
    */
   find(hash: number, header: PacketHeader, vipId: number, ports: number, protocol: number): number {
+    const entry = this.findStored(hash, header, vipId, ports, protocol);
+    if (entry !== NOT_FOUND || protocol !== PROTOCOL_UDP || this.adopt === null) return entry;
+    return this.adopt(hash, header, vipId, ports);
+  }
+
+  /** As `find`, without asking the kernel. */
+  findStored(hash: number, header: PacketHeader, vipId: number, ports: number, protocol: number): number {
     const buckets = this.#buckets;
     const words = this.#words;
     const mask = this.#mask;
@@ -299,7 +287,7 @@ export class FlowTable {
 
   /** Assigns the flow to another member, and makes it untrusted. If that quota is full, the entry is removed. */
   restart(entry: number, member: number, generation: number, nowMs: number): void {
-    this.#kernel?.forgetEntry(entry);
+    this.#kernel?.forgetFlow(entry);
     const at = entry << RECORD_SHIFT;
     if (this.isTrusted(entry) && !this.#hasUntrustedRoom(nowMs)) {
       this.remove(entry);
@@ -310,6 +298,12 @@ export class FlowTable {
     this.#words[at + PACKETS] = 0;
     this.#words[at + REDIRECTED] = 0;
     this.#move(entry, UNTRUSTED, nowMs);
+  }
+
+  /** Removes the entry of a flow that goes on, so that its next packet selects a member again. */
+  release(entry: number): void {
+    this.#kernel?.forgetFlow(entry);
+    this.remove(entry);
   }
 
   remove(entry: number): void {
@@ -329,6 +323,7 @@ export class FlowTable {
       if (((bucket - home) & mask) >= ((bucket - hole) & mask)) {
         buckets[hole] = other;
         hole = bucket;
+        this.#kernel?.countMove();
       }
     }
     buckets[hole] = 0;

@@ -1,29 +1,29 @@
 /**
- * Tables from which the kernel's program selects the DIP of a new TCP connection (`lib/linux/bpf/balance.h`). They
- * repeat the VIPs, rules and Maglev tables of the pipeline, so both select the same DIP.
+ * Tables from which the kernel's program selects the DIP of a flow (`lib/linux/bpf/balance.h`). They repeat the VIPs,
+ * ports and Maglev tables of the pipeline, so both select the same DIP.
  *
  *     vipBuckets   hash of the address           -> id and slot of the VIP
- *     ruleBuckets  hash of VIP id and service    -> pool, distribution
+ *     portBuckets  hash of VIP id and port       -> pool or DIP (`kernel-ports.ts`)
  *     pools        per pool                      -> index and size of its Maglev table
  *     maglev       per slot of these tables      -> member
  *     members      per member                    -> DIP (`MemberTable.dipSlot`)
  *
- * The kernel reads while this process writes. A record therefore becomes valid with its last word. What finds no room
- * here is left to the pipeline: the program passes it the SYNs that it cannot handle.
+ * The kernel reads while this process writes. A record therefore becomes valid with its last word. The program leaves
+ * to the pipeline what finds no room here.
  */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { MuxRuleItem } from "../../lib/dataplane/mux-items.js";
+import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { KernelPorts } from "./kernel-ports.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-tables.js";
 import type { Pool } from "./pool-table.js";
 
-/** Number of VIPs or rules in a bucket. */
-const IN_BUCKET = MUX_BPF.lengths.vip_bucket.vips;
-
-const { vip_address: VIP, rule: RULE, pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
+const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
+const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;
+const { vip_address: VIP, pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
+const VIP_BUCKET_WORDS = VIP.words * MUX_BPF.lengths.vip_bucket.vips;
 
 interface PlacedPool {
   /** Index in `pools`. */
@@ -41,30 +41,30 @@ export class KernelBalancer {
   readonly #ordered: KernelMemory["ordered"];
   readonly #shared: Int32Array;
   readonly #vips: Int32Array;
-  readonly #rules: Int32Array;
+  readonly #ports: KernelPorts;
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
   readonly #placed = new Map<number, PlacedPool>();
-  /** Pool of each rule, by the rule's index in `#rules`. */
-  readonly #poolOfRule = new Map<number, number>();
+  /** Pool of each rule, by `nameOf`. Rules whose pool has found no room are missing. */
+  readonly #poolOfRule = new Map<string, number>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
-  /** Free parts of `maglev` by size. Pools have one of ten sizes. */
+  /** Free parts of `maglev` by size. A size is one of ten primes, or a power of two. */
   readonly #freeParts = new Map<number, number[]>();
   #partEnd = 0;
   #hasKey = false;
   #isPaused = false;
 
-  constructor({ shared, vipBuckets, ruleBuckets, pools, maglev, ordered }: KernelMemory) {
+  constructor({ shared, vipBuckets, portBuckets, pools, maglev, ordered }: KernelMemory) {
     this.#ordered = ordered;
     this.#shared = new Int32Array(shared);
     this.#vips = new Int32Array(vipBuckets);
-    this.#rules = new Int32Array(ruleBuckets);
+    this.#ports = new KernelPorts({ portBuckets, ordered });
     this.#pools = new Int32Array(pools);
     this.#maglev = new Int32Array(maglev);
   }
 
-  /** Sets the key of the flow hash, 8 bytes. Null: the pipeline gets all SYNs. */
+  /** Sets the key of the flow hash, 8 bytes. Null: the pipeline gets all new flows. */
   setKey(key: Uint8Array | null): void {
     this.#hasKey = false;
     this.#update();
@@ -76,88 +76,118 @@ export class KernelBalancer {
     this.#update();
   }
 
-  /** While paused, the pipeline gets all SYNs. */
+  /** While paused, the pipeline gets all packets that have no known flow. */
   pause(isPaused: boolean): void {
     this.#isPaused = isPaused;
     this.#update();
   }
 
   putVip(address: AddressWords, vipId: number, slot: number): void {
-    const at = placeIn(this.#vips, VIP.words, hashOf(address), (index) => this.#isVip(index, address), VIP.id);
-    if (at === NOT_FOUND) return;
     const words = this.#vips;
-    words[at + VIP.id] = 0;
+    this.removeVip(address);
+    const at = this.#findVip(address, (index) => words[index + VIP.id] === 0);
+    if (at === NOT_FOUND) return;
     words.set(address, at + VIP.address);
     words[at + VIP.vip] = slot;
     this.#ordered.store(words, at + VIP.id, vipId);
   }
 
   removeVip(address: AddressWords): void {
-    const at = placeIn(this.#vips, VIP.words, hashOf(address), (index) => this.#isVip(index, address), NOT_FOUND);
-    if (at !== NOT_FOUND) this.#vips[at + VIP.id] = 0;
-  }
-
-  #isVip(at: number, address: AddressWords): boolean {
     const words = this.#vips;
-    return words[at + VIP.id] !== 0 && address.every((word, index) => words[at + VIP.address + index] === word);
+    const isVip = (at: number): boolean =>
+      words[at + VIP.id] !== 0 && address.every((word, index) => words[at + VIP.address + index] === word);
+    const at = this.#findVip(address, isVip);
+    if (at !== NOT_FOUND) words[at + VIP.id] = 0;
   }
 
-  /** Stores a rule for one TCP port. The pipeline handles all other rules. */
-  putRule(item: MuxRuleItem): void {
-    if (item.protocol !== PROTOCOL_TCP || item.port === 0) return;
-    this.removeRule(item);
-    const at = this.#ruleAt(item, RULE.service);
-    const pool = at === NOT_FOUND ? null : this.#use(item.poolId);
-    if (pool === null) return;
-    this.#poolOfRule.set(at, item.poolId);
-    const words = this.#rules;
-    words[at + RULE.vip_id] = item.vipId;
-    words[at + RULE.pool] = pool.index;
-    words[at + RULE.distribution] = item.distribution ?? 0;
-    this.#ordered.store(words, at + RULE.service, serviceOf(item));
+  /** Returns the offset of the first record in the bucket of this address that passes the test, or `NOT_FOUND`. */
+  #findVip(address: AddressWords, test: (at: number) => boolean): number {
+    const hash = mixWords(address[0], address[1], address[2], address[3]);
+    const first = (hash & (this.#vips.length / VIP_BUCKET_WORDS - 1)) * VIP_BUCKET_WORDS;
+    for (let at = first; at < first + VIP_BUCKET_WORDS; at += VIP.words) if (test(at)) return at;
+    return NOT_FOUND;
   }
 
-  removeRule(item: Pick<MuxRuleItem, "vipId" | "protocol" | "port">): void {
-    const at = this.#ruleAt(item, NOT_FOUND);
-    if (at === NOT_FOUND) return;
-    this.#rules[at + RULE.service] = 0;
-    this.#release(this.#poolOfRule.get(at)!); // every stored rule has a pool
-    this.#poolOfRule.delete(at);
+  // ---- ports ----
+
+  /** `idleClass`: of its flows in the flow table. `isMoved`: as `RuleTable.isMoved`, until `settleRule`. */
+  putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean): void {
+    const pool = this.#use(item.poolId);
+    const options = { distribution: item.distribution ?? 0, idleClass, isMoved };
+    this.#ports.put(item.vipId, keyOf(RULE_PORT, item.protocol, item.port), pool?.index ?? NOT_FOUND, options);
+    this.#releasePoolOf(item);
+    if (pool !== null) this.#poolOfRule.set(nameOf(item), item.poolId);
   }
 
-  /** Returns the index of a stored rule. Otherwise that of a free record, if `free` is the word that shows it. */
-  #ruleAt(item: Pick<MuxRuleItem, "vipId" | "protocol" | "port">, free: number): number {
-    const service = serviceOf(item);
-    const words = this.#rules;
-    const isRule = (at: number): boolean =>
-      words[at + RULE.service] === service && words[at + RULE.vip_id] === item.vipId;
-    return placeIn(words, RULE.words, mixWords(item.vipId, service, 0, 0), isRule, free);
+  settleRule(vipId: number, protocol: number, port: number): void {
+    this.#ports.settle(vipId, keyOf(RULE_PORT, protocol, port));
   }
 
-  /** Stores the Maglev table of a pool that has been added or changed. */
-  putPool(pool: Pick<Pool, "poolId" | "slots" | "members">): void {
-    const known = this.#placed.get(pool.poolId);
-    const placed = known?.hasTable === true ? known : this.#use(pool.poolId);
+  removeRule(item: RuleKey): void {
+    this.#ports.remove(item.vipId, keyOf(RULE_PORT, item.protocol, item.port));
+    this.#releasePoolOf(item);
+  }
+
+  #releasePoolOf(rule: RuleKey): void {
+    const poolId = this.#poolOfRule.get(nameOf(rule));
+    this.#poolOfRule.delete(nameOf(rule));
+    if (poolId !== undefined) this.#release(poolId);
+  }
+
+  putNat({ vipId, protocol, port, dipId }: MuxNatItem, idleClass: number): void {
+    this.#ports.put(vipId, keyOf(NAT_PORT, protocol, port), dipId, { distribution: 0, idleClass, isMoved: false });
+  }
+
+  removeNat({ vipId, protocol, port }: MuxNatItem): void {
+    this.#ports.remove(vipId, keyOf(NAT_PORT, protocol, port));
+  }
+
+  putRange({ vipId, protocol, range, dipId }: MuxSnatItem): void {
+    this.#ports.put(vipId, keyOf(SNAT_RANGE, protocol, range), dipId);
+  }
+
+  removeRange({ vipId, protocol, range }: MuxSnatItem): void {
+    this.#ports.remove(vipId, keyOf(SNAT_RANGE, protocol, range));
+  }
+
+  putDip(dipId: number, slot: number): void {
+    this.#ports.put(dipId, DIP_SLOT, slot);
+  }
+
+  removeDip(dipId: number): void {
+    this.#ports.remove(dipId, DIP_SLOT);
+  }
+
+  // ---- pools ----
+
+  /** Stores the Maglev table of a pool that has been added or changed, or else its resting members. */
+  putPool({ poolId, slots, members, resting }: Pick<Pool, "poolId" | "slots" | "members" | "resting">): void {
+    const known = this.#placed.get(poolId);
+    const placed = known?.hasTable === true ? known : this.#use(poolId);
     if (placed === null) return;
     placed.hasTable = true;
-    const { slots, members } = pool;
+    const isResting = slots.length === 0;
+    const size = isResting ? 2 ** Math.ceil(Math.log2(Math.max(1, resting.length))) : slots.length;
     const at = placed.index * POOL.words;
-    if (slots.length !== placed.size) {
-      this.#pools[at + POOL.slots] = 0;
+    if (size !== placed.size) {
+      this.#ordered.store(this.#pools, at + POOL.table, NO_TABLE);
       this.#freePart(placed);
-      this.#takePart(placed, slots.length);
+      this.#takePart(placed, size);
+      if (placed.size === 0) return;
     }
     const maglev = this.#maglev;
-    for (let slot = 0; slot < placed.size; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
+    for (let slot = 0; slot < slots.length; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
+    maglev.set(resting, placed.first);
     this.#pools[at + POOL.first] = placed.first;
-    this.#ordered.store(this.#pools, at + POOL.slots, placed.size);
+    this.#pools[at + POOL.slots] = isResting ? resting.length : slots.length;
+    this.#ordered.store(this.#pools, at + POOL.table, isResting ? RESTING_MEMBERS : MAGLEV_TABLE);
   }
 
   removePool(poolId: number): void {
     const placed = this.#placed.get(poolId);
     if (placed?.hasTable !== true) return;
     placed.hasTable = false;
-    this.#pools[placed.index * POOL.words + POOL.slots] = 0;
+    this.#pools[placed.index * POOL.words + POOL.table] = NO_TABLE;
     this.#freePart(placed);
     this.#release(poolId);
   }
@@ -205,27 +235,9 @@ export class KernelBalancer {
   }
 }
 
-const hashOf = (address: AddressWords): number => mixWords(address[0], address[1], address[2], address[3]);
+type RuleKey = Pick<MuxRuleItem, "vipId" | "protocol" | "port">;
 
-const serviceOf = ({ protocol, port }: Pick<MuxRuleItem, "protocol" | "port">): number => (protocol << 16) | port;
+const nameOf = ({ vipId, protocol, port }: RuleKey): string => `${vipId} ${protocol} ${port}`;
 
-/**
- * Returns the offset of a record in its bucket: the one for which `isIt` is true, else a free one. `free` is the word
- * of a record that is 0 if it is free; `NOT_FOUND`: free ones do not count.
- */
-function placeIn(
-  words: Int32Array,
-  recordWords: number,
-  hash: number,
-  isIt: (at: number) => boolean,
-  free: number,
-): number {
-  const bucketWords = recordWords * IN_BUCKET;
-  const first = (hash & (words.length / bucketWords - 1)) * bucketWords;
-  let found = NOT_FOUND;
-  for (let at = first; at < first + bucketWords; at += recordWords) {
-    if (isIt(at)) return at;
-    if (free !== NOT_FOUND && found === NOT_FOUND && words[at + free] === 0) found = at;
-  }
-  return found;
-}
+/** `number`: of a port or a range. */
+const keyOf = (kind: number, protocol: number, number: number): number => kind | (protocol << 16) | number;

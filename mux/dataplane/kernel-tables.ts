@@ -8,19 +8,20 @@
  *     dipTraffic   per queue and DIP                          | packets, bytes
  *     entries      per flow-table entry epoch                 | time of the last packet
  *     shared       once                 clock, epoch of pools | counters and samples per queue
- *     newFlows     per queue                                  | connections that the program has begun
+ *     newFlows     per queue                                  | flows that the program has begun
  *
  * A flow in the kernel stores the epochs that it was added with. Incrementing an epoch invalidates all flows that
- * depend on it: the kernel passes their next packets to the pipeline. `lib/linux/bpf/mux.h` declares the layouts.
- * `kernel-balancer.ts` writes the tables for new connections.
+ * depend on it: the program looks for the DIP of their next packets again. `lib/linux/bpf/mux.h` declares the layouts.
+ * `kernel-balancer.ts` writes the tables for other flows. The program also reads the flow table and the members.
  *
  * Numbers are 32-bit words in host byte order; counters have two words.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
-import { inWords } from "../../lib/dataplane/struct-layout.js";
+import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
+import { RECORD_SHIFT } from "./flow-record.js";
 
 /** The shared arrays, and how many records they hold. */
 export interface KernelMemory {
@@ -35,12 +36,17 @@ export interface KernelMemory {
   readonly dipTraffic: ArrayBuffer;
   readonly entries: ArrayBuffer;
   readonly newFlows: ArrayBuffer;
+  readonly flowRecords: ArrayBuffer;
   /** Hash tables whose number of buckets is a power of two. */
   readonly vipBuckets: ArrayBuffer;
-  readonly ruleBuckets: ArrayBuffer;
+  readonly portBuckets: ArrayBuffer;
+  readonly flowBuckets: ArrayBuffer;
   readonly pools: ArrayBuffer;
   readonly maglev: ArrayBuffer;
   readonly members: ArrayBuffer;
+  readonly generations: ArrayBuffer;
+  /** Young flows by `struct flow_id`. Each access is a system call. */
+  readonly youngFlows: { get(id: Int32Array, young: Int32Array): boolean; delete(id: Int32Array): void };
   /** Accesses that no processor moves past the others. */
   readonly ordered: {
     load(words: Int32Array, at: number): number;
@@ -73,7 +79,9 @@ export const KERNEL_LAYOUT = {
   shared: inWords(structs.shared),
   new_flow: inWords(structs.new_flow),
   vip_address: inWords(structs.vip_address),
-  rule: inWords(structs.rule),
+  flow_id: inWords(structs.flow_id),
+  binding: inWords(structs.binding),
+  young: inWords(structs.young),
   pool: inWords(structs.pool),
   flow: inWords(structs.flow),
 } as const;
@@ -95,13 +103,16 @@ const {
   sample: SAMPLE,
   shared: SHARED,
   new_flow: NEW_FLOW,
+  flow_id: ID,
+  binding: BINDING,
+  young: YOUNG,
 } = KERNEL_LAYOUT;
 
-/**
- * Number of ticks in which all DIPs are examined: 5 s. This is often enough for `PathMtus`, which must know the paths
- * in use.
- */
-const DIP_ROUND_TICKS = 50;
+/** Number of DIPs that are examined at once. All then take at most 5 s, which is often enough for `PathMtus`. */
+const DIPS_EXAMINED = 3_072;
+
+/** Reasons for which the program drops packets, in the order of `enum drop_reason`. */
+export const KERNEL_DROPS = ["fair_share", "no_rule", "no_dip", "rule_moved"] as const;
 
 export interface KernelTotals {
   /** Forwarded packets, and their bytes without outer headers. */
@@ -109,13 +120,19 @@ export interface KernelTotals {
   readonly bytes: number;
   /** Forwarded bytes with outer headers. */
   readonly sentBytes: number;
-  /** Packets dropped because their VIP exceeded its fair share. */
   readonly droppedPackets: number;
   readonly droppedBytes: number;
+  /** Dropped packets in the order of `KERNEL_DROPS`. */
+  readonly drops: readonly number[];
 }
 
 export class KernelTables {
   readonly memory: KernelMemory;
+  /** Lifetimes of flows by their queue in the flow table. */
+  readonly lifetimesMs: Int32Array;
+  readonly #flowRecords: Int32Array;
+  readonly #id = new Int32Array(ID.words);
+  readonly #young = new Int32Array(YOUNG.words);
   readonly #vips: Int32Array;
   readonly #dips: Int32Array;
   readonly #entries: Int32Array;
@@ -134,13 +151,17 @@ export class KernelTables {
   readonly #mtus: Int32Array;
   readonly #formats: Uint8Array;
   #dipAt = 0;
+  #examinedAt: number | null = null;
   /** Slots from this one on have never had a DIP. */
   #dipEnd = 0;
   #paths: PathMtus | null = null;
   #routes: KernelRoutes | null = null;
 
-  constructor(memory: KernelMemory) {
+  /** `secondChance`: true if agents forward segments of flows that they do not know. */
+  constructor(memory: KernelMemory, secondChance = true) {
     this.memory = memory;
+    this.lifetimesMs = new Int32Array(memory.shared, SHARED.lifetimes * WORD_BYTES, lengths.shared.lifetimes);
+    this.#flowRecords = new Int32Array(memory.flowRecords);
     this.#vips = new Int32Array(memory.vips);
     this.#dips = new Int32Array(memory.dips);
     this.#entries = new Int32Array(memory.entries);
@@ -155,6 +176,7 @@ export class KernelTables {
     this.#mtus = new Int32Array(memory.dipCount);
     this.#formats = new Uint8Array(memory.dipCount);
     this.#shared[SHARED.map_epoch] = 1;
+    this.#shared[SHARED.second_chance] = secondChance ? 1 : 0;
     this.#changed();
   }
 
@@ -163,6 +185,26 @@ export class KernelTables {
     const next = (this.#shared[SHARED.changes]! + 1) | 0;
     // The program must see this after the change itself, on every processor.
     this.memory.ordered.store(this.#shared, SHARED.changes, next === 0 ? 1 : next);
+  }
+
+  /** Until `endChange` the program drops no packet for want of a rule or a DIP, and adds no known flow. */
+  beginChange(): void {
+    this.memory.ordered.store(this.#shared, SHARED.is_changing, 1);
+  }
+
+  endChange(): void {
+    this.#changed();
+    this.memory.ordered.store(this.#shared, SHARED.is_changing, 0);
+  }
+
+  /** Counts an entry that has been copied to another bucket of the flow table. A search that missed it is repeated. */
+  countMove(): void {
+    this.memory.ordered.store(this.#shared, SHARED.moves, (this.#shared[SHARED.moves]! + 1) | 0);
+  }
+
+  /** Sets how many packets without an owner the program passes to the pipeline. It drops further ones. */
+  setRelayCredit(packets: number): void {
+    this.#shared[SHARED.relay_credit] = packets;
   }
 
   /** Applies path MTUs to what the kernel forwards to a DIP. */
@@ -226,6 +268,31 @@ export class KernelTables {
     this.#changed();
   }
 
+  /** As `forgetEntry`, for a flow that is to go elsewhere. The program may have it as a young flow, too. */
+  forgetFlow(entry: number): void {
+    for (let word = 0; word < ID.words; word++) this.#id[word] = this.#flowRecords[(entry << RECORD_SHIFT) + word]!;
+    this.memory.youngFlows.delete(this.#id);
+    this.forgetEntry(entry);
+  }
+
+  // ---- young flows ----
+
+  forgetYoung(): void {
+    this.#shared[SHARED.young_epoch]!++;
+  }
+
+  /** Completes a `new_flow` record that has only its id. Returns false if the program has no such young flow. */
+  readYoung(record: Int32Array): boolean {
+    const young = this.#young;
+    const now = this.#shared[SHARED.now]!;
+    for (let word = 0; word < ID.words; word++) this.#id[word] = record[NEW_FLOW.id + word]!;
+    if (!this.memory.youngFlows.get(this.#id, young)) return false;
+    for (let word = 0; word < BINDING.words; word++) record[NEW_FLOW.binding + word] = young[YOUNG.binding + word]!;
+    record[NEW_FLOW.now] = now;
+    const ageMs = (now - young[YOUNG.seen]!) >>> 0;
+    return young[YOUNG.epoch] === this.#shared[SHARED.young_epoch] && ageMs < young[YOUNG.lifetime]!;
+  }
+
   // ---- epochs of a new flow ----
 
   vipEpoch(slot: number): number {
@@ -240,7 +307,7 @@ export class KernelTables {
     return this.#shared[SHARED.map_epoch]!;
   }
 
-  /** Returns the epoch with which the flow of this entry is added to the kernel's table. */
+  /** Hands the flow of this entry over to the program, and returns the epoch that it has as a known flow. */
   noteEntry(entry: number, nowMs: number): number {
     const at = entry * ENTRY.words;
     this.#entries[at + ENTRY.seen] = nowMs;
@@ -323,11 +390,13 @@ export class KernelTables {
       return total;
     };
     const [packets, bytes] = [sum(QUEUE.packets), sum(QUEUE.bytes)];
+    const drops = KERNEL_DROPS.map((_, reason) => sum(QUEUE.dropped_packets + reason * 2));
     return {
       packets,
       bytes,
       sentBytes: bytes + sum(QUEUE.outer_bytes),
-      droppedPackets: sum(QUEUE.dropped_packets),
+      drops,
+      droppedPackets: drops.reduce((all, count) => all + count),
       droppedBytes: sum(QUEUE.dropped_bytes),
     };
   }
@@ -365,17 +434,23 @@ export class KernelTables {
     }
   }
 
-  /**
-   * Examines some of the DIPs, and reports to `PathMtus` which of them the kernel sends to. Messages of routers are
-   * accepted only for paths in use.
-   */
   tick(nowMs: number): void {
     this.setNow(nowMs);
-    const { dipCount } = this.memory;
+    this.examineDips();
+  }
+
+  /**
+   * Examines some of the DIPs, at most once per ms, and reports to `PathMtus` which of them the kernel sends to. Messages
+   * of routers are accepted only for paths in use.
+   */
+  examineDips(): void {
+    const nowMs = this.#shared[SHARED.now]!;
+    if (this.#examinedAt === nowMs) return;
+    this.#examinedAt = nowMs;
     const dips = this.#dips;
-    for (let left = Math.ceil(dipCount / DIP_ROUND_TICKS); left > 0; left--) {
+    for (let left = Math.min(this.#dipEnd, DIPS_EXAMINED); left > 0; left--) {
       const slot = this.#dipAt;
-      this.#dipAt = slot + 1 === dipCount ? 0 : slot + 1;
+      this.#dipAt = (slot + 1) % this.#dipEnd;
       const at = slot * DIP.words;
       if (dips[at + DIP.longest] === 0) continue; // never in use
       const sent = this.dipPackets(slot);

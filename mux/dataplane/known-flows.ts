@@ -1,7 +1,8 @@
 /**
- * Selects flows that the kernel forwards by itself. The pipeline decides where a flow goes. After a few packets the
- * flow is added to a list, and the io adapter writes the list to the kernel's table once per event-loop turn. Short
- * flows never get there, so they cost no system call.
+ * Adds flows to the kernel's table of known flows that its program leaves to the pipeline: connections from VIPs, flows
+ * that begin during a capture, and those of ports or pools for which it has no room. The program adds all others itself
+ * (`new-flows.ts`). After a few packets such a flow is added to a list, and the io adapter writes the list to the
+ * kernel's table once per event-loop turn. Short flows never get there, so they cost no system call.
  *
  *     packet sent --see--> fewer than `NOTE_AFTER` packets so far: counted
  *                     '--> else: listed, with the epochs that it depends on (`kernel-tables.ts`)
@@ -66,6 +67,11 @@ export class KnownFlows {
   /** Sets the pipeline's clock, in ms modulo 2^32. */
   setNow(nowMs: number): void {
     this.#tables.setNow(nowMs);
+  }
+
+  /** Call this before a router's message about a path is judged: the kernel may just have begun to use that path. */
+  examinePaths(): void {
+    this.#tables.examineDips();
   }
 
   /** Keeps the flows of these VIPs and DIPs with the pipeline, and takes them back from the kernel. Null: none. */

@@ -45,8 +45,9 @@ export class MemberTable {
     this.#slots = new RecordTable(capacity);
     // the kernel's program reads the same memory
     this.dipSlot = kernel === null ? new Int32Array(capacity) : new Int32Array(kernel.memory.members, 0, capacity);
+    this.generations =
+      kernel === null ? new Int32Array(capacity * 2) : new Int32Array(kernel.memory.generations, 0, capacity * 2);
     this.state = new Uint8Array(capacity);
-    this.generations = new Int32Array(capacity * 2);
     this.resets = new Uint8Array(capacity);
   }
 

@@ -38,6 +38,7 @@ import { HeavyHitters } from "../fairness/heavy-hitters.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
 import { FlowTable, TRUSTED, UNTRUSTED } from "./flow-table.js";
 import {
+  KERNEL_DROPS,
   KERNEL_LAYOUT,
   KernelTables,
   type KernelMemory,
@@ -77,7 +78,7 @@ export interface MuxDataplaneOptions {
   readonly packetsPerSecondMax?: number;
   /** Seed of the random drops for fair shares. */
   readonly seed?: number;
-  /** Tables shared with the kernel's program, which forwards known flows by itself. Default: no program. */
+  /** Tables shared with the kernel's program, which forwards most packets by itself. Default: no program. */
   readonly kernel?: KernelMemory;
   /** Routes of that program. */
   readonly routes?: KernelRoutes;
@@ -135,7 +136,7 @@ export interface BusyClient {
   readonly share: number;
 }
 
-const NOTHING: KernelTotals = { packets: 0, bytes: 0, sentBytes: 0, droppedPackets: 0, droppedBytes: 0 };
+const NOTHING: KernelTotals = { packets: 0, bytes: 0, sentBytes: 0, droppedPackets: 0, droppedBytes: 0, drops: [] };
 
 export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   const address = parseIpv4(options.address);
@@ -146,7 +147,8 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     options.addressIpv6 === undefined || parseIpv6(options.addressIpv6) !== null,
     "the outer source towards IPv6 locators is an IPv6 address",
   );
-  const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel);
+  const { secondChance = true } = options;
+  const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel, secondChance);
   const known = kernel === null ? null : new KnownFlows(kernel);
   const flowTable = new FlowTable(layout, { ...MUX_TIMEOUTS, ...options.timeouts }, kernel);
   const tables = new MuxTables(layout, flowTable, { hasIpv6Locators: addressIpv6 !== null }, kernel);
@@ -158,7 +160,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     sentResets,
     address,
     addressIpv6,
-    secondChance: options.secondChance ?? true,
+    secondChance,
     seed: options.seed ?? address,
     fabricMtuBytes: options.fabricMtuBytes ?? FABRIC_MTU_BYTES,
     known,
@@ -166,13 +168,14 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   kernel?.followPaths(pipeline.paths);
   if (options.routes !== undefined) kernel?.followRoutes(options.routes);
   const newFlows = kernel === null ? null : new NewFlows(kernel, tables, flowTable, pipeline);
-  /** Adds connections to the flow table that the kernel's program has begun. */
+  /** Adds flows to the flow table that the kernel's program has begun. */
   const readNewFlows = (): void => {
     if (newFlows === null) return;
     pipeline.followHashKey();
     newFlows.read();
   };
   tables.beforeChange = readNewFlows;
+  if (newFlows !== null) flowTable.adopt = newFlows.adopt.bind(newFlows);
   if (known !== null) known.beforeWriting = readNewFlows;
   const watched = new WatchedSlots(tables, known);
 
@@ -204,7 +207,9 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     },
     reset: (filter, answer) => {
       readNewFlows();
-      kernel?.forgetMapped(); // connections that the program has begun do not refer to their entries
+      // These flows do not refer to entries. All of them select a member again, which is mostly the same one.
+      kernel?.forgetMapped();
+      kernel?.forgetYoung();
       let count = 0;
       for (let entry = 0; entry < flowTable.end; entry++) {
         if (!flowTable.isLive(entry)) continue;
@@ -227,7 +232,8 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   const telemetry: Telemetry = {
     totals: () => {
       const byKernel = kernel?.totals() ?? NOTHING;
-      const drops = dropsByReason(pipeline.drops);
+      const drops = { ...dropsByReason(pipeline.drops) };
+      for (const [at, reason] of KERNEL_DROPS.entries()) drops[reason] += byKernel.drops[at] ?? 0;
       const { received, sent } = pipeline;
       return {
         received: {
@@ -235,7 +241,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
           bytes: received.bytes + byKernel.bytes + byKernel.droppedBytes,
         },
         sent: { packets: sent.packets + byKernel.packets, bytes: sent.bytes + byKernel.sentBytes },
-        drops: { ...drops, fair_share: drops.fair_share + byKernel.droppedPackets },
+        drops,
         eventsLost: events.lost,
       };
     },
@@ -277,6 +283,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     tick: (nowMs, out) => {
       readNewFlows();
       kernel?.tick(nowMs | 0);
+      kernel?.setRelayCredit(pipeline.relayCredit(nowMs));
       takeSamples();
       watched.tick();
       pipeline.tick(nowMs, out);

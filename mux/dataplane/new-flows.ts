@@ -1,25 +1,26 @@
 /**
- * Connections that the kernel's program has begun by itself (`lib/linux/bpf/balance.h`). The program writes a record
- * after the SYN and another one after the next packet. They get here the same entries in the flow table as if their
- * packets had passed the pipeline. Read them before packets are processed and before the tables change, so that a
- * connection keeps its DIP. A FIN or a RST gets a record of the first kind, too.
+ * Young flows: those that the kernel's program has begun by itself (`lib/linux/bpf/mux-choose.h`). They get here the
+ * same entries in the flow table as if their packets had passed the pipeline.
  *
- * During a flood of SYNs most records of the first kind are lost. The second kind has its own room, and suffices.
+ *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or its mark
+ *     second packet             -> record CONFIRMED   -> trusted entry, handed over to the program
+ *     first datagram            -> no record          -> adopted if the pipeline looks for its flow
  *
- * The program leaves a SYN to the pipeline if it has seen its ports at another DIP (`handshakes.ts`). It may lack that
- * knowledge. The records then show that it sends an open connection elsewhere, and the pipeline takes it back.
+ * Read the records before packets are processed and before the tables change. During a flood of SYNs most records of the
+ * first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until the flow
+ * is handed over.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { createPacketHeader } from "../../lib/packet/header.js";
-import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
-import { TCP_SYN } from "../../lib/packet/tcp.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { CLOSED, type FlowTable } from "./flow-table.js";
+import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import { KERNEL_LAYOUT, type KernelTables, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-tables.js";
 import type { MuxTables } from "./tables.js";
 
-const NEW_FLOW = KERNEL_LAYOUT.new_flow;
+const { new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;
 
 export class NewFlows {
   readonly #kernel: KernelTables;
@@ -28,23 +29,31 @@ export class NewFlows {
   readonly #handshakes: Handshakes;
   readonly #fastpath: Pick<Fastpath, "exempt">;
   readonly #header = createPacketHeader();
+  /** A record for a flow that the program has not reported. */
+  readonly #adopted = new Int32Array(NEW_FLOW.words);
 
   readonly #begin = (words: Int32Array, at: number): void => {
     const entry = this.#find(words, at);
-    if ((words[at + NEW_FLOW.tcp_flags]! & TCP_SYN) === 0) {
+    if (words[at + NEW_FLOW.is_end] === 1) {
       if (entry !== NOT_FOUND) this.#flows.mark(entry, CLOSED);
-    } else if (entry === NOT_FOUND) this.#insert(words, at);
-    else if (this.#beginAgain(entry, words, at) === NOT_FOUND) this.#kernel.forgetMapped();
+    } else if (entry === NOT_FOUND) this.#insert(this.#header, words, at);
+    else if (startsTcpFlow(this.#header)) {
+      const member = this.#memberOf(words, at);
+      const opening = words[at + NEW_FLOW.binding + BINDING.opening]!;
+      if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, opening, words[at + NEW_FLOW.now]!);
+    }
   };
 
   readonly #confirm = (words: Int32Array, at: number): void => {
+    const flows = this.#flows;
     const now = words[at + NEW_FLOW.now]!;
     let entry = this.#find(words, at);
-    if (entry === NOT_FOUND) entry = this.#insert(words, at);
-    else if (!this.#agrees(entry, words, at)) entry = this.#settle(entry, words, at);
-    if (entry === NOT_FOUND) return;
-    this.#flows.confirm(entry, now);
-    this.#fastpath.exempt(entry); // the program does not handle connections from other VIPs
+    if (entry === NOT_FOUND) entry = this.#insert(this.#header, words, at);
+    // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
+    if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
+    flows.confirm(entry, now);
+    this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
+    if (flows.isTrusted(entry) && !flows.has(entry, HAS_SUCCESSOR)) this.#kernel.noteEntry(entry, now);
   };
 
   constructor(
@@ -60,67 +69,69 @@ export class NewFlows {
     this.#fastpath = fastpath;
   }
 
-  /** Adds the connections since the last call. */
+  /** Adds the flows that the program has reported since the last call. */
   read(): void {
     this.#kernel.drainNewFlows(NEW_FLOW_BEGUN, this.#begin);
     this.#kernel.drainNewFlows(NEW_FLOW_CONFIRMED, this.#confirm);
   }
 
-  /** Returns the entry for the ports of the record, or `NOT_FOUND`. Puts the client's address into `#header`. */
+  /** Asks the kernel for a flow of datagrams that has no entry. Returns its new entry, or `NOT_FOUND`. */
+  adopt(hash: number, header: PacketHeader, vipId: number, ports: number): number {
+    const record = this.#adopted;
+    const id = NEW_FLOW.id;
+    record[id + ID.source] = header.source0;
+    record[id + ID.source + 1] = header.source1;
+    record[id + ID.source + 2] = header.source2;
+    record[id + ID.source + 3] = header.source3;
+    record[id + ID.ports] = ports;
+    record[id + ID.protocol] = PROTOCOL_UDP;
+    record[id + ID.vip_id] = vipId;
+    record[id + ID.hash] = hash;
+    return this.#kernel.readYoung(record) ? this.#insert(header, record, 0) : NOT_FOUND;
+  }
+
+  /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */
   #find(words: Int32Array, at: number): number {
     const header = this.#header;
-    header.source0 = words[at + NEW_FLOW.source]!;
-    header.source1 = words[at + NEW_FLOW.source + 1]!;
-    header.source2 = words[at + NEW_FLOW.source + 2]!;
-    header.source3 = words[at + NEW_FLOW.source + 3]!;
-    const vipId = this.#tables.vips.vipId(words[at + NEW_FLOW.vip]!);
-    return this.#flows.find(words[at + NEW_FLOW.hash]!, header, vipId, words[at + NEW_FLOW.ports]!, PROTOCOL_TCP);
+    const id = at + NEW_FLOW.id;
+    header.source0 = words[id + ID.source]!;
+    header.source1 = words[id + ID.source + 1]!;
+    header.source2 = words[id + ID.source + 2]!;
+    header.source3 = words[id + ID.source + 3]!;
+    header.protocol = words[id + ID.protocol]!;
+    header.tcpFlags = words[at + NEW_FLOW.tcp_flags]!;
+    const ports = words[id + ID.ports]!;
+    return this.#flows.findStored(words[id + ID.hash]!, header, words[id + ID.vip_id]!, ports, header.protocol);
   }
 
-  /** Returns a new entry for the record. `NOT_FOUND`: there is no room, or the rule is gone. */
-  #insert(words: Int32Array, at: number): number {
-    const { vips, rules, members } = this.#tables;
-    const flows = this.#flows;
-    const ports = words[at + NEW_FLOW.ports]!;
-    const vipId = vips.vipId(words[at + NEW_FLOW.vip]!);
-    const rule = rules.find(vipId, PROTOCOL_TCP, ports & 0xffff);
-    if (rule === NOT_FOUND) return NOT_FOUND;
-    const hash = words[at + NEW_FLOW.hash]!;
-    const member = words[at + NEW_FLOW.member]!;
-    const generation = members.generation(member, PROTOCOL_TCP);
-    const idleClass = rules.idleClasses[rule]!;
-    const now = words[at + NEW_FLOW.now]!;
-    const entry = flows.insert(hash, this.#header, vipId, ports, PROTOCOL_TCP, member, generation, idleClass, now);
-    if (entry !== NOT_FOUND) flows.setOpening(entry, words[at + NEW_FLOW.opening]!);
-    return entry;
+  /** Returns the member to which the record's flow goes. `NOT_FOUND`: the DIP of an inbound NAT port can get none. */
+  #memberOf(words: Int32Array, at: number): number {
+    const dipId = words[at + NEW_FLOW.binding + BINDING.dip_id]!;
+    if (dipId === 0) return words[at + NEW_FLOW.binding + BINDING.member]!;
+    const dipSlot = this.#tables.dips.find(dipId);
+    return dipSlot === NOT_FOUND ? NOT_FOUND : this.#tables.members.pin(dipId, dipSlot);
   }
 
-  #beginAgain(entry: number, words: Int32Array, at: number): number {
-    const member = words[at + NEW_FLOW.member]!;
-    return this.#handshakes.begin(
-      entry,
-      this.#header,
+  /** Returns a new entry for the record. `header` has the client's address. `NOT_FOUND`: there is no room. */
+  #insert(header: PacketHeader, words: Int32Array, at: number): number {
+    const member = this.#memberOf(words, at);
+    if (member === NOT_FOUND) return NOT_FOUND;
+    const id = at + NEW_FLOW.id;
+    const binding = at + NEW_FLOW.binding;
+    const protocol = words[id + ID.protocol]!;
+    const isPinned = words[binding + BINDING.dip_id] !== 0;
+    const entry = this.#flows.insert(
+      words[id + ID.hash]!,
+      header,
+      words[id + ID.vip_id]!,
+      words[id + ID.ports]!,
+      protocol,
       member,
-      words[at + NEW_FLOW.opening]!,
+      isPinned ? this.#tables.members.generation(member, protocol) : words[binding + BINDING.generation]!,
+      words[binding + BINDING.idle_class]!,
       words[at + NEW_FLOW.now]!,
     );
-  }
-
-  /** True if the entry leads to the member that the program has chosen. */
-  #agrees(entry: number, words: Int32Array, at: number): boolean {
-    const flows = this.#flows;
-    const member = words[at + NEW_FLOW.member]!;
-    const generation = this.#tables.members.generation(member, PROTOCOL_TCP);
-    return flows.isLive(entry) && flows.member(entry) === member && flows.generation(entry) === generation;
-  }
-
-  /** Judges the SYN and the segment of a record whose entry leads elsewhere. `NOT_FOUND`: the entry stays there. */
-  #settle(entry: number, words: Int32Array, at: number): number {
-    this.#beginAgain(entry, words, at); // the record of the SYN may have been lost
-    if (this.#flows.isLive(entry))
-      this.#handshakes.follow(entry, this.#header, words[at + NEW_FLOW.sequence]!, words[at + NEW_FLOW.now]!);
-    if (this.#agrees(entry, words, at)) return entry;
-    this.#kernel.forgetMapped();
-    return NOT_FOUND;
+    if (entry !== NOT_FOUND) this.#flows.setOpening(entry, words[binding + BINDING.opening]!);
+    return entry;
   }
 }

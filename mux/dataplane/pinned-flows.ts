@@ -197,6 +197,6 @@ export class PinnedFlows {
     const exact = rules.find(vipId, protocol, ports & 0xffff);
     const rule = exact === NOT_FOUND ? rules.findAllPorts(vipId, protocol) : exact;
     const pool = rule === NOT_FOUND ? null : rules.pool(rule);
-    if (pool?.takesFlows(members.find(pool.poolId, dipId)) !== true) this.#flows.remove(entry);
+    if (pool?.takesFlows(members.find(pool.poolId, dipId)) !== true) this.#flows.release(entry);
   }
 }

@@ -134,6 +134,11 @@ export class MuxPipeline {
     return this.#relay.counts;
   }
 
+  /** Returns the number of packets without an owner that would be relayed to peers now. */
+  relayCredit(nowMs: number): number {
+    return this.#relay.credit(nowMs | 0);
+  }
+
   /** Clears the flow table after a change of the hash key, because entries are found by hash. */
   followHashKey(): void {
     if (this.#hasherGeneration === this.#tables.hasherGeneration) return;
@@ -164,7 +169,7 @@ export class MuxPipeline {
     this.peers.tick(nowMs, out);
     this.fastpath.tick(now, out);
     this.#flows.expire(now);
-    this.#tables.rules.tick(now);
+    this.#tables.tick(now);
     this.paths.expire(now);
     this.fragments.expire(now);
     this.drops[DROP.fragment_unmatched]! += this.fragments.expireHeld(now);
@@ -221,11 +226,13 @@ export class MuxPipeline {
   /** Lets the kernel forward the next packets of the flow in `#header`, unless the flow may still go elsewhere. */
   #note(vipSlot: number, dipSlot: number, hash: number, now: number): void {
     const header = this.#header;
-    const entry = this.#selector.entry;
+    const { entry, countedEntry } = this.#selector;
     const isTcp = header.protocol === PROTOCOL_TCP;
     if ((!isTcp && header.protocol !== PROTOCOL_UDP) || (header.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return;
     if (isTcp && entry !== NOT_FOUND && !this.fastpath.isExempt(entry, this.#selector.rule)) return;
-    if (entry !== NOT_FOUND && this.#flows.has(entry, HAS_SUCCESSOR)) return;
+    // Only a further packet can make an entry trusted, or settle its successor.
+    const own = entry === NOT_FOUND ? countedEntry : entry;
+    if (own !== NOT_FOUND && (!this.#flows.isTrusted(own) || this.#flows.has(own, HAS_SUCCESSOR))) return;
     this.#known!.see(header, hash, vipSlot, dipSlot, entry, this.#selector.isMapped, now); // not null if `#isNotable`
   }
 
@@ -312,7 +319,10 @@ export class MuxPipeline {
     const header = this.#header;
     const family = tunnelledFamily(batch.view, header);
     if (!this.#encapsulator.isOwn(header) || isFragment(header.fragment)) return DROP.no_vip;
-    if (isIcmp(header)) return this.#tunnelErrors.take(batch.view, header, now);
+    if (isIcmp(header)) {
+      this.#known?.examinePaths();
+      return this.#tunnelErrors.take(batch.view, header, now);
+    }
     if (family !== 0 && !this.#relay.isFromPeer(header)) return this.#pinned.receive(batch, header, now);
     if (header.family === 6) return DROP.no_vip; // MUXes use IPv4 among themselves
     const isMessage = header.protocol === PROTOCOL_UDP && parseUdp(batch.view, header) === NO_FAULT;

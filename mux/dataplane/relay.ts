@@ -89,6 +89,12 @@ export class Relay {
     return index < 0 ? DROP.no_rule : this.send(batch, header, index, hash, now, out);
   }
 
+  /** Returns the number of packets that `withoutOwner` would relay now. */
+  credit(now: number): number {
+    const { peers } = this.#tables;
+    return peers.count < 2 || peers.findIpv4(this.#encapsulator.address) < 0 ? 0 : this.#limit.available(now);
+  }
+
   /** Sends the packet to the peer at `index`. Returns `NO_FAULT` or the number of a drop reason. */
   send(
     batch: PacketBatch,

@@ -66,15 +66,20 @@ export class RuleTable {
     return this.#moved.size > 0 && this.#moved.has(rule);
   }
 
-  /** Call about every 100 ms. */
-  tick(now: number): void {
+  /** Call about every 100 ms. `settled` gets each rule that is no longer moved. */
+  tick(now: number, settled: (vipId: number, protocol: number, port: number) => void): void {
     for (const [rule, endMs] of this.#moved) {
       if (endMs === null) this.#moved.set(rule, (now + REPORTED_MS) | 0);
-      else if (((now - endMs) | 0) >= 0) this.#moved.delete(rule);
+      else if (((now - endMs) | 0) >= 0) {
+        this.#moved.delete(rule);
+        const service = this.#records.keyWord(rule, 1);
+        settled(this.#records.keyWord(rule, 0), service >>> 16, service & 0xffff);
+      }
     }
   }
 
-  put(item: MuxRuleItem, pools: PoolTable, idleClass: number): void {
+  /** Stores a rule, and returns it. */
+  put(item: MuxRuleItem, pools: PoolTable, idleClass: number): number {
     const key = (item.protocol << 16) | item.port;
     const isNew = this.#records.find(item.vipId, key) === NOT_FOUND;
     const rule = this.#records.upsert(item.vipId, key);
@@ -89,6 +94,7 @@ export class RuleTable {
     this.#distributions[rule] = distribution;
     this.idleClasses[rule] = idleClass;
     this.#stays[rule] = item.fastpath === false ? 1 : 0;
+    return rule;
   }
 
   remove(item: MuxRuleItem, pools: PoolTable): void {

@@ -8,7 +8,13 @@ import type { ApplyResult, TableDelta, Tables } from "../../lib/dataplane/contra
 import { FlowHasher } from "../../lib/dataplane/flow-hash.js";
 import { RANGE_SHIFT, type MuxLayout } from "../../lib/dataplane/layouts.js";
 import { maglevSize } from "../../lib/dataplane/maglev.js";
-import { muxStoreKey, muxStoreKeyOf, type MuxChange, type MuxItem } from "../../lib/dataplane/mux-items.js";
+import {
+  muxStoreKey,
+  muxStoreKeyOf,
+  type MuxChange,
+  type MuxItem,
+  type MuxPoolItem,
+} from "../../lib/dataplane/mux-items.js";
 import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
@@ -87,11 +93,16 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       return "unsupported";
     if (!this.#fits(steps)) return "full";
     this.beforeChange();
+    // Ranges do not depend on each other, and change so often that the kernel must not wait for them.
+    const kernel = steps.every(({ before, after }) => (before ?? after)?.kind === "snat") ? null : this.#kernel;
+    kernel?.beginChange();
     // Removals come first, because a VIP's address may pass to another VIP within one delta.
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { before, after } of steps) if (after !== null) this.#put(after, before);
-    if (!this.#avoided.isEmpty && steps.some(({ after }) => after?.kind === "dip")) this.avoid(this.#avoided.avoided);
+    if (!this.#avoided.isEmpty && steps.some(({ after }) => after?.kind === "dip"))
+      this.#putAvoided(this.#avoided.outdated());
     else if (steps.some(({ before }) => before?.kind === "pool")) this.#releaseSilent();
+    kernel?.endChange();
     this.#store.commit(steps);
     this.#index = index;
     this.#generation++;
@@ -103,8 +114,19 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.#avoided.avoided = avoided;
     const pools = this.#avoided.outdated();
     if (pools.length > 0) this.beforeChange();
+    this.#kernel?.beginChange();
+    this.#putAvoided(pools);
+    this.#kernel?.endChange();
+  }
+
+  #putAvoided(pools: readonly MuxPoolItem[]): void {
     for (const pool of pools) this.#put(pool, null);
     this.#releaseSilent();
+  }
+
+  /** Call about every 100 ms. */
+  tick(now: number): void {
+    this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }
 
   /** Moves flows of datagrams away from members of silent hosts that get no new flows. Their clients would stay. */
@@ -172,7 +194,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.rules.remove(before, this.pools);
         return;
       case "nat":
-        if (after === null) this.nats.remove(before.vipId, before.protocol, before.port);
+        if (after !== null) return;
+        this.balancer?.removeNat(before);
+        this.nats.remove(before.vipId, before.protocol, before.port);
         return;
       case "pool":
         this.members.takePool(before, after?.kind === "pool" ? after : null);
@@ -184,11 +208,14 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "dip":
         if (after !== null) return;
         this.#ended(before.dipId);
+        this.balancer?.removeDip(before.dipId);
         this.dips.remove(before.dipId);
         this.members.dipRemoved(before.dipId);
         return;
       case "snat":
-        if (after === null) this.snat.remove(before.vipId, before.protocol, before.range);
+        if (after !== null) return;
+        this.balancer?.removeRange(before);
+        this.snat.remove(before.vipId, before.protocol, before.range);
         return;
       case "mux":
         this.peers.remove(before);
@@ -212,12 +239,14 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.balancer?.putVip(addressWords(item.address)!, item.vipId, this.vips.findId(item.vipId));
         return;
       case "rule":
-        this.rules.put(item, this.pools, this.#flows.idleClass(item.idleTimeoutMs ?? 0));
-        this.balancer?.putRule(item);
+        const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);
+        const rule = this.rules.put(item, this.pools, idleClass);
+        this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule));
         if (item.fastpath === false && before?.kind === "rule" && before.fastpath !== false) this.endsGeneration++;
         return;
       case "nat":
         this.nats.put(item.vipId, item.protocol, item.port, item.dipId);
+        this.balancer?.putNat(item, this.#flows.idleClass(0));
         return;
       case "pool":
         const stored = this.#avoided.put(item);
@@ -232,9 +261,11 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         // as above
         const slot = this.dips.put(item.dipId, addressWords(item.locator)!, item.hostId, item.tenantTag);
         this.members.dipPut(item.dipId, slot);
+        this.balancer?.putDip(item.dipId, slot);
         return;
       case "snat":
         this.snat.put(item.vipId, item.protocol, item.range, item.dipId);
+        this.balancer?.putRange(item);
         return;
       case "mux":
         this.peers.put(item);

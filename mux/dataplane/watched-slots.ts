@@ -21,7 +21,7 @@ export class WatchedSlots {
 
   set(scopes: readonly CaptureScope[]): void {
     this.#scopes = scopes;
-    this.#tables.balancer?.pause(scopes.length > 0); // the pipeline then gets all SYNs
+    this.#tables.balancer?.pause(scopes.length > 0); // the pipeline then gets all new flows
     this.#lookUp();
   }
 

@@ -11,7 +11,10 @@ export interface LoadOptions {
   /** Addresses of this MUX, which are no VIPs: outer sources of IPv4 and IPv6 tunnel packets. */
   readonly address: IpAddress;
   readonly addressIpv6: IpAddress | null;
-  readonly layout: Pick<MuxLayout, "vips" | "dips" | "rules" | "pools" | "members" | "trustedFlows" | "untrustedFlows">;
+  readonly layout: Pick<
+    MuxLayout,
+    "vips" | "dips" | "rules" | "snatRanges" | "pools" | "members" | "trustedFlows" | "untrustedFlows"
+  >;
   /** True if the kernel forwards known flows. */
   readonly fast: boolean;
   /** See `MuxProgramOptions`. */
@@ -33,9 +36,10 @@ export function loadPrograms(
     dipCount: layout.dips,
     entryCount: layout.trustedFlows + layout.untrustedFlows + 1,
     ruleCount: layout.rules,
+    rangeCount: layout.snatRanges,
     poolCount: layout.pools,
     memberCount: layout.members,
-    ...(fast ? {} : { flows: 1 }),
+    ...(fast ? {} : { flows: 1, entryCount: 1 }),
   });
   try {
     const names = ["hears_mux", ...programsAt("ingress", hooks), ...programsAt("egress", hooks)];

@@ -1,19 +1,25 @@
 /**
  * Random packets and changes of configuration go to a MUX with its program in the kernel and to one that has only the
- * pipeline. Both send the same bytes. `npm run fuzz` sends more of them.
+ * pipeline. Both send the same bytes and count the same. `npm run fuzz` sends more of them.
  */
 import { expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import type { Distribution } from "../../lib/dataplane/flow-hash.js";
-import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
+import {
+  MEMBER_DOWN,
+  MEMBER_ENDED,
+  type MuxChange,
+  type MuxItem,
+  type MuxPoolMember,
+} from "../../lib/dataplane/mux-items.js";
 import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
 import { MuxProgram } from "../../lib/linux/bpf/mux-program.js";
 import { processorCount } from "../../lib/linux/processors.js";
-import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { KERNEL_DROPS, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
 import {
-  dip,
   dipItem,
   equalMembers,
   MUX_ADDRESS,
@@ -33,28 +39,60 @@ import { isRoot, needsRoot } from "./namespace.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
 import { ProgramRun } from "./run-program.js";
 
-const PACKETS = Math.min(1_000_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 20_000));
+const PACKETS_MIN = 20_000;
+const PACKETS = Math.min(1_000_000, Math.max(PACKETS_MIN, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 0)));
 const MUX_IPV6 = "2001:db8::1" as IpAddress;
-const LAYOUT = { ...SMALL_LAYOUT, members: 256, trustedFlows: 512, untrustedFlows: 512 };
+/** Room and time for all flows. Kernel and pipeline displace different ones, and end idle ones at slightly other times. */
+const LAYOUT = { ...SMALL_LAYOUT, members: 256, trustedFlows: 65_536, untrustedFlows: 131_072 };
+const OPTIONS = { addressIpv6: MUX_IPV6, layout: LAYOUT, timeouts: { trustedMs: 7_200_000 } };
+const XDP_DROP = 1;
 const XDP_PASS = 2;
 const XDP_TX = 3;
 /** The kernel runs a tc program only on packets with a complete IP header. */
 const TC_BYTES_MIN = 40;
 const CLIENTS = 16;
-/** Number of packets between two changes of configuration, on average. */
-const CHANGE_EVERY = 1_000;
+/** Number of packets between two changes of configuration. */
+const CHANGE_EVERY = 250;
+const NAT_PORT = 2_222;
 
-const ITEMS: readonly MuxItem[] = [...SITE, vipItem(2, VIP6), ruleItem(2, 80), ruleItem(2, 53, 17)];
+const natItem = (protocol: 6 | 17, dipId: number): MuxItem =>
+  ({ kind: "nat", vipId: 1, protocol, port: NAT_PORT, dipId }) as MuxItem;
+
+const ITEMS: readonly MuxItem[] = [
+  ...[...SITE, snatItem(1, 1_290, 2, 17), natItem(6, 1), natItem(17, 2)],
+  ...[vipItem(2, VIP6), ruleItem(2, 80), ruleItem(2, 53, 17), snatItem(2, 1_291, 1), snatItem(2, 1_291, 1, 17)],
+];
+
+/**
+ * Least share of each kind of packet that the kernel handles, among those that are whole and of medium length. The rest of open
+ * flows is for the pipeline because their members change so often here.
+ */
+const KERNEL_SHARES = {
+  SYN: 0.5,
+  segment: 0.8,
+  datagram: 0.9,
+  "inbound NAT": 0.8,
+  "SNAT range": 0.9,
+  "all-port rule": 0.9,
+  "flood of SYNs": 0.97,
+  "flood of segments": 0.97,
+  "flood of datagrams": 0.97,
+  no_rule: 0.7,
+  no_dip: 0.4,
+  rule_moved: 0.9,
+};
+type Path = keyof typeof KERNEL_SHARES;
 
 type Hook = "xdp" | "tc";
 
-/** A MUX whose known flows are forwarded by a program, as `lib/linux/` does it. */
+/** A MUX whose packets pass its program first, as `lib/linux/` does it. */
 class KernelMux extends MuxBench {
   readonly #program: MuxProgram;
   readonly #hook: Hook;
   readonly #run: ProgramRun;
-  /** Number of packets that the program forwarded. */
-  forwarded = 0;
+  /** True if the program has forwarded or dropped the last packet. */
+  wasInKernel = false;
+  #dropped = 0;
 
   constructor(hook: Hook) {
     const program = new MuxProgram({
@@ -67,9 +105,10 @@ class KernelMux extends MuxBench {
       ruleCount: LAYOUT.rules,
       poolCount: LAYOUT.pools,
       memberCount: LAYOUT.members,
-      flows: 1_024,
+      flows: 65_536,
     });
-    super(ITEMS, { addressIpv6: MUX_IPV6, kernel: program, layout: LAYOUT });
+    super(ITEMS, { ...OPTIONS, kernel: program });
+    for (const vip of [VIP, VIP6]) program.list(vip as IpAddress);
     program.hops.set(NO_ROUTE, [{ ...bareHop(WAY.own), interface: 1 }]);
     this.#program = program;
     this.#hook = hook;
@@ -78,25 +117,28 @@ class KernelMux extends MuxBench {
 
   override send(packet: Uint8Array): Uint8Array[] {
     const sent = this.#hook === "tc" ? this.#sentByTc(packet) : this.#sentByXdp(packet);
-    if (sent === null) return super.send(packet);
-    this.forwarded++;
-    return [withoutPadding(sent)];
+    this.wasInKernel = sent !== null;
+    return sent?.map(withoutPadding) ?? super.send(packet);
   }
 
-  /** Null: the program passes the packet. No VIP is listed, so it passes all that it does not forward. */
-  #sentByXdp(packet: Uint8Array): Uint8Array | null {
+  /** Null: the program leaves the packet to the pipeline. */
+  #sentByXdp(packet: Uint8Array): Uint8Array[] | null {
     const { verdict, packet: sent } = this.#run.xdp(packet);
-    if (verdict === XDP_TX) return sent;
-    expect(verdict).toBe(XDP_PASS);
+    if (verdict === XDP_TX) return [sent];
+    if (verdict === XDP_DROP) return [];
+    if (verdict !== XDP_PASS) expect.unreachable(`verdict ${verdict}`);
     return null;
   }
 
-  #sentByTc(packet: Uint8Array): Uint8Array | null {
+  /** This program also drops the packets of which the pipeline has got a copy, but does not count them. */
+  #sentByTc(packet: Uint8Array): Uint8Array[] | null {
     if (packet.length < TC_BYTES_MIN) return null;
     const { action, packet: sent } = this.#run.tc(packet);
-    if (action === "redirect") return sent;
-    expect(action).toBe("next");
-    return null;
+    if (action === "redirect") return [sent];
+    if (action !== "drop" && action !== "next") expect.unreachable(`action ${action}`);
+    const before = this.#dropped;
+    this.#dropped = this.mux.forwardedByKernel().droppedPackets;
+    return this.#dropped > before ? [] : null;
   }
 
   /** Ends a turn of the event loop: the kernel learns the flows that the pipeline has listed. */
@@ -124,22 +166,42 @@ function payloadBytes(random: Random): number {
   return random.below(2) === 0 ? random.below(1_380) : 1_380 + random.below(80);
 }
 
-function randomPacket(random: Random): Uint8Array {
+interface RandomPacket {
+  readonly bytes: Uint8Array;
+  readonly hasSyn: boolean;
+  /** Its kind if it is forwarded. Null: it may be for the pipeline in any case. */
+  readonly path: Path | null;
+}
+
+function randomPacket(random: Random): RandomPacket {
   const isUdp = random.below(3) === 0;
-  // Connections from a VIP may be redirected to FastPath.
-  const client = `${random.below(30) === 0 ? VIP : "198.51.100.7"}:${40_000 + random.below(CLIENTS)}`;
+  const isFlood = random.below(6) === 0;
+  const isFromVip = random.below(30) === 0; // such connections may be redirected to FastPath
+  const client = isFlood
+    ? `198.18.${random.below(256)}.${random.below(256)}:${1_024 + random.below(38_000)}`
+    : `${isFromVip ? VIP : "198.51.100.7"}:${40_000 + random.below(CLIENTS)}`;
   const payload = new Uint8Array(payloadBytes(random));
   for (let at = 0; at < payload.length; at++) payload[at] = random.below(256);
-  const toRange = !isUdp && random.below(8) === 0;
-  const port = isUdp ? 53 : toRange ? 10_320 + random.below(16) : 80;
-  const letters = random.below(24) === 0 ? ["S", "S", "S", "S", "FA", "R", "SA", "SF"][random.below(8)]! : "A";
+  const isOdd = random.below(isFlood ? 2 : 24) === 0;
+  const letters = isOdd && !isUdp ? ["S", "S", "S", "S", "FA", "R", "SA", "SF"][random.below(8)]! : "A";
+  const ofRule: Path = isUdp ? "datagram" : letters === "S" || letters === "SF" ? "SYN" : "segment";
+  const targets: readonly (readonly [port: number, path: Path])[] = [
+    [10_320 + random.below(16), "SNAT range"],
+    [NAT_PORT, "inbound NAT"],
+    [random.below(3), "all-port rule"],
+  ];
+  const [port, path] = targets[random.below(10)] ?? [isUdp ? 53 : 80, isFlood ? `flood of ${ofRule}s` : ofRule];
   const tos = random.below(4) === 0 ? random.below(256) : 0;
+  const sequence = 1_000 * random.below(2) + (letters.includes("S") ? 0 : 1 + random.below(2));
   const packet = isUdp
     ? udp(client, `${VIP}:${port}`, payload)
-    : tcp(client, `${VIP}:${port}`, letters, { tos, payload, ttl: 1 + random.below(255) });
-  const sent = random.below(3) === 0 ? overIpv6(packet, tos) : packet;
-  if (random.below(50) === 0) damage(random, sent);
-  return random.below(200) === 0 ? sent.subarray(0, random.below(sent.length)) : sent;
+    : tcp(client, `${VIP}:${port}`, letters, { tos, payload, sequence, ttl: 1 + random.below(255) });
+  const whole = random.below(3) === 0 ? overIpv6(packet, tos) : packet;
+  const isDamaged = random.below(50) === 0;
+  if (isDamaged) damage(random, whole);
+  const bytes = random.below(200) === 0 ? whole.subarray(0, random.below(whole.length)) : whole;
+  const isPlain = !isDamaged && bytes === whole && !isFromVip && bytes.length >= TC_BYTES_MIN && bytes.length < 1_000;
+  return { bytes, hasSyn: isDamaged || letters.includes("S"), path: isPlain ? (path as Path) : null };
 }
 
 /** Changes a byte of the headers. The IPv4 checksum stays valid: only the pipeline verifies it, and later the host. */
@@ -155,22 +217,38 @@ function damage(random: Random, packet: Uint8Array): void {
   view.setUint16(10, 0xffff - sum);
 }
 
-function randomChange(random: Random): MuxChange {
+/** The kinds of changes take turns, so that even a short run has all, and a pool without members does not last. */
+function randomChange(random: Random, turn: number): MuxChange {
   const dipId = 1 + random.below(4);
   const locator = random.below(3) === 0 ? `fd00:1::${dipId}` : `10.${random.below(3)}.0.${dipId}`;
   const port = [80, 443, 10_330][random.below(3)]!;
+  const protocol = random.below(2) === 0 ? 6 : 17;
+  const members = (change: () => Partial<MuxPoolMember>): MuxPoolMember[] =>
+    equalMembers(1, 2, 3, 4).map((member) => ({ ...member, ...change() }));
+  const state = (): Partial<MuxPoolMember> =>
+    ([{ state: MEMBER_DOWN }, { state: MEMBER_ENDED, weight: 0 }] as const)[random.below(12)] ?? {};
   const changes: readonly (() => MuxChange)[] = [
     () => upsert({ ...dipItem(dipId, locator), hostId: dipId } as MuxItem),
-    () => upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter(() => random.below(4) > 0)))),
-    () => upsert(poolItem(...[1, 2, 3, 4].map((member) => ({ dipId: dip(member), weight: random.below(3) })))),
-    () => upsert({ ...ruleItem(1, 80), distribution: random.below(3) as Distribution } as MuxItem),
-    () => upsert(ruleItem(2, 80)),
+    () => upsert({ ...ruleItem(2, 0), protocol: random.below(2) === 0 ? 0 : protocol } as MuxItem),
+    () => upsert(poolItem(...members(() => ({ weight: 0 })))),
+    () => upsert(poolItem(...equalMembers(dipId, ...[1, 2, 3, 4].filter((id) => id !== dipId && random.below(4) > 0)))),
+    () => upsert({ ...ruleItem(1, 80), distribution: (turn % 3) as Distribution } as MuxItem),
+    () => upsert({ ...ruleItem(1, 53, 17), distribution: random.below(3) as Distribution } as MuxItem),
+    () => remove(`rule/2/${[0, 6, 17][random.below(3)]}/0`),
+    () => remove(`rule/${1 + random.below(2)}/6/${port}`),
     () => upsert(ruleItem(1 + random.below(2), port)),
-    () => remove(`rule/${1 + random.below(2)}/6/${port === 80 && random.below(4) > 0 ? 443 : port}`),
-    () => upsert(snatItem(1, 1_290 + random.below(2), dipId)),
-    () => remove(`snat/1/6/${1_290 + random.below(2)}`),
+    () => upsert(ruleItem(2, 80)),
+    () => remove("dip/4"),
+    () => upsert(dipItem(4)),
+    () => upsert({ ...poolItem(...members(state)), ...(random.below(2) === 0 ? { resetOnProbeDown: true } : {}) }),
+    () => upsert(poolItem(...members(() => ({ weight: 1 + random.below(3) })))),
+    () => remove(`snat/1/${protocol}/${1_290 + random.below(2)}`),
+    () => upsert(snatItem(1, 1_290 + random.below(2), dipId, protocol)),
+    () => remove(`nat/1/${protocol}/${NAT_PORT}`),
+    () => upsert(natItem(protocol, 1 + random.below(3))),
+    () => upsert(ruleItem(1, 80)),
   ];
-  return changes[random.below(changes.length)]!();
+  return changes[turn % changes.length]!();
 }
 
 const text = (packets: readonly Uint8Array[]): string =>
@@ -181,12 +259,15 @@ const TITLE = `kernel and pipeline of a MUX send the same bytes: %s (${needsRoot
 it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hook) => {
   const random = createRandom(SEED);
   const kernel = new KernelMux(hook);
-  const pipeline = new MuxBench(ITEMS, { addressIpv6: MUX_IPV6, layout: LAYOUT });
+  const pipeline = new MuxBench(ITEMS, OPTIONS);
   const muxes = [kernel, pipeline];
+  const counts = new Map<string, { all: number; inKernel: number }>();
+  let isCapturing = false;
+  for (const mux of muxes) mux.elapse(0);
   try {
     for (let sent = 0; sent < PACKETS; sent++) {
-      if (random.below(CHANGE_EVERY) === 0) {
-        const change = randomChange(random);
+      if (sent % CHANGE_EVERY === CHANGE_EVERY - 1) {
+        const change = randomChange(random, Math.floor(sent / CHANGE_EVERY));
         const [first, second] = muxes.map((mux) => mux.change(change));
         expect(first).toEqual(second);
       }
@@ -195,16 +276,35 @@ it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hoo
         const ofOthers = (1 + random.below(2)) as TunnelFormat;
         for (const { mux } of muxes) mux.tables.dips.useTunnels({ ofHosts, ofOthers });
       }
-      if (random.below(20) === 0) kernel.endTurn();
+      if (random.below(isCapturing ? 100 : 2_000) === 0) {
+        isCapturing = !isCapturing;
+        kernel.mux.watch(isCapturing ? [{ isAll: false, dipIds: new Set(), locators: [], vip: null }] : []);
+      }
+      if (random.below(10_000) === 0) for (const { mux } of muxes) mux.flows.reset({}, () => undefined);
       if (random.below(100) === 0) {
         const ms = 1 + random.below(200);
         for (const mux of muxes) mux.elapse(ms);
       }
-      const packet = randomPacket(random);
-      const [actual, expected] = [text(kernel.send(packet)), text(pipeline.send(packet))];
-      if (actual !== expected) expect(actual, `packet ${sent}, ${text([packet])}`).toBe(expected);
+      const { bytes, hasSyn, path } = randomPacket(random);
+      if (hasSyn || random.below(20) === 0) kernel.endTurn();
+      const dropsBefore = pipeline.mux.drops.slice();
+      const [actual, expected] = [text(kernel.send(bytes)), text(pipeline.send(bytes))];
+      if (actual !== expected) expect(actual, `packet ${sent}, ${text([bytes])}`).toBe(expected);
+      const drop = pipeline.mux.drops.findIndex((count, reason) => count !== dropsBefore[reason]);
+      const name = drop < 0 ? path : KERNEL_DROPS.find((reason) => DROP[reason] === drop);
+      if (path === null || isCapturing || name === null || name === undefined) continue;
+      const { all, inKernel } = counts.get(name) ?? { all: 0, inKernel: 0 };
+      counts.set(name, { all: all + 1, inKernel: inKernel + Number(kernel.wasInKernel) });
     }
-    expect(kernel.forwarded / PACKETS).toBeGreaterThan(0.5);
+    const [actual, expected] = muxes.map(({ mux }) => {
+      const { received, sent, drops, vips, dips } = mux.telemetry.counters();
+      return { received: received.packets, sent, drops, vips, dips };
+    });
+    expect(actual).toEqual(expected);
+    for (const [name, share] of Object.entries(KERNEL_SHARES)) {
+      const { all, inKernel } = counts.get(name) ?? { all: 1, inKernel: 0 };
+      expect(inKernel / all, `share of the kernel: ${name}`).toBeGreaterThan(share);
+    }
   } finally {
     kernel.close();
   }

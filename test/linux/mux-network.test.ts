@@ -8,7 +8,7 @@ import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { dipItem, SITE, VIP } from "../mux/dataplane/mux-kit.js";
-import { read, tcp, udp } from "../packet/packet-kit.js";
+import { read, tcp } from "../packet/packet-kit.js";
 import {
   addNeighbour,
   addRouter,
@@ -68,7 +68,8 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
   /** Waits until the process and the kernel's program both forward all new flows to exactly these hops. */
   async function forwardsTo(hops: string, at = wire): Promise<void> {
     const patience = { timeout: 20_000, interval: 20 };
-    await expect.poll(() => sample((client) => udp(client, `${VIP}:53`), at), patience).toBe(hops);
+    const fromVip = (client: string): Uint8Array => tcp(client.replace(/^[^:]*/, VIP), `${VIP}:80`, "S");
+    await expect.poll(() => sample(fromVip, at), patience).toBe(hops); // these are for the process
     const byKernel = async (): Promise<readonly unknown[]> => {
       const before = mux.dataplane.forwardedByKernel().packets;
       const seen = await sample((client) => tcp(client, `${VIP}:80`, "S"), at);

@@ -9,6 +9,7 @@ import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { VIP_INTERFACE } from "../../lib/linux/network/vip-interface.js";
+import { finishChecksum } from "../../lib/linux/ports/unfinished-checksum.js";
 import { markRelayed } from "../../lib/packet/relay-mark.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { dipItem, ruleItem, SITE, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
@@ -17,6 +18,7 @@ import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, until,
 import { VIP6 } from "./over-ipv6.js";
 
 const ETHERNET_BYTES = 14;
+const OUTER_BYTES = 20;
 const ITEMS = [...SITE, vipItem(2, VIP6), ruleItem(2, 53, 17)];
 const PATIENCE = { timeout: 20_000, interval: 20 };
 const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
@@ -57,8 +59,10 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
         const socket = closing(createSocket(vip === VIP ? "udp4" : "udp6"));
         const tunnelled = (): readonly string[] => {
           socket.send("call", 53, vip, () => undefined);
-          const packets = wire.receive().map((frame) => frame.subarray(ETHERNET_BYTES));
+          const packets = wire.receive().map((frame) => frame.slice(ETHERNET_BYTES));
           const tunnels = packets.filter((packet) => read(packet).destination.startsWith("10.0.0."));
+          // The kernel leaves the checksums of its own programs to the card, and a veth passes them on as they are.
+          for (const { buffer, length } of tunnels) finishChecksum(new DataView(buffer), OUTER_BYTES, length - OUTER_BYTES);
           return tunnels.map((packet) => readEncapsulated(packet).inner.destination);
         };
         await expect.poll(tunnelled, PATIENCE).toContain(vip);
@@ -124,10 +128,10 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       const relay = segment.slice();
       markRelayed(new DataView(relay.buffer), 0);
       const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
-      /** True if the process gets the packet. A packet for no rule follows it, and shows when it is through. */
+      /** True if the process gets the packet. One to the port of path tests follows it, and shows when it is through. */
       const takes = async (packet: Uint8Array): Promise<boolean> => {
         const before = mux.dataplane.telemetry.totals();
-        for (const each of [packet, udp("198.51.100.7:1", `${VIP}:1`)]) wire.send(each);
+        for (const each of [packet, udp("198.51.100.7:1", `${VIP}:46803`)]) wire.send(each);
         await until(() => mux.dataplane.telemetry.totals().drops.no_rule > before.drops.no_rule);
         return mux.dataplane.telemetry.totals().received.packets - before.received.packets === 2;
       };

@@ -1,32 +1,27 @@
-/**
- * Compares the MUX's XDP program with the pipeline. Packets go through the loaded program by
- * BPF_PROG_TEST_RUN, which needs root and no network.
- */
+/** The MUX's XDP program: known flows, and the beginning of connections. */
 import { afterEach, describe, expect, it } from "vitest";
-import type { IpAddress, VipId } from "../../lib/core/brands.js";
-import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
-import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
-import { runXdp, type TestRun } from "../../lib/linux/bpf/bpf.js";
+import type { VipId } from "../../lib/core/brands.js";
+import { MEMBER_ENDED, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { runXdp } from "../../lib/linux/bpf/bpf.js";
 import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
-import { flowsFor, MuxProgram } from "../../lib/linux/bpf/mux-program.js";
+import { flowsFor } from "../../lib/linux/bpf/mux-program.js";
 import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import {
   dipItem,
   equalMembers,
-  MUX_ADDRESS,
   MuxBench,
   poolItem,
   remove,
   ruleItem,
-  SITE,
   SMALL_LAYOUT,
   snatItem,
   upsert,
   VIP,
-  vipItem,
 } from "../mux/dataplane/mux-kit.js";
 import { tcp, udp } from "../packet/packet-kit.js";
-import { overIpv6, VIP6 } from "./over-ipv6.js";
+import { frame, KernelBench, MUX_IPV6, MUX_MAC, ROUTER_MAC, TO_ROUTER, XDP } from "./kernel-bench.js";
+import { isRoot } from "./namespace.js";
+import { overIpv6 } from "./over-ipv6.js";
 
 it("the kernel stores as many flows as fit into a small part of the memory", () => {
   const gib = 2 ** 30;
@@ -34,72 +29,6 @@ it("the kernel stores as many flows as fit into a small part of the memory", () 
     65_536, 262_144, 1_048_576, 1_048_576, 1_048_576,
   ]);
 });
-
-const MUX_IPV6 = "2001:db8::1" as IpAddress;
-const XDP = { drop: 1, pass: 2, tx: 3, redirect: 4 } as const;
-const ROUTER_MAC = Uint8Array.of(2, 0, 0, 0, 0, 1);
-const MUX_MAC = Uint8Array.of(2, 0, 0, 0, 0, 2);
-const TO_ROUTER = { ...bareHop(WAY.own), to: "02:00:00:00:00:01", from: "02:00:00:00:00:02" };
-const isRoot = process.getuid?.() === 0;
-
-const frame = (packet: Uint8Array, to = MUX_MAC, from = ROUTER_MAC): Uint8Array => {
-  const type = packet[0]! >> 4 === 4 ? [0x08, 0x00] : [0x86, 0xdd];
-  return Uint8Array.of(...to, ...from, ...type, ...packet);
-};
-
-class KernelBench extends MuxBench {
-  readonly program: MuxProgram;
-  readonly items: readonly MuxItem[];
-
-  constructor(locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`, predecessor?: MuxProgram) {
-    const program = new MuxProgram({
-      predecessor,
-      address: MUX_ADDRESS as IpAddress,
-      addressIpv6: MUX_IPV6,
-      queueCount: 1,
-      vipCount: SMALL_LAYOUT.vips,
-      dipCount: SMALL_LAYOUT.dips,
-      entryCount: SMALL_LAYOUT.trustedFlows + SMALL_LAYOUT.untrustedFlows + 1,
-      ruleCount: SMALL_LAYOUT.rules,
-      poolCount: SMALL_LAYOUT.pools,
-      memberCount: MUX_LAYOUT.members,
-      flows: 1_024,
-    });
-    const dips = [1, 2, 3, 4].map((dipId) => dipItem(dipId, locator(dipId)));
-    const items = [
-      ...SITE.filter(({ kind }) => kind !== "dip"),
-      ...dips,
-      vipItem(2, VIP6),
-      ruleItem(2, 80),
-      ruleItem(2, 53, 17),
-    ];
-    super(items, { addressIpv6: MUX_IPV6, kernel: program });
-    program.hops.set(NO_ROUTE, [TO_ROUTER]);
-    this.items = items;
-    this.program = program;
-  }
-
-  /** Runs the kernel's program on the packet. */
-  run(packet: Uint8Array): TestRun {
-    return runXdp(this.program.object.program("take"), frame(packet));
-  }
-
-  /** Sends the packet through the pipeline until the kernel knows its flow. Returns the pipeline's output. */
-  learn(packet: Uint8Array): Uint8Array {
-    let sent: Uint8Array[] = [];
-    for (let count = 0; count < 6; count++) sent = this.send(packet);
-    this.flushNotes();
-    return sent[0]!;
-  }
-
-  flushNotes(): number {
-    this.mux.known!.beforeWriting();
-    const { ipv4, ipv6 } = this.mux.known!;
-    const count = ipv4.count + ipv6.count;
-    this.program.note(ipv4, ipv6);
-    return count;
-  }
-}
 
 describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   let bench: KernelBench;
@@ -138,6 +67,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(first.run(SEGMENT).verdict).toBe(XDP.tx);
     bench = new KernelBench(ipv6Locator, first.program);
     first.program.object.close();
+    bench.pause();
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
     const expected = bench.learn(SEGMENT);
     expect(bench.run(SEGMENT).packet).toEqual(frame(expected, ROUTER_MAC, MUX_MAC));
@@ -169,6 +99,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
 
   it("passes unknown packets to the pipeline or the kernel", () => {
     bench = new KernelBench();
+    bench.pause();
     bench.learn(SEGMENT);
     const changed = (change: (packet: Uint8Array) => void): Uint8Array => {
       const packet = SEGMENT.slice();
@@ -199,18 +130,19 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   it.each([
     { description: "IPv4", packet: SYN },
     { description: "IPv6", packet: overIpv6(SYN) },
-  ])("begins a connection as the pipeline does, and hands it over after some packets: $description", ({ packet }) => {
+  ])("begins a connection as the pipeline does, and makes it a known flow by itself: $description", ({ packet }) => {
     bench = new KernelBench();
     const expected = new MuxBench(bench.items, { addressIpv6: MUX_IPV6 }).send(packet);
     const { verdict, packet: sent } = bench.run(packet);
     expect(verdict).toBe(XDP.tx);
     expect(sent).toEqual(frame(expected[0]!, ROUTER_MAC, MUX_MAC));
     const segment = packet === SYN ? SEGMENT : overIpv6(SEGMENT, 0x2a);
-    const verdicts = Array.from({ length: 13 }, () => bench.run(segment).verdict);
-    expect(verdicts).toEqual([...Array<number>(12).fill(XDP.tx), XDP.pass]);
-    expect(sent.subarray(14, 34)).toEqual(frame(expected[0]!).subarray(14, 34));
-    bench.learn(segment);
+    for (let count = 0; count < 20; count++) expect(bench.run(segment).verdict).toBe(XDP.tx);
+    bench.elapse(100);
     expect(bench.run(segment).verdict).toBe(XDP.tx);
+    bench.pause();
+    expect(bench.run(segment).packet.at(14 + 19)).toBe(expected[0]![19]);
+    expect(bench.mux.forwardedByKernel().packets).toBe(23);
   });
 
   it("reports a connection to the pipeline, which keeps it at its DIP when the pool changes", () => {
@@ -221,7 +153,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     const dipId = before[19]!; // last byte of the locator
     bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== dipId)))));
     expect(bench.mux.telemetry.gauges().entries).toMatchObject({ "flows-trusted": 1, "flows-untrusted": 0 });
-    expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
+    expect(bench.run(SEGMENT).packet[14 + 19]).toBe(dipId);
     expect(bench.send(SEGMENT)[0]!.subarray(0, 20)[19]).toBe(dipId);
   });
 
@@ -237,11 +169,9 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.mux.telemetry.counters().vips.get(1 as VipId)!.packets).toBe(3_000);
   });
 
-  it("leaves a SYN to the pipeline if it comes from a VIP, has no rule of its own, or is captured", () => {
+  it("leaves a SYN to the pipeline if it comes from a VIP, or during a capture", () => {
     bench = new KernelBench();
     expect(bench.run(tcp(`${VIP}:40000`, `${VIP}:80`, "S")).verdict).toBe(XDP.pass);
-    expect(bench.run(tcp("198.51.100.7:40000", `${VIP}:81`, "S")).verdict).toBe(XDP.pass);
-    expect(bench.run(tcp("198.51.100.7:40000", `${VIP}:80`, "SA")).verdict).toBe(XDP.pass);
     bench.mux.watch([{ isAll: true, dipIds: new Set(), locators: [], vip: null }]);
     expect(bench.run(SYN).verdict).toBe(XDP.pass);
     bench.mux.watch([]);
@@ -255,7 +185,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     for (let count = 0; count < 6; count++) older = bench.send(SEGMENT)[0]![19]!; // last byte of the locator
     const others = equalMembers(...[1, 2, 3, 4].filter((dipId) => dipId !== older));
     bench.change(upsert(poolItem(...others, { dipId: older as never, weight: 0 })));
-    const begun = bench.run(segmentAt(70_000, "S")).packet[14 + 19]!;
+    const begun = dipOf(segmentAt(70_000, "S"));
     expect(begun).not.toBe(older);
     bench.flushNotes();
     expect(dipOf(segmentAt(70_001))).toBe(begun);
@@ -288,22 +218,21 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     }
   });
 
-  it("gives an open connection back to the pipeline if it has taken its late SYN for a new one", () => {
+  it("leaves a late SYN to the pipeline also if it has seen no packet of the open connection", () => {
     bench = new KernelBench();
     const own = bench.send(segmentAt(100, "S"))[0]![19]!;
     bench.send(segmentAt(101));
     bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== own)))));
-    expect(bench.run(segmentAt(100, "S")).verdict).toBe(XDP.tx);
-    bench.elapse(1);
+    expect(bench.run(segmentAt(100, "S")).verdict).toBe(XDP.pass);
     expect(dipOf(segmentAt(101))).toBe(own);
   });
 
   it("forgets a known flow when a SYN begins it again", () => {
     bench = new KernelBench();
     bench.learn(SEGMENT);
-    bench.change(remove("rule/1/6/80"));
+    bench.pause();
+    expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
     expect(bench.run(SYN).verdict).toBe(XDP.pass);
-    bench.change(upsert(ruleItem(1, 80)));
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
   });
 
@@ -323,10 +252,13 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
         ),
       ),
     },
-  ])("passes a packet to the pipeline at once when $what", ({ change }) => {
+  ])("forgets a known flow at once when $what", ({ change }) => {
     bench = new KernelBench();
-    bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "S"));
-    bench.learn(SEGMENT);
+    for (const packet of [SYN, SEGMENT, SEGMENT]) {
+      bench.run(packet);
+      bench.elapse(100);
+    }
+    bench.pause();
     expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
     expect(bench.change(...[change].flat())).toBe("in-force");
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
@@ -336,21 +268,24 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench = new KernelBench();
     bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "S"));
     bench.learn(SEGMENT);
+    bench.pause();
     bench.change(upsert(snatItem(1, 2_000, 2)));
     bench.change(upsert(poolItem(...equalMembers(1, 2, 3, 4), { dipId: 5 as never, weight: 1 })));
     expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
   });
 
-  it("asks the pipeline again about flows that depend only on the pool's table when a pool changes", () => {
+  it("forgets known flows that depend only on the pool's table when a pool changes", () => {
     bench = new KernelBench();
     bench.learn(SEGMENT); // first seen in mid-stream: no entry
+    bench.pause();
     bench.change(upsert(poolItem(...equalMembers(1, 2, 3))));
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
   });
 
-  it("ends flows to a SNAT range when its owner releases it", () => {
+  it("ends known flows to a SNAT range when its owner releases it", () => {
     bench = new KernelBench();
     const answer = tcp("198.51.100.7:443", `${VIP}:10321`, "A");
+    bench.pause();
     bench.learn(answer);
     expect(bench.run(answer).verdict).toBe(XDP.tx);
     bench.change(remove("snat/1/6/1290"));

@@ -8,7 +8,7 @@ import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { dipItem, remove, ruleItem, SITE, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
-import { encapsulate, read, readEncapsulated, tcp } from "../packet/packet-kit.js";
+import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
 import {
   addRouter,
   type CableOptions,
@@ -68,6 +68,8 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     },
   ])("handles packets of all receive queues, and leaves known flows to the kernel: $description", async (given) => {
     start({ queues: 4 });
+    // During a capture, new flows pass the process.
+    mux!.dataplane.watch([{ isAll: false, dipIds: new Set(), locators: [], vip: null }]);
     if (given.dips !== undefined) mux!.change(...given.dips.map((item) => ({ op: "upsert" as const, item })));
     for (let round = 0; round < NOTED_AFTER; round++) {
       const frames = await exchange(given.packets);
@@ -86,6 +88,27 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     for (const packet of given.packets) wire!.send(packet);
     await until(() => (mux!.dataplane.telemetry.counters().drops.no_rule ?? 0) === given.packets.length);
     expect(mux!.dataplane.forwardedByKernel().packets).toBe(before);
+  });
+
+  it.each(["xdp", "tc"] as const)("handles each first packet once, in the kernel: %s", async (hook) => {
+    start({}, { hook });
+    await exchange(ports.map((port) => segment(port))); // the process looks for the routes
+    const before = mux!.dataplane.forwardedByKernel().packets;
+    const packets = ports.flatMap((port) => [
+      udp(`198.51.100.7:${port}`, `${VIP}:53`),
+      segment(port + 100, "S"),
+      tcp(`198.51.100.7:${port}`, `${VIP}:10320`, "SA"),
+    ]);
+    for (const port of ports) wire!.send(udp(`198.51.100.7:${port}`, `${VIP}:9`));
+    const inner = (await exchange(packets)).map(
+      (frame) => readEncapsulated(frame.subarray(ETHERNET_BYTES)).inner.bytes,
+    );
+    expect(inner.map(String).sort()).toEqual(packets.map(String).sort());
+    expect(mux!.dataplane.forwardedByKernel()).toMatchObject({
+      packets: before + packets.length,
+      droppedPackets: ports.length,
+    });
+    expect(mux!.dataplane.telemetry.counters().received.packets).toBe(packets.length + 2 * ports.length);
   });
 
   it("continues after its interface was down", async () => {
@@ -111,11 +134,10 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     const answer6 = read(refused6!.subarray(ETHERNET_BYTES));
     expect([answer6.source, answer6.body[0], answer6.body[6]! * 256 + answer6.body[7]!]).toEqual([VIP6, 2, 1_480]);
 
-    // A router on the way to the host has an MTU of 1,400 bytes. The kernel knows the flow by then.
+    // A router on the way to the host has an MTU of 1,400 bytes. Only the kernel sends long packets there.
     const fitting = payload(1_400);
-    let sent = new Uint8Array();
-    for (let count = 0; count <= NOTED_AFTER; count++)
-      sent = (await exchange([fitting]))[0]! as Uint8Array<ArrayBuffer>;
+    await exchange([payload(1)]); // the process looks for the route
+    const [sent = new Uint8Array()] = await exchange([fitting]);
     expect(mux!.dataplane.forwardedByKernel().packets).toBe(1);
     const quoted = sent.subarray(ETHERNET_BYTES, ETHERNET_BYTES + 20 + 28);
     wire!.send(icmp("10.9.0.1", "10.9.0.2", [3, 4, 0, 0, 0, 0, 1_400 >> 8, 1_400 & 255], quoted));
@@ -181,7 +203,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
       await until(() => frames.push(...wire!.receive()) > 0);
       return frames[0]!.subarray(0, 6);
     };
-    for (let count = 0; count < NOTED_AFTER; count++) expect(await answered(1, first)).toEqual(ROUTER_MAC);
+    expect(await answered(1, first)).toEqual(ROUTER_MAC); // by the process, which looks for the route
     expect(await answered(1, first)).toEqual(ROUTER_MAC);
     expect(mux!.dataplane.forwardedByKernel().packets).toBe(1);
     addRouter("eth0", second);

@@ -1,12 +1,27 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Selects the DIP of a new TCP connection, from the same rules and Maglev tables as the pipeline.
+// Look-ups in the tables of the pipeline: VIPs, ports, Maglev tables, members and the flow table. The pipeline writes
+// them meanwhile. Functions that are not static are verified once, and static ones for each call.
 #pragma once
 #include "mux.h"
 
 // Length of the hashed message.
 #define MESSAGE_BYTES 14
 #define MESSAGE_BYTES_IPV6 38
+
+// Longest search in the flow table. When the table is full, about one search in 100,000 needs more.
+#define PROBES_MAX 64
+
+// Results of a look-up that has found nothing. UNSURE: only the pipeline can tell.
+#define ABSENT (-1)
+#define UNSURE (-2)
+
+// Both keys begin with the addresses of the IP header.
+union flow_key {
+  struct flow_key4 ipv4;
+  struct flow_key6 ipv6;
+  __u32 addresses[8];
+};
 
 // Fields that select the DIP, `Distribution` in `lib/dataplane/flow-hash.ts`.
 enum distribution { BY_FIVE_TUPLE, BY_CLIENT_AND_PROTOCOL, BY_CLIENT };
@@ -38,13 +53,14 @@ static __always_inline void sip_word(struct sip *s, __u32 word) {
   s->v0 ^= word;
 }
 
-// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. `addresses`: those of the IP header, in network
-// order. Fields that the distribution ignores are 0.
-static __always_inline __u32 flow_hash(const __u32 *addresses, int family, __u32 ports, __u32 protocol,
-                                       __u32 distribution) {
+// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. `ports`: in network order.
+__noinline __u32 flow_hash(const union flow_key *key, int family, __u32 ports, __u32 protocol, __u32 distribution) {
+  if (!key) return 0;
+  if (distribution != BY_FIVE_TUPLE) ports = 0;
+  if (distribution == BY_CLIENT) protocol = 0;
   struct sip s = {shared.hash_key[0], shared.hash_key[1], 0x6c796765 ^ shared.hash_key[0],
                   0x74656462 ^ shared.hash_key[1]};
-  for (int at = 0; at < (family == 4 ? 2 : 8); at++) sip_word(&s, addresses[at]);
+  for (int at = 0; at < (family == 4 ? 2 : 8); at++) sip_word(&s, key->addresses[at]);
   sip_word(&s, ports);
   sip_word(&s, protocol | distribution << 8 | (family == 4 ? MESSAGE_BYTES : MESSAGE_BYTES_IPV6) << 24);
   s.v2 ^= 0xff;
@@ -61,9 +77,8 @@ static __always_inline __u32 mix_words(__u32 a, __u32 b, __u32 c, __u32 d) {
   return h ^ h >> 16;
 }
 
-// The next two functions return the place of a record in the table plus 1; 0: there is none. They are global, because
-// the kernel verifies global functions once, and others for each call.
-__noinline int find_vip(const struct address *network) {
+// Returns the id of a VIP in the low half of the result, and its index in `vips` in the high half. 0: there is none.
+__noinline __u64 find_vip(const struct address *network) {
   if (!network) return 0;
   __u32 a = bpf_ntohl(network->word[0]);
   __u32 b = bpf_ntohl(network->word[1]);
@@ -72,74 +87,73 @@ __noinline int find_vip(const struct address *network) {
   __u32 at = mix_words(a, b, c, d) & vip_bucket_mask;
   struct vip_bucket *bucket = bpf_map_lookup_elem(&vip_buckets, &at);
   if (!bucket) return 0;
-  for (int place = 0; place < IN_BUCKET; place++) {
+  for (int place = 0; place < VIPS_IN_BUCKET; place++) {
     struct vip_address *vip = &bucket->vips[place];
-    if (vip->id && vip->address[3] == d && vip->address[2] == c && vip->address[1] == b && vip->address[0] == a)
-      return at * IN_BUCKET + place + 1;
+    __u32 id = READ_ONCE(vip->id);
+    if (id && vip->address[3] == d && vip->address[2] == c && vip->address[1] == b && vip->address[0] == a)
+      return (__u64)vip->vip << 32 | id;
   }
   return 0;
 }
 
-__noinline int find_rule(__u32 vip_id, __u32 service) {
-  __u32 at = mix_words(vip_id, service, 0, 0) & rule_bucket_mask;
-  struct rule_bucket *bucket = bpf_map_lookup_elem(&rule_buckets, &at);
-  if (!bucket) return 0;
-  for (int place = 0; place < IN_BUCKET; place++) {
-    struct rule *rule = &bucket->rules[place];
-    if (rule->service == service && rule->vip_id == vip_id) return at * IN_BUCKET + place + 1;
+// Returns the bits of a record's `struct owner`, ABSENT or UNSURE.
+__noinline __s64 find_port(__u32 id, __u32 key) {
+  __u32 at = mix_words(id, key, 0, 0) & port_bucket_mask;
+  struct port_bucket *bucket = bpf_map_lookup_elem(&port_buckets, &at);
+  if (!bucket) return UNSURE;
+  __u64 wanted = (__u64)key << 32 | id;
+  for (int place = 0; place < PORTS_IN_BUCKET; place++) {
+    volatile __u64 *port = (volatile __u64 *)&bucket->ports[place];
+    if (port[0] != wanted) continue;
+    __s64 owner = port[1];
+    return port[0] == wanted ? owner : UNSURE; // the pipeline may have used the record for another port meanwhile
   }
-  return 0;
+  return bucket->spilled ? UNSURE : ABSENT;
 }
 
-// Fills the flow of a SYN, except for its epochs. Returns false if the pipeline must handle the SYN: no rule has
-// exactly this port, no member takes new connections, or the source is a VIP, whose flow FastPath may redirect.
-// `addresses`: those of the IP header.
-static __always_inline bool balance(const __u32 *addresses, int family, __u32 ports, __u32 tcp_flags,
-                                    struct young *begun) {
-  if (!shared.balances || !is_opening(tcp_flags)) return false;
-  struct address source = mapped_ipv4(addresses[0]);
-  struct address destination = mapped_ipv4(addresses[1]);
-  if (family == 6) {
-    __builtin_memcpy(&source, addresses, sizeof source);
-    __builtin_memcpy(&destination, addresses + 4, sizeof destination);
+// Returns the index in `dips`, ABSENT or UNSURE.
+static __always_inline __s32 find_dip(__u32 dip_id) { return find_port(dip_id, DIP_SLOT); }
+
+// Returns a word of an array of `struct two_words`; ABSENT if the index is beyond its end.
+static __always_inline __s32 word_at(void *array, __u32 index) {
+  __u32 at = index / 2;
+  struct two_words *both = bpf_map_lookup_elem(array, &at);
+  return both ? both->word[index & 1] : ABSENT;
+}
+
+static __always_inline __u32 generation_of(__u32 member, __u32 protocol) {
+  return word_at(&generations, member * 2 + (protocol != IPPROTO_TCP));
+}
+
+// Returns the index in `dips` to which a flow still goes; negative: its binding is stale.
+__noinline int dip_of(const struct binding *binding, __u32 protocol) {
+  if (!binding) return ABSENT;
+  if (binding->dip_id) return find_dip(binding->dip_id);
+  return generation_of(binding->member, protocol) == binding->generation ? word_at(&members, binding->member) : ABSENT;
+}
+
+// Returns the index of a flow's entry, ABSENT or UNSURE. `FlowTable.find` in `mux/dataplane/flow-table.ts`.
+__noinline int probe_entry(const struct flow_id *id) {
+  if (!id) return UNSURE;
+#pragma clang loop unroll(disable)
+  for (__u32 probe = 0; probe < PROBES_MAX; probe++) {
+    __s32 entry = word_at(&flow_buckets, (id->hash + probe) & flow_bucket_mask) - 1;
+    if (entry < 0) return ABSENT;
+    __u32 at = entry;
+    struct flow_record *record = bpf_map_lookup_elem(&flow_records, &at);
+    if (!record) return UNSURE;
+    const struct flow_id *other = &record->id;
+    if (other->hash != id->hash) continue;
+    __u32 difference = (other->ports ^ id->ports) | (other->protocol ^ id->protocol) | (other->vip_id ^ id->vip_id);
+    for (int word = 0; word < 4; word++) difference |= other->source[word] ^ id->source[word];
+    if (!difference) return entry;
   }
-  __u32 port = bpf_ntohl(ports) & 0xffff;
-  __u32 vip_place = port ? find_vip(&destination) : 0;
-  if (!vip_place-- || find_vip(&source)) return false;
-  __u32 at = vip_place / IN_BUCKET;
-  struct vip_bucket *vips = bpf_map_lookup_elem(&vip_buckets, &at);
-  if (!vips) return false;
-  struct vip_address *vip = &vips->vips[vip_place % IN_BUCKET];
-  __u32 rule_place = find_rule(vip->id, IPPROTO_TCP << 16 | port);
-  if (!rule_place--) return false;
-  at = rule_place / IN_BUCKET;
-  struct rule_bucket *rules = bpf_map_lookup_elem(&rule_buckets, &at);
-  if (!rules) return false;
-  struct rule *rule = &rules->rules[rule_place % IN_BUCKET];
-  struct pool *pool = bpf_map_lookup_elem(&pools, &rule->pool);
-  if (!pool || !pool->slots) return false;
-  __u32 hash = flow_hash(addresses, family, ports, IPPROTO_TCP, BY_FIVE_TUPLE);
-  __u32 selecting = hash;
-  __u32 distribution = rule->distribution;
-  if (distribution != BY_FIVE_TUPLE)
-    selecting = flow_hash(addresses, family, 0, distribution == BY_CLIENT_AND_PROTOCOL ? IPPROTO_TCP : 0, distribution);
-  __u32 slot = pool->first + selecting % pool->slots;
-  at = slot / 2;
-  struct two_slots *slots = bpf_map_lookup_elem(&maglev, &at);
-  if (!slots) return false;
-  __u32 member = slots->members[slot & 1];
-  at = member / 2;
-  struct two_members *both = bpf_map_lookup_elem(&members, &at);
-  __s32 dip = both ? both->dips[member & 1] : -1;
-  if (dip < 0) return false;
-  *begun = (struct young){
-      .flow = {.protocol = IPPROTO_TCP,
-               .vip = vip->vip,
-               .dip = dip,
-               .entry = no_entry,
-               .map_epoch = shared.map_epoch,
-               .hash = hash},
-      .member = member,
-  };
-  return true;
+  return UNSURE;
+}
+
+// The same. A removal moves other entries towards their home bucket, and one may pass a search that is under way.
+static __always_inline __s32 find_entry(const struct flow_id *id) {
+  __u32 moves = READ_ONCE(shared.moves);
+  __s32 entry = probe_entry(id);
+  return entry == ABSENT && moves != READ_ONCE(shared.moves) ? probe_entry(id) : entry;
 }

@@ -2,28 +2,12 @@
 //
 // Decides whether a program of the MUX forwards a packet, and where to. All hooks share these functions.
 //
-// A SYN begins a new connection. `balance` selects its DIP, and the next packets follow it. The pipeline reads later
-// that the flow has begun, so a flood of SYNs does not reach it. After `YOUNG_PACKETS` packets the pipeline takes over,
-// and adds the flow to the table of known flows.
+// A packet of a known flow needs one look-up, and passes few instructions. `mux-choose.h` decides about the others.
 //
-// The pipeline gets fragments, ICMP, packets with IP options, packets that do not fit the path to their host, and SYNs
-// that `balance` refuses.
+// The pipeline gets fragments, ICMP, packets with IP options, packets that do not fit the path to their host, and those
+// that `choose` leaves to it.
 #pragma once
-#include "balance.h"
-
-#define YOUNG_PACKETS 12
-#define REPORT_MS 10000 // far below the idle times of flows
-#define OPEN_MS 240000  // time after its last report in which a young connection counts as open
-#define NO_DIP 0xffffffff
-
-// `header_bytes`: length of the IP and the transport header. `sequence`: in network order.
-// `is_known`: the table of known flows has a segment's ports.
-struct inner {
-  __u32 bytes, ports, sequence;
-  __u16 header_bytes;
-  __u8 protocol, tcp_flags;
-  bool is_known;
-};
+#include "mux-choose.h"
 
 // Returns false if the transport header has no ports, is incomplete or has a wrong length. `length`: number of bytes of
 // the IP packet after its header.
@@ -34,7 +18,7 @@ static __always_inline bool read_transport(void *at, void *end, __u32 protocol, 
   inner->protocol = protocol;
   inner->tcp_flags = 0;
   inner->sequence = 0;
-  inner->is_known = false;
+  inner->checksum = udp->check;
   __s32 bytes = sizeof *udp;
   inner->header_bytes = inner->bytes - length + bytes;
   if (protocol == IPPROTO_UDP) {
@@ -44,17 +28,11 @@ static __always_inline bool read_transport(void *at, void *end, __u32 protocol, 
   if (protocol != IPPROTO_TCP || at + sizeof(struct tcphdr) > end) return false;
   inner->tcp_flags = tcp_flags_of(at);
   inner->sequence = ((struct tcphdr *)at)->seq;
+  inner->checksum = ((struct tcphdr *)at)->check;
   bytes = tcp_bytes_of(at);
   inner->header_bytes = inner->bytes - length + bytes;
   return bytes >= (__s32)sizeof(struct tcphdr) && bytes <= length;
 }
-
-// The received packet. `available` is the length of the IP packet as received. `segment_bytes`: size of the pieces of a
-// super-packet; 0: it is none. `ways`: those that the program can take.
-struct received {
-  __u32 available, segment_bytes, segments;
-  __u16 queue, ways;
-};
 
 #define LONG_HEAD_BYTES 92 // of an IP packet, up to the end of the ports that an ICMP error quotes
 
@@ -64,13 +42,7 @@ struct head {
   __u8 ip[LONG_HEAD_BYTES];
 } __attribute__((aligned(8)));
 
-// Copies that would not fit the stack of older kernels.
-struct scratch {
-  struct head head;
-  struct received from;
-  struct inner inner;
-};
-PER_PROCESSOR(scratch, struct scratch);
+PER_PROCESSOR(heads, struct head); // it would not fit the stack of older kernels
 
 // Where the program sends a packet. `hash` is the flow hash. `is_udp`: format of the tunnel.
 struct target {
@@ -78,9 +50,6 @@ struct target {
   struct hop *hop;
   __u32 hash, is_udp;
 };
-
-// FOR_TC: only the tc program can reach the next hop. Nothing has been counted.
-enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC };
 
 // Copies the addresses of a `struct flow_key4` or `flow_key6` in host order.
 static __always_inline void copy_addresses(const __u32 *key, int family, __u32 *source, __u32 *destination) {
@@ -95,14 +64,6 @@ static __always_inline void copy_addresses(const __u32 *key, int family, __u32 *
     source[at] = bpf_ntohl(key[at]);
     destination[at] = bpf_ntohl(key[4 + at]);
   }
-}
-
-// Counts a record that has just been written. The pipeline must not see the count before the record.
-static __always_inline void publish(__u64 *count) {
-  if (reorders_stores)
-    __sync_lock_test_and_set(count, *count + 1);
-  else
-    ++*count;
 }
 
 // Stores one packet in `SAMPLE_ONE_IN`, for the export of flows and the sketch of heavy hitters.
@@ -120,25 +81,6 @@ static __noinline void sample(__u32 queue, const void *key, int family, const st
   publish(&shared.queues[queue].samples);
 }
 
-// Reports a segment to the pipeline. `young` may be null.
-static __always_inline void report(enum new_flow_kind kind, __u32 queue_index, const void *key, int family,
-                                   const struct inner *inner, const struct flow *flow, const struct young *young) {
-  struct queue *queue = &shared.queues[queue_index & (QUEUES - 1)];
-  __u32 at = (queue_index * NEW_FLOW_KINDS + kind) * NEW_FLOWS + (queue->new_flows[kind] & (NEW_FLOWS - 1));
-  struct new_flow *new = bpf_map_lookup_elem(&new_flows, &at);
-  if (!new) return;
-  copy_addresses(key, family, new->source, new->destination);
-  new->ports = bpf_ntohl(inner->ports);
-  new->hash = flow->hash;
-  new->vip = flow->vip;
-  new->member = young ? young->member : 0;
-  new->opening = young ? young->opening : 0;
-  new->sequence = bpf_ntohl(inner->sequence);
-  new->tcp_flags = inner->tcp_flags;
-  new->now = shared.now;
-  publish(&queue->new_flows[kind]);
-}
-
 // Returns false if a change concerns the flow.
 static __noinline bool is_valid(struct flow *flow, const struct vip *vip, const struct dip *dip, bool commit) {
   __u32 changes = shared.changes;
@@ -153,19 +95,42 @@ static __noinline bool is_valid(struct flow *flow, const struct vip *vip, const 
   return true;
 }
 
-// Returns false if the packet is to be dropped, because its VIP exceeds its fair share.
-static __always_inline bool count(const struct flow *flow, struct vip *vip, __u32 outer_bytes, const void *key,
-                                  int family, const struct received *from, const struct inner *inner) {
-  struct queue *queue = &shared.queues[from->queue & (QUEUES - 1)];
+static __always_inline struct queue *queue_of(const struct received *from) {
+  return &shared.queues[from->queue & (QUEUES - 1)];
+}
+
+static __always_inline struct vip *vip_of(const struct flow *flow, const struct received *from) {
+  __u32 at = from->queue * vip_count + flow->vip;
+  return bpf_map_lookup_elem(&vips, &at);
+}
+
+// Number of bytes of all IP packets into which a super-packet is cut.
+static __always_inline __u32 bytes_of(const struct received *from, const struct inner *inner) {
+  return inner->bytes + (from->segments - 1) * inner->header_bytes;
+}
+
+static __always_inline void count_drop(enum drop_reason reason, const struct received *from,
+                                       const struct inner *inner) {
+  struct queue *queue = queue_of(from);
+  if (reason < DROP_REASONS) queue->dropped_packets[reason] += from->segments;
+  queue->dropped_bytes += bytes_of(from, inner);
+}
+
+// Counts a packet for its VIP. Returns false if it is dropped, because the VIP exceeds its fair share.
+static __always_inline bool admit(struct vip *vip, const struct received *from, const struct inner *inner) {
+  vip->packets += from->segments;
+  vip->bytes += bytes_of(from, inner);
+  if (!vip->drop || bpf_get_prandom_u32() >> 1 >= vip->drop) return true;
+  count_drop(FAIR_SHARE, from, inner);
+  return false;
+}
+
+// Counts a packet that is forwarded.
+static __always_inline void count(const struct flow *flow, __u32 outer_bytes, const void *key, int family,
+                                  const struct received *from, const struct inner *inner) {
+  struct queue *queue = queue_of(from);
   __u32 packets = from->segments;
-  __u32 bytes = inner->bytes + (packets - 1) * inner->header_bytes;
-  vip->packets += packets;
-  vip->bytes += bytes;
-  if (vip->drop && bpf_get_prandom_u32() >> 1 < vip->drop) {
-    queue->dropped_packets += packets;
-    queue->dropped_bytes += bytes;
-    return false;
-  }
+  __u32 bytes = bytes_of(from, inner);
   __u32 traffic_at = from->queue * dip_count + flow->dip;
   struct dip_traffic *traffic = bpf_map_lookup_elem(&dip_traffic, &traffic_at);
   if (traffic) {
@@ -180,19 +145,18 @@ static __always_inline bool count(const struct flow *flow, struct vip *vip, __u3
     struct inner copy = *inner; // so that the original stays in registers
     sample(from->queue, key, family, &copy, flow);
   }
-  return true;
 }
 
-// Decides about a packet of this flow. Without `commit` it changes nothing.
-static __always_inline enum verdict classify_flow(struct flow *flow, const void *key, int family,
+// Decides about a packet of this flow. `is_stored`: the flow may be outdated. Without `commit` it changes nothing.
+static __always_inline enum verdict classify_flow(struct flow *flow, bool is_stored, const void *key, int family,
                                                   const struct received *from, const struct inner *inner, bool commit,
                                                   struct target *target) {
   __u32 longest = from->segment_bytes ? inner->header_bytes + from->segment_bytes : inner->bytes;
-  __u32 vip_at = from->queue * vip_count + flow->vip;
-  struct vip *vip = bpf_map_lookup_elem(&vips, &vip_at);
+  struct vip *vip = vip_of(flow, from);
   struct dip *dip = bpf_map_lookup_elem(&dips, &flow->dip);
-  if (!vip || !dip || (flow->checked != shared.changes && !is_valid(flow, vip, dip, commit)) || longest > dip->longest)
-    return UNKNOWN;
+  if (!vip || !dip) return UNKNOWN;
+  if (is_stored && flow->checked != shared.changes && !is_valid(flow, vip, dip, commit)) return OUTDATED;
+  if (longest > dip->longest) return UNKNOWN;
   struct route *route = bpf_map_lookup_elem(&routes, &dip->route);
   if (!route) return UNKNOWN;
   struct hop *hop = &route->hops[flow->hash & (HOPS - 1)];
@@ -202,94 +166,69 @@ static __always_inline enum verdict classify_flow(struct flow *flow, const void 
   target->hash = flow->hash;
   target->is_udp = longest <= dip->longest_udp;
   if (!commit) return FORWARDED;
-  return count(flow, vip, overhead_bytes(dip->is_ipv6, target->is_udp), key, family, from, inner) ? FORWARDED : DROPPED;
-}
-
-// Decides about a SYN, and begins its connection. The pipeline gets the SYN if a connection with its ports may be open
-// at another DIP (`mux/dataplane/handshakes.ts`). A young flow without DIP then leaves the next SYNs to it, too.
-static __always_inline enum verdict classify_syn(void *flows, void *young_flows, const void *key, int family,
-                                                 const struct received *from, const struct inner *inner, bool commit,
-                                                 struct target *target) {
-  struct young *begun = only_value(&beginning);
-  if (!begun) return UNKNOWN;
-  enum verdict verdict = UNKNOWN;
-  bool has_dip = balance(key, family, inner->ports, inner->tcp_flags, begun);
-  struct flow *former = inner->is_known ? bpf_map_lookup_elem(flows, key) : 0;
-  struct young *young = former ? 0 : bpf_map_lookup_elem(young_flows, key);
-  if (young && shared.now - young->reported < OPEN_MS) former = &young->flow;
-  if (has_dip && (!former || former->dip == begun->flow.dip)) {
-    begun->flow.checked = shared.changes; // nothing has changed since
-    verdict = classify_flow(&begun->flow, key, family, from, inner, commit, target);
-  }
-  if (!commit || verdict == DROPPED || verdict == FOR_TC) return verdict;
-  if (inner->is_known) bpf_map_delete_elem(flows, key);
-  if (verdict == UNKNOWN) {
-    begun->flow.dip = NO_DIP;
-    begun->packets = YOUNG_PACKETS;
-    begun->reported = young ? young->reported : shared.now;
-    if (former || young) bpf_map_update_elem(young_flows, key, begun, BPF_ANY);
-    return UNKNOWN;
-  }
-  begun->opening = bpf_ntohl(inner->sequence);
-  begun->reported = shared.now;
-  __u32 vip_at = from->queue * vip_count + begun->flow.vip;
-  struct vip *vip = bpf_map_lookup_elem(&vips, &vip_at);
-  if (vip) begun->flow.vip_epoch = vip->epoch;
-  begun->flow.dip_epoch = target->dip->epoch; // `no_entry` has epoch 0
-  bpf_map_update_elem(young_flows, key, begun, BPF_ANY);
-  report(BEGUN, from->queue, key, family, inner, &begun->flow, begun);
+  if (!admit(vip, from, inner)) return DROPPED;
+  count(flow, overhead_bytes(dip->is_ipv6, target->is_udp), key, family, from, inner);
   return FORWARDED;
 }
 
-// Decides about a packet of TCP that has no known flow, or that begins or ends a connection.
-static __always_inline enum verdict classify_young(void *flows, void *young_flows, const void *key, int family,
+// Removes the known flow of a SYN's ports, unless the SYN has gone where its entry leads.
+static __always_inline void end_known_flow(struct choice *choice, enum verdict verdict) {
+  if (!choice->is_known || !is_first(&choice->inner) || (verdict == FORWARDED && choice->has_entry)) return;
+  if (choice->family == 4)
+    bpf_map_delete_elem(&flows4, &choice->key.ipv4);
+  else
+    bpf_map_delete_elem(&flows6, &choice->key.ipv6);
+}
+
+// Counts and routes a packet as it was chosen. Without `commit` it changes nothing.
+static __noinline enum verdict follow_choice(struct choice *choice, bool commit, struct target *target) {
+  const struct received *from = &choice->from;
+  const struct inner *inner = &choice->inner;
+  enum verdict verdict = choice->verdict;
+  if (verdict == DROPPED) {
+    struct vip *vip = commit ? vip_of(&choice->flow, from) : 0;
+    if (vip && admit(vip, from, inner)) count_drop(choice->reason, from, inner);
+    return DROPPED;
+  }
+  if (verdict != FORWARDED)
+    verdict = UNKNOWN;
+  else
+    verdict = classify_flow(&choice->flow, false, &choice->key, choice->family, from, inner, commit, target);
+  if (!commit || verdict == DROPPED || verdict == FOR_TC) return verdict;
+  end_known_flow(choice, verdict);
+  if (choice->role == RELAYED) __sync_fetch_and_add(&shared.relay_credit, -1);
+  if (verdict == FORWARDED && choice->role != STATELESS) remember(choice);
+  return verdict;
+}
+
+// Decides about a packet with ports. Without a valid known flow, or at the beginning or end of a connection, it
+// passes copies to `choose`, so that the originals stay in registers.
+static __always_inline enum verdict classify_ports(void *flows, const void *key, int family,
                                                    const struct received *from, const struct inner *inner, bool commit,
                                                    struct target *target) {
-  if (inner->tcp_flags & TCP_SYN) return classify_syn(flows, young_flows, key, family, from, inner, commit, target);
-  struct flow *flow = inner->is_known ? bpf_map_lookup_elem(flows, key) : 0;
-  struct young *young = flow ? 0 : bpf_map_lookup_elem(young_flows, key);
-  if (young && young->packets < YOUNG_PACKETS) flow = &young->flow;
-  if (!flow) return UNKNOWN;
-  enum verdict verdict = classify_flow(flow, key, family, from, inner, commit, target);
-  if (!commit || verdict != FORWARDED) return verdict;
-  if (young && (!young->packets++ || shared.now - young->reported >= REPORT_MS)) {
-    young->reported = shared.now;
-    report(CONFIRMED, from->queue, key, family, inner, flow, young);
-  }
-  if (inner->tcp_flags & (TCP_FIN | TCP_RST)) report(BEGUN, from->queue, key, family, inner, flow, 0);
-  return FORWARDED;
-}
-
-static __noinline enum verdict classify_young4(const struct flow_key4 *key, const struct received *from,
-                                               const struct inner *inner, bool commit, struct target *target) {
-  return classify_young(&flows4, &young4, key, 4, from, inner, commit, target);
-}
-
-static __noinline enum verdict classify_young6(const struct flow_key6 *key, const struct received *from,
-                                               const struct inner *inner, bool commit, struct target *target) {
-  return classify_young(&flows6, &young6, key, 6, from, inner, commit, target);
-}
-
-// Decides about a packet with ports. Packets of known flows pass few instructions: the rest is in functions of its own,
-// which get copies, so that the originals stay in registers.
-static __always_inline enum verdict classify_ports(void *flows, const void *key, int family,
-                                                   const struct received *from, struct inner *inner, bool commit,
-                                                   struct target *target) {
   struct flow *flow = bpf_map_lookup_elem(flows, key);
-  if (flow && flow->protocol == inner->protocol && !(inner->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
-    return classify_flow(flow, key, family, from, inner, commit, target);
-  if (inner->protocol != IPPROTO_TCP) return UNKNOWN;
-  inner->is_known = flow && flow->protocol == IPPROTO_TCP;
-  // The socket filter needs no copies, and spares their stack.
-  if (!commit && family == 4) return classify_young4(key, from, inner, false, target);
-  if (!commit) return classify_young6(key, from, inner, false, target);
-  struct scratch *copy = only_value(&scratch);
-  if (!copy) return UNKNOWN;
-  copy->from = *from;
-  copy->inner = *inner;
+  bool is_known = flow && flow->protocol == inner->protocol;
+  if (is_known && !(inner->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) {
+    enum verdict verdict = classify_flow(flow, true, key, family, from, inner, commit, target);
+    if (verdict != OUTDATED) return verdict;
+  }
+  struct choice *choice = only_value(&choices);
+  if (!choice) return UNKNOWN;
+  if (family == 4)
+    choice->key.ipv4 = *(const struct flow_key4 *)key;
+  else
+    choice->key.ipv6 = *(const struct flow_key6 *)key;
+  choice->from = *from;
+  choice->inner = *inner;
+  if (!from->is_xdp) choice->inner.checksum = 0; // not needed, which frees its register above
+  choice->family = family;
+  choice->is_known = is_known;
+  // The tc program uses the choice that the socket filter has just made. If they disagreed, the packet would be lost or
+  // sent twice.
+  if (!commit || from->is_xdp || !choice->is_waiting) choice->verdict = choose(choice);
+  choice->is_waiting = !commit;
   struct target found = {};
-  enum verdict verdict = family == 4 ? classify_young4(key, &copy->from, &copy->inner, commit, &found)
-                                     : classify_young6(key, &copy->from, &copy->inner, commit, &found);
+  enum verdict verdict = follow_choice(choice, commit, &found);
   if (verdict == FORWARDED && (!found.dip || !found.hop)) return UNKNOWN; // never; for the verifier
   *target = found;
   return verdict;

@@ -5,6 +5,7 @@
 import { totalmem } from "node:os";
 import type { IpAddress } from "../../core/brands.js";
 import { MUX_BPF } from "../../dataplane/kernel-layouts.js";
+import { flowBucketsFor } from "../../dataplane/layouts.js";
 import { structOf } from "../../dataplane/struct-layout.js";
 import { addressWords } from "../../packet/address-words.js";
 import { BpfObject, programFile, type BpfMap } from "./bpf.js";
@@ -20,9 +21,12 @@ const { structs, lengths, enums, maps, constants } = MUX_BPF;
 const { shared: SHARED, dip: DIP } = structs;
 /** Maximum number of queues. Further processors share them. */
 const QUEUES = lengths.shared.queues;
-/** Mean number of VIPs or rules per bucket if the tables are full. A bucket has room for eight. */
-const PER_BUCKET = 2;
-/** Slots of all Maglev tables together. SYNs to pools beyond that are left to the pipeline. */
+/** Mean number of VIPs per bucket if their table is full. A bucket has room for eight. */
+const VIPS_PER_BUCKET = 2;
+/** The same for rules, inbound NAT ports, ranges and DIPs together, which are hardly ever all full. Room for seven. */
+const PORTS_PER_BUCKET = 4;
+const WORDS_PER_VALUE = lengths.two_words.word;
+/** Slots of all Maglev tables together. New flows to pools beyond that are left to the pipeline. */
 const MAGLEV_SLOTS = 4_194_304;
 
 /** Distance between the epochs of a predecessor and its successor. The former never counts that far in between. */
@@ -45,7 +49,10 @@ export interface MuxProgramOptions {
   readonly dipCount: number;
   /** Number of entries in the pipeline's flow table, plus one. */
   readonly entryCount: number;
+  /** Number of rules, and of inbound NAT ports. */
   readonly ruleCount: number;
+  /** Number of SNAT ranges. Default: as many as rules. */
+  readonly rangeCount?: number;
   readonly poolCount: number;
   readonly memberCount: number;
   /** Maximum number of known flows per address family. Default: depends on the server's memory. */
@@ -79,10 +86,14 @@ export class MuxProgram {
   readonly entries: ArrayBuffer;
   readonly newFlows: ArrayBuffer;
   readonly vipBuckets: ArrayBuffer;
-  readonly ruleBuckets: ArrayBuffer;
+  readonly portBuckets: ArrayBuffer;
+  readonly flowRecords: ArrayBuffer;
+  readonly flowBuckets: ArrayBuffer;
   readonly pools: ArrayBuffer;
   readonly maglev: ArrayBuffer;
   readonly members: ArrayBuffer;
+  readonly generations: ArrayBuffer;
+  readonly youngFlows: BpfMap;
   readonly ordered = Atomics;
   readonly hops: HopTable;
   readonly #shared: DataView;
@@ -100,8 +111,9 @@ export class MuxProgram {
     const flows = options.flows ?? flowsFor(totalmem());
     const own = new Uint32Array(addressBytes(address).buffer);
     const ownIpv6 = new Uint32Array(addressBytes(addressIpv6 ?? ("::" as IpAddress)).buffer);
-    const [vipBuckets, ruleBuckets] = [bucketsFor(vipCount), bucketsFor(ruleCount)];
-    const young = Math.min(flows, maps.young4.entries);
+    const vipBuckets = bucketsFor(vipCount / VIPS_PER_BUCKET);
+    const portBuckets = bucketsFor((2 * ruleCount + (options.rangeCount ?? ruleCount) + dipCount) / PORTS_PER_BUCKET);
+    const flowBuckets = flowBucketsFor(entryCount - 1);
     const { predecessor } = options;
     const inherited = predecessor === undefined ? [] : ["flows4", "flows6"];
     const sizes = {
@@ -110,14 +122,16 @@ export class MuxProgram {
       routes: ROUTES,
       dip_traffic: dipCount * queueCount,
       entries: entryCount,
-      young4: young,
-      young6: young,
+      flow_records: entryCount,
+      flow_buckets: flowBuckets / WORDS_PER_VALUE,
+      young_flows: Math.min(2 * flows, maps.young_flows.entries),
       new_flows: queueCount * maps.new_flows.entries,
       vip_buckets: vipBuckets,
-      rule_buckets: ruleBuckets,
+      port_buckets: portBuckets,
       pools: poolCount,
-      maglev: MAGLEV_SLOTS / lengths.two_slots.members,
-      members: Math.ceil(memberCount / lengths.two_members.dips),
+      maglev: MAGLEV_SLOTS / WORDS_PER_VALUE,
+      members: Math.ceil(memberCount / WORDS_PER_VALUE),
+      generations: memberCount,
     };
     this.object = new BpfObject(
       PROGRAM,
@@ -129,7 +143,8 @@ export class MuxProgram {
         dip_count: dipCount,
         no_entry: entryCount - 1,
         vip_bucket_mask: vipBuckets - 1,
-        rule_bucket_mask: ruleBuckets - 1,
+        port_bucket_mask: portBuckets - 1,
+        flow_bucket_mask: flowBuckets - 1,
         queue_mask: queueCount - 1,
         reorders_stores: process.arch === "x64" ? 0 : 1,
       }),
@@ -148,10 +163,14 @@ export class MuxProgram {
     this.entries = table("entries");
     this.newFlows = table("new_flows");
     this.vipBuckets = table("vip_buckets");
-    this.ruleBuckets = table("rule_buckets");
+    this.portBuckets = table("port_buckets");
+    this.flowRecords = table("flow_records");
+    this.flowBuckets = table("flow_buckets");
     this.pools = table("pools");
     this.maglev = table("maglev");
     this.members = table("members");
+    this.generations = table("generations");
+    this.youngFlows = this.object.map("young_flows");
     this.#flows = this.object.map("flows4");
     this.#flowsIpv6 = this.object.map("flows6");
     this.#listed = this.object.map("listed");
@@ -226,8 +245,8 @@ export function flowsFor(memoryBytes: number): number {
   return Math.min(FLOWS_MAX, Math.max(FLOWS_MIN, fitting));
 }
 
-/** Returns the number of buckets for this many records: a power of two. */
-const bucketsFor = (records: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(records / PER_BUCKET)));
+/** Rounds a number of buckets up to a power of two. */
+const bucketsFor = (least: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(least)));
 
 /** Returns 16 bytes in network order; IPv4 as ::ffff:a.b.c.d. */
 function addressBytes(address: IpAddress): DataView {

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The programs of a MUX. The TypeScript pipeline decides where a flow goes, and adds it to the table of known flows.
-// A program encapsulates further packets of the flow, and sends them to the next hop of their DIP's route.
+// The programs of a MUX. A program finds the DIP of a TCP or UDP packet in the tables of the TypeScript pipeline,
+// encapsulates the packet, and sends it to the next hop of the DIP's route.
 //
-//   packet of a valid known flow                 -> outer header added -> next hop
-//   for a VIP, or for this MUX's tunnels         -> AF_XDP or packet socket -> pipeline
+//   packet whose DIP the program finds           -> outer header added -> next hop
+//   packet that the tables refuse                -> counted and dropped
+//   others for a VIP, or for this MUX's tunnels  -> AF_XDP or packet socket -> pipeline
 //   anything else                                -> the kernel
 //
 // Every interface runs `ananta_mux` at its tc hook: super-packets of 64 KiB pass whole, and checksums that their sender
@@ -81,7 +82,7 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
   if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
   __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
-  struct received from = {.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE};
+  struct received from = {.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE, .is_xdp = true};
   struct target target = {};
   enum verdict verdict;
   if (type == bpf_htons(ETH_P_IP)) {
@@ -119,7 +120,7 @@ static __always_inline enum verdict classify_skb(struct __sk_buff *skb, void *ip
 }
 
 // Adds the outer headers to a packet of `family`. Returns false if the kernel refuses. It is a function of its own, so
-// that its stack does not add to that of `classify_young`.
+// that its stack does not add to that of `choose`.
 static __noinline bool encapsulate_skb(struct __sk_buff *skb, const struct target *target, int family) {
   void *ip = (void *)(long)skb->data + ETH_HLEN;
   if (ip + sizeof(struct iphdr) > (void *)(long)skb->data_end) return false;
@@ -162,9 +163,10 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
 
 SEC("socket") int hears_mux(struct __sk_buff *skb) {
   if (!is_ours(skb) || skb->pkt_type == PACKET_OUTGOING) return IGNORE;
-  struct scratch *copy = only_value(&scratch);
-  if (!copy) return IGNORE;
-  struct head *head = &copy->head; // a filter cannot read the frame in place
+  struct choice *choice = only_value(&choices);
+  struct head *head = only_value(&heads); // a filter cannot read the frame in place
+  if (!choice || !head) return IGNORE;
+  choice->is_waiting = false; // the tc program may not have got the last packet
   struct target target = {};
   __u32 length = skb->len;
   if (length > ETH_HLEN + LONG_HEAD_BYTES) length = ETH_HLEN + LONG_HEAD_BYTES;

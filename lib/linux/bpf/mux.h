@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Tables that the pipeline of a MUX shares with its programs in the kernel. Most are arrays that the pipeline maps into
-// its memory. It reads counters and invalidates flows without a system call. A flow is valid while its epochs equal
+// its memory. It reads counters and changes tables without a system call. A known flow is valid while its epochs equal
 // those of its VIP, its DIP, and its entry in the pipeline's flow table. They are compared only after something has
 // changed. A processor handles packets one after another, at both hooks. Each therefore has its own `queue` of counters
 // and records, which needs no lock.
@@ -16,11 +16,16 @@
 #define SAMPLE_ONE_IN 1024 // number of forwarded packets of a queue per sample; a power of two
 #define SAMPLES 64         // maximum number of samples that wait for the pipeline, per queue; a power of two
 #define NEW_FLOWS 1024     // maximum number of new flows that wait for the pipeline, per queue and kind; a power of two
-#define IN_BUCKET 8        // number of VIPs or rules in a bucket of their hash tables
-#define YOUNG_FLOWS 65536  // per address family
+#define VIPS_IN_BUCKET 8
+#define PORTS_IN_BUCKET 7
+#define IDLE_CLASSES 128 // more than the flow table has queues; a power of two
+#define YOUNG_FLOWS 131072
 
-// Key of a flow, in network order. The protocol is in the value, because shorter keys are hashed faster. A TCP and a
-// UDP flow with equal addresses and ports therefore share an entry.
+// Reads a word that the pipeline may change at any time.
+#define READ_ONCE(word) (*(volatile typeof(word) *)&(word))
+
+// Key of a known flow, in network order. The protocol is in the value, because shorter keys are hashed faster. A TCP
+// and a UDP flow with equal addresses and ports therefore share an entry.
 struct flow_key4 {
   __u32 source, destination, ports;
 };
@@ -36,11 +41,31 @@ struct flow {
   __u32 hash;      // selects the outer source port and flow label
   __u32 checked;   // `shared.changes` when the epochs were last compared
 };
-// A connection that `balance` has begun. `packets`: number of packets after the SYN. `reported`: the pipeline's clock
-// when it was last told about one of them. `opening`: sequence number of the SYN.
+
+// Key of a flow in the pipeline's flow table, in host order. `hash` is the flow hash.
+struct flow_id {
+  __u32 source[4], ports, protocol, vip_id, hash;
+} __attribute__((aligned(8)));
+
+// An entry of that table: one cache line. `mux/dataplane/flow-record.ts` explains the fields.
+struct flow_record {
+  struct flow_id id;
+  __u32 member, generation, seen, next, previous, queue, packets, redirected;
+};
+_Static_assert(sizeof(struct flow_record) == 64, "RECORD_SHIFT");
+#define MEMBER_BITS 0x3fffff
+#define HAS_SUCCESSOR (1 << 29)
+
+// Where a flow goes: to a member of a pool while that has this generation, or to the DIP of an inbound NAT port if
+// `dip_id` is not 0. `opening`: sequence number of its first segment.
+struct binding {
+  __u32 member, generation, dip_id, idle_class, opening;
+};
+// A flow that the pipeline has not handed over, see `mux-choose.h`. It lives for `lifetime` after `seen`, and while
+// `epoch` is `shared.young_epoch`. Times are in ms of the pipeline's clock.
 struct young {
-  struct flow flow;
-  __u32 member, packets, reported, opening;
+  struct binding binding;
+  __u32 seen, lifetime, reported, epoch;
 };
 
 // The pipeline writes `epoch` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
@@ -57,8 +82,8 @@ struct dip_traffic {
   __u64 packets, bytes;
 };
 struct entry {
-  __u32 epoch;
-  __u32 seen; // the pipeline's clock at the flow's last packet
+  __u32 epoch; // odd: the pipeline has handed the flow over, and need not hear of its packets
+  __u32 seen;  // the pipeline's clock at the flow's last packet
 };
 
 // How a packet leaves, see `hop-table.ts`. Packets of a hop without one of these bits are for the pipeline.
@@ -73,48 +98,69 @@ struct route {
   struct hop hops[HOPS]; // by the low bits of the flow hash
 };
 
-// Tables that select the DIP of a new connection. Addresses are in host order.
+// Tables that select the DIP of a flow. Addresses are in host order.
 struct vip_address {
   __u32 address[4];
   __u32 id; // 0: free
   __u32 vip, unused[2];
 };
 struct vip_bucket {
-  struct vip_address vips[IN_BUCKET];
+  struct vip_address vips[VIPS_IN_BUCKET];
 };
-struct rule {
-  __u32 vip_id;
-  __u32 service; // protocol and port; 0: free
-  __u32 pool, distribution;
+// Kinds of records in the table of ports, with their `id`, the low bits of their `key`, and their `target`.
+enum port_kind {
+  RULE_PORT = 1 << 24,  // VIP; protocol << 16 | port; index in `pools`
+  NAT_PORT = 2 << 24,   // VIP; protocol << 16 | port; id of the DIP
+  SNAT_RANGE = 3 << 24, // VIP; protocol << 16 | range; id of the DIP
+  DIP_SLOT = 4 << 24,   // DIP; 0; index in `dips`
 };
-struct rule_bucket {
-  struct rule rules[IN_BUCKET];
+// `is_moved`: the rule has just got another pool.
+struct owner {
+  __u32 target;
+  __u8 distribution, idle_class, is_moved, unused;
+} __attribute__((aligned(8)));
+struct port {
+  __u32 id;
+  enum port_kind key; // 0: free
+  struct owner owner;
 };
+// `spilled`: number of records that have found no room.
+struct port_bucket {
+  __u32 spilled, unused[3];
+  struct port ports[PORTS_IN_BUCKET];
+};
+// The table of a pool is its Maglev table, or the list of its members if none takes new flows.
+enum pool_table { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS };
 struct pool {
-  __u32 first, slots; // place of its Maglev table in `maglev`
+  __u32 first, slots; // place of its table in `maglev`
+  enum pool_table table;
+  __u32 unused;
 };
-// Values of a BPF array have at least 8 bytes, so these contain two words each.
-struct two_slots {
-  __u32 members[2]; // of all Maglev tables
-};
-struct two_members {
-  __s32 dips[2]; // -1: the member has no host
+// Values of a BPF array have at least 8 bytes, so arrays of words have these.
+struct two_words {
+  __s32 word[2];
 };
 
-// What the pipeline reads about connections that `balance` has begun: first the SYN, then some of the next packets.
-// A FIN or a RST of any flow is reported as `BEGUN`, so that it keeps its order with SYNs.
+// What the pipeline reads about young flows. Beginnings and ends of connections share a list, which keeps their order.
+// Further packets have their own, so that a flood of SYNs does not displace them.
 enum new_flow_kind { BEGUN, CONFIRMED, NEW_FLOW_KINDS };
 #define NEW_FLOWS_OF_QUEUE (NEW_FLOW_KINDS * NEW_FLOWS)
 struct new_flow {
-  __u32 source[4], destination[4], ports, hash, vip, member, now, opening, sequence, tcp_flags;
+  struct flow_id id;
+  struct binding binding;
+  __u32 now, tcp_flags, is_end;
 };
 
+// `KERNEL_DROPS` in `mux/dataplane/kernel-tables.ts`.
+enum drop_reason { FAIR_SHARE, NO_RULE, NO_DIP, RULE_MOVED, DROP_REASONS };
+
 struct queue {
-  __u64 packets, bytes;                 // forwarded, without outer headers
-  __u64 outer_bytes;                    // of their outer headers
-  __u64 dropped_packets, dropped_bytes; // dropped because their VIP exceeded its fair share
-  __u64 samples;                        // number of samples written so far
-  __u64 new_flows[NEW_FLOW_KINDS];      // number of new flows written so far, by kind
+  __u64 packets, bytes; // forwarded, without outer headers
+  __u64 outer_bytes;    // of their outer headers
+  __u64 dropped_bytes, dropped_packets[DROP_REASONS];
+  __u64 samples;                   // number of samples written so far
+  __u64 new_flows[NEW_FLOW_KINDS]; // number of new flows written so far, by kind
+  __u64 unused[5];                 // fills the cache line
 };
 struct sample {
   __u32 source[4], destination[4], ports, protocol, vip, dip, bytes, tcp_flags, unused[2];
@@ -125,13 +171,19 @@ struct shared {
   __u32 map_epoch;           // never 0
   __u32 socket_packet_bytes; // maximum length of an IP packet that fits the frame of an AF_XDP socket
   __u32 agent_interface;     // index of the interface at which the Host Agent of this server takes tunnel packets
-  __u32 balances;            // 0: the pipeline gets all SYNs
+  __u32 balances;            // 0: the pipeline gets all packets that have no known flow
   __u32 hash_key[2];         // of the flow hash
   __u32 changes;             // the pipeline changes this after `now` or an epoch; never 0
   __u32 interface;           // index of the MUX's interface
   struct macs macs;          // its hardware address, twice
   __u32 failed;              // number of packets to which the kernel could not add an outer header
-  __u32 unused[3];
+  __u32 is_changing;         // 1: the pipeline is in the middle of a change of the tables
+  __u32 second_chance;       // 1: hosts pass on segments that they do not know
+  __u32 young_epoch;
+  __u32 moves;        // number of entries that have moved to another bucket of the flow table
+  __s32 relay_credit; // number of packets without an owner that the pipeline would still relay to other MUXes
+  __u32 unused[14];
+  __u32 lifetimes[IDLE_CLASSES]; // in ms; the first is that of untrusted flows
   struct queue queues[QUEUES];
   struct sample samples[QUEUES][SAMPLES];
 } shared;
@@ -142,24 +194,31 @@ SHARED_ARRAY(dips, struct dip, 1);
 SHARED_ARRAY(routes, struct route, 1);
 SHARED_ARRAY(dip_traffic, struct dip_traffic, 1); // [queue * dip_count + dip]
 SHARED_ARRAY(entries, struct entry, 1);
+SHARED_ARRAY(flow_records, struct flow_record, 1);
+SHARED_ARRAY(flow_buckets, struct two_words, 1); // record + 1; 0: empty
 SHARED_ARRAY(vip_buckets, struct vip_bucket, 1);
-SHARED_ARRAY(rule_buckets, struct rule_bucket, 1);
+SHARED_ARRAY(port_buckets, struct port_bucket, 1);
 SHARED_ARRAY(pools, struct pool, 1);
-SHARED_ARRAY(maglev, struct two_slots, 1);
-SHARED_ARRAY(members, struct two_members, 1);
+SHARED_ARRAY(maglev, struct two_words, 1);                    // the member of each slot of all tables
+SHARED_ARRAY(members, struct two_words, 1);                   // the index in `dips` of each member; -1: it has no host
+SHARED_ARRAY(generations, struct two_words, 1);               // of each member: for TCP, and for other protocols
 SHARED_ARRAY(new_flows, struct new_flow, NEW_FLOWS_OF_QUEUE); // [queue][kind][number % NEW_FLOWS]
 LRU_MAP(flows4, struct flow_key4, struct flow, 1);
 LRU_MAP(flows6, struct flow_key6, struct flow, 1);
-LRU_MAP(young4, struct flow_key4, struct young, YOUNG_FLOWS);
-LRU_MAP(young6, struct flow_key6, struct young, YOUNG_FLOWS);
-
-// The connection whose SYN this processor handles. The stack has no room for it.
-PER_PROCESSOR(beginning, struct young);
+LRU_MAP(young_flows, struct flow_id, struct young, YOUNG_FLOWS);
 
 volatile const __u32 own_address = 0;      // outer IPv4 source, in network order
 volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise
 volatile const __u32 vip_count = 1, dip_count = 1;
 volatile const __u32 no_entry = 0; // index in `entries` of flows without an entry
-volatile const __u32 vip_bucket_mask = 0, rule_bucket_mask = 0;
+volatile const __u32 vip_bucket_mask = 0, port_bucket_mask = 0, flow_bucket_mask = 0;
 volatile const __u32 queue_mask = 0;      // number of queues in use, less one
 volatile const __u32 reorders_stores = 0; // 1: other processors may see the stores of this one in another order
+
+// Counts a record that has just been written. The pipeline must not see the count before the record.
+static __always_inline void publish(__u64 *count) {
+  if (reorders_stores)
+    __sync_lock_test_and_set(count, *count + 1);
+  else
+    ++*count;
+}

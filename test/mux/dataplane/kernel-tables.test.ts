@@ -5,6 +5,8 @@ import { PacketBatch, UNFINISHED_WIRE_LINK } from "../../../lib/dataplane/packet
 import type { MuxChange, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
 import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { flowMemory } from "../../../mux/dataplane/flow-record.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
 import {
   KERNEL_LAYOUT,
@@ -27,7 +29,6 @@ const {
   dip_traffic: TRAFFIC,
   new_flow: NEW_FLOW,
   vip_address: VIP_ADDRESS,
-  rule: RULE,
   pool: POOL,
 } = KERNEL_LAYOUT;
 
@@ -47,10 +48,13 @@ function memory(): KernelMemory {
     entries: words(ENTRY.words * entryCount),
     newFlows: words(NEW_FLOW.words * NEW_FLOWS_PER_QUEUE * 2 * QUEUES),
     vipBuckets: words(VIP_ADDRESS.words * 8 * 8),
-    ruleBuckets: words(RULE.words * 8 * 8),
+    portBuckets: new ArrayBuffer(MUX_BPF.structs.port_bucket.sizeof * 8),
+    ...flowMemory(entryCount - 1),
     pools: words(POOL.words * SMALL_LAYOUT.pools),
     maglev: words(65_536),
     members: words(MUX_LAYOUT.members),
+    generations: words(MUX_LAYOUT.members * 2),
+    youngFlows: { get: () => false, delete: () => undefined },
     ordered: Atomics,
   };
 }
@@ -180,18 +184,24 @@ it("a pool that found no room at first leaves with its rules", () => {
   const kernel = { ...memory(), pools: new ArrayBuffer(POOL.words * 4) }; // room for one pool
   const balancer = new KernelBalancer(kernel);
   const ofPool = (port: number, poolId: number): MuxRuleItem => ruleItem(1, port, 6, poolId) as MuxRuleItem;
-  const pool = { poolId: 2 as PoolId, slots: Uint16Array.of(0, 0, 0), members: Int32Array.of(5) };
-  balancer.putRule(ofPool(80, 1));
+  const pool = {
+    poolId: 2 as PoolId,
+    slots: Uint16Array.of(0, 0, 0),
+    members: Int32Array.of(5),
+    resting: Int32Array.of(),
+  };
+  balancer.putRule(ofPool(80, 1), 1, false);
   balancer.putPool(pool);
   balancer.removeRule(ofPool(80, 1));
-  balancer.putRule(ofPool(443, 2));
+  balancer.putRule(ofPool(443, 2), 1, false);
   balancer.putPool(pool);
-  const slots = (): number => new Int32Array(kernel.pools)[POOL.slots]!;
+  const record = new Int32Array(kernel.pools);
+  const slots = (): number => (record[POOL.table] === MUX_BPF.enums.pool_table.NO_TABLE ? 0 : record[POOL.slots]!);
   expect(slots()).toBe(3);
   balancer.removePool(2);
   expect(slots()).toBe(0);
   balancer.removeRule(ofPool(443, 2));
-  balancer.putRule(ofPool(80, 3));
+  balancer.putRule(ofPool(80, 3), 1, false);
   balancer.putPool({ ...pool, poolId: 3 as PoolId });
   expect(slots()).toBe(3);
 });
