@@ -62,7 +62,8 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
           const packets = wire.receive().map((frame) => frame.slice(ETHERNET_BYTES));
           const tunnels = packets.filter((packet) => read(packet).destination.startsWith("10.0.0."));
           // The kernel leaves the checksums of its own programs to the card, and a veth passes them on as they are.
-          for (const { buffer, length } of tunnels) finishChecksum(new DataView(buffer), OUTER_BYTES, length - OUTER_BYTES);
+          for (const { buffer, length } of tunnels)
+            finishChecksum(new DataView(buffer), OUTER_BYTES, length - OUTER_BYTES);
           return tunnels.map((packet) => readEncapsulated(packet).inner.destination);
         };
         await expect.poll(tunnelled, PATIENCE).toContain(vip);

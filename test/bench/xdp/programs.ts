@@ -19,13 +19,15 @@ import { parsePacket } from "../../../lib/packet/parse.js";
 import { TCP_ACK } from "../../../lib/packet/tcp.js";
 import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../../lib/packet/tunnel.js";
 
-const XDP_TX = 3;
-const REPEAT = 200_000;
-const MUX = "192.0.2.1" as IpAddress;
+export const XDP_TX = 3;
+export const REPEAT = 200_000;
+export const MUX = "192.0.2.1" as IpAddress;
 const CLIENT = 0xc633_6407 as Ipv4;
-const VIP = 0xcb00_710a as Ipv4;
+export const VIP = 0xcb00_710a as Ipv4;
 const LOCATOR = addressWords("10.0.0.1")!; // an address
-const ETHERNET = [2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2, 8, 0];
+export const ETHERNET = [2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2, 8, 0];
+/** The hop that leads back to the sender of `ETHERNET`. */
+export const TO_SENDER = { ...bareHop(WAY.own), to: "02:00:00:00:00:02", from: "02:00:00:00:00:01" };
 
 export interface XdpTimes {
   /** Nanoseconds per packet for each run: the MUX's program with IP-in-IP and with UDP, and the minimal one. */
@@ -70,8 +72,7 @@ function muxProgram(packet: Uint8Array, format: TunnelFormat): BpfObject {
   const tables = { vipCount: 32_768, dipCount: 131_072, entryCount: 1_048_577 };
   const sizes = { queueCount: 1, ...tables, ruleCount: 65_536, poolCount: 32_768, memberCount: 131_072 };
   const program = new MuxProgram({ address: MUX, addressIpv6: null, ...sizes, isMeasured: true });
-  const hop = { ...bareHop(WAY.own), to: "02:00:00:00:00:02", from: "02:00:00:00:00:01" }; // the answer to ETHERNET
-  program.hops.set(NO_ROUTE, [hop]);
+  program.hops.set(NO_ROUTE, [TO_SENDER]);
   const kernel = new KernelTables(program);
   kernel.followPaths(new PathMtus(8, 1_500));
   kernel.putDip(1, LOCATOR, false, format);
