@@ -32,6 +32,7 @@ import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
 import { type HostParts, WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import type { IcmpErrors } from "./icmp-errors.js";
 import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_ANSWERED } from "./flows/nat-state.js";
+import type { SecondChance } from "./second-chance.js";
 import type { Outbound } from "./snat/outbound.js";
 import { mayReuse } from "./flows/tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
@@ -44,6 +45,7 @@ export interface FromMachineStages {
   readonly outbound: Outbound;
   readonly fastpath: HostFastpath;
   readonly fragments: HostFragments;
+  readonly chance: SecondChance;
 }
 
 export class FromMachine {
@@ -155,11 +157,11 @@ export class FromMachine {
   /** Translates the packet by its NAT entry, `packet.entry`. */
   #byEntry(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { nat, direct, reserved, known } = this.#parts;
-    const { life, sender, fastpath } = this.#stages;
+    const { life, sender, fastpath, chance } = this.#stages;
     const { entry, inner } = packet;
-    const isRefusal = life.isRefusal(packet, nowMs);
+    const isWithheld = chance.withholdsReset(packet, nowMs);
     life.track(packet, nowMs);
-    if (isRefusal) return DROP.no_flow;
+    if (isWithheld) return DROP.no_flow;
     if (direct.isDirect(entry, nowMs)) {
       const verdict = fastpath.send(packet, nowMs, out);
       if (verdict !== CONTINUE) return verdict;

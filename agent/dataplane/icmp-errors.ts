@@ -124,10 +124,9 @@ export class IcmpErrors {
     if (source !== packet.destination) return DROP.icmp_unmatched; // the receiver did not send the quoted packet
     const { sourcePort, destinationPort, protocol } = inner;
     const entry = nat.findOutside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
-    if (entry === NOT_FOUND) {
-      const verdict = this.#chance.error(packet, this.#quoted, nowMs, out);
-      return verdict === CONTINUE ? this.#byEndpoint(packet, nowMs, out) : verdict;
-    }
+    const forwarded = this.#chance.error(packet, this.#quoted, entry, nowMs, out);
+    if (forwarded !== CONTINUE) return forwarded;
+    if (entry === NOT_FOUND) return this.#byEndpoint(packet, nowMs, out);
     this.#chance.found(packet);
     const at = this.#sender.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;

@@ -96,16 +96,9 @@ export class HostPipeline {
     this.#sender = sender;
     this.#life = life;
     this.#outbound = outbound;
-    this.#fromWire = new FromWire(parts, {
-      sender,
-      life,
-      icmp,
-      fastpath: this.fastpath,
-      fragments,
-      chance: this.chance,
-      disowned: this.disowned,
-    });
-    this.#fromMachine = new FromMachine(parts, { sender, life, icmp, outbound, fastpath: this.fastpath, fragments });
+    const stages = { sender, life, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
+    this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned });
+    this.#fromMachine = new FromMachine(parts, { ...stages, outbound });
   }
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */

@@ -43,6 +43,11 @@ const EMPTY: MaglevTable = { slots: new Uint16Array(0), dipIds: new Uint32Array(
 const OFFSET_SEED = 0x6d61676c; // arbitrary, but fixed: all MUXes and agents must use the same constants
 const SKIP_SEED = 0x65762d31;
 
+/** The permutation of a member has the slot (offset + n * skip) % size at position n. */
+export const maglevOffset = (dipId: number, size: number): number => (mixWords(dipId, OFFSET_SEED, 0, 0) >>> 0) % size;
+export const maglevSkip = (dipId: number, size: number): number =>
+  ((mixWords(dipId, SKIP_SEED, 0, 0) >>> 0) % (size - 1)) + 1;
+
 /**
  * Builds the table, in about 10 ns per slot and turn. Do not call it per packet. `size` must allow for all members with
  * weight above 0.
@@ -58,8 +63,8 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
   const credit = new Uint32Array(count);
   let weightMax = 0;
   active.forEach((member, i) => {
-    next[i] = (mixWords(member.dipId, OFFSET_SEED, 0, 0) >>> 0) % size;
-    skip[i] = ((mixWords(member.dipId, SKIP_SEED, 0, 0) >>> 0) % (size - 1)) + 1;
+    next[i] = maglevOffset(member.dipId, size);
+    skip[i] = maglevSkip(member.dipId, size);
     weights[i] = member.weight;
     weightMax = Math.max(weightMax, member.weight);
   });

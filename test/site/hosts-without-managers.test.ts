@@ -3,12 +3,17 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
 import { BACKEND_PORT } from "../../cli/start/site.js";
+import { replicaName } from "./virtual-managers.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
 const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 /** The built-in network is patient for 4 s, and the third MUX probes once a second. */
 const AVOIDED_MS = 5_500;
+const PROBE = {
+  ...{ protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 },
+  ...{ healthyThreshold: 1, unhealthyThreshold: 2 },
+};
 
 let site: WholeSite;
 afterEach(async () => {
@@ -50,22 +55,6 @@ describe("without any Manager", () => {
     expect(serving()).toEqual(DIPS);
   });
 
-  it("connections that avoided a host survive their MUX, if the Managers return before that host", async () => {
-    await start("avoided, then moved");
-    site.world.cut("fabric", "host-2");
-    await site.advance(AVOIDED_MS);
-    const flows = site.flows({ flows: 60, destinations: [destination(VIP, 80)] });
-    await site.untilOpen(flows, 60);
-    await Promise.all(site.managers.replicas.map(({ nodeId }) => site.managers.restart(nodeId)));
-    await site.advance(5_000);
-    site.world.heal();
-    await site.advance(3_000);
-    expect(serving()).toEqual(DIPS);
-    site.killMux(1);
-    await site.advance(8_000);
-    expect(flows.statistics()).toMatchObject({ open: 60, brokenCount: 0 });
-  });
-
   it("a pool whose hosts all fall silent keeps all its members", async () => {
     await start("all silent", { allDown: "drop" });
     for (const host of [1, 2, 3]) site.world.pause(`host-${host}`);
@@ -78,19 +67,74 @@ describe("without any Manager", () => {
   });
 
   it("all MUXes avoid a member whose agent finds it down", async () => {
-    const probe = {
-      protocol: "tcp",
-      intervalSeconds: 1,
-      timeoutSeconds: 1,
-      healthyThreshold: 1,
-      unhealthyThreshold: 2,
-    };
-    await start("member", { probe: { ...probe, port: BACKEND_PORT } });
+    await start("member", { probe: PROBE });
     site.machine(1).unlisten(BACKEND_PORT);
     await site.advance(5_000);
     expect(serving()).toEqual([DIPS[1], DIPS[2]]);
     site.machine(1).listen(BACKEND_PORT, new IdentityServer());
     await site.advance(6_000);
     expect(serving()).toEqual(DIPS);
+  });
+});
+
+describe("connections that MUXes sent around a member by themselves survive their MUX", () => {
+  /** Opens connections while `leave` is in effect, and kills a MUX after `comeBack`. */
+  async function expectSurvival(leave: () => void, comeBack: () => Promise<void> | void): Promise<void> {
+    leave();
+    await site.advance(AVOIDED_MS);
+    const flows = site.flows({ flows: 60, destinations: [destination(VIP, 80)] });
+    await site.untilOpen(flows, 60);
+    await comeBack();
+    await site.advance(6_000);
+    expect(serving()).toEqual(DIPS);
+    site.killMux(1);
+    await site.advance(8_000);
+    const { answers } = flows.statistics();
+    await site.advance(4_000);
+    expect(flows.statistics()).toMatchObject({ open: 60, brokenCount: 0 });
+    expect(flows.statistics().answers - answers).toBeGreaterThanOrEqual(60);
+  }
+  const cutHosts = (...hosts: readonly number[]): void =>
+    hosts.forEach((host) => site.world.cut("fabric", `host-${host}`));
+  async function restartManagers(): Promise<void> {
+    await Promise.all(site.managers.replicas.map(({ nodeId }) => site.managers.restart(nodeId)));
+    await site.advance(5_000);
+  }
+
+  it.each([[[2]], [[1, 2]]])("if hosts %j return while no Manager runs", async (hosts) => {
+    await start(`hosts ${hosts.join()} first`);
+    await expectSurvival(
+      () => cutHosts(...hosts),
+      () => site.world.heal(),
+    );
+  });
+
+  it("if the Managers return before the host", async () => {
+    await start("Managers first");
+    await expectSurvival(
+      () => cutHosts(2),
+      () => restartManagers().then(() => site.world.heal()),
+    );
+  });
+
+  it("if the host returns with the rules on its disk, and does not hear that it was taken out", async () => {
+    await start("old rules");
+    await expectSurvival(
+      () => site.killHost(2),
+      async () => {
+        await restartManagers();
+        site.world.restart("host-2", { disk: "process" });
+        for (const { nodeId } of site.managers.replicas) site.world.cut("host-2", replicaName(nodeId));
+        await site.startHost(2);
+      },
+    );
+  });
+
+  it("if the member failed its probes, and is up again", async () => {
+    await start("member is back", { probe: PROBE });
+    await expectSurvival(
+      () => site.machine(1).unlisten(BACKEND_PORT),
+      () => site.machine(1).listen(BACKEND_PORT, new IdentityServer()),
+    );
   });
 });

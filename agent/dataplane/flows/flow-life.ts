@@ -21,7 +21,7 @@ import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
@@ -123,27 +123,30 @@ export class FlowLife {
   }
 
   /**
-   * True if the machine refuses a connection that began before a restart, and that it does not know. Another host may
-   * have it, so the remote must not get this reset. The packet is from the machine and not tracked yet.
+   * True if this reset of the machine answers the acknowledgement of another machine's SYN-ACK, and therefore has its
+   * number (RFC 9293 §3.10.7.4).
    */
-  isRefusal({ entry, inner }: HostPacket, nowMs: number): boolean {
-    if (inner.protocol !== PROTOCOL_TCP || (inner.tcpFlags & (TCP_RST | TCP_ACK)) !== TCP_RST) return false;
-    const { nat } = this.#parts;
-    if (isForeign(nat, entry)) return true; // the answer to a further segment that arrived before the first reset
-    const isFirst = this.isAfterRestart(nowMs) && this.#isUnanswered(entry);
-    if (isFirst) markForeign(nat, entry, true);
-    return isFirst;
+  refusesOtherHandshake({ entry, batch, inner }: HostPacket): boolean {
+    const { nat, known } = this.#parts;
+    known.read(entry);
+    return nat.history.awaitsOtherAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
+  }
+
+  /** Another host may have the connection of the entry. Its segments must pass the pipeline to get there. */
+  mayBeElsewhere(entry: number): void {
+    this.#parts.known.takeBack(entry);
+    markForeign(this.#parts.nat, entry, true);
   }
 
   /**
-   * True for an inbound TCP entry whose connection began before a restart, if the machine has refused it or has not
-   * answered for a second. This holds for as long as the entry lives.
+   * True for an inbound TCP entry whose connection the machine has refused, or has not answered for a second after a
+   * restart. This holds for as long as the entry lives.
    */
   isForeign(entry: number, nowMs: number): boolean {
     const { nat } = this.#parts;
     if (isForeign(nat, entry)) return true;
     const isSilent =
-      this.isAfterRestart(nowMs) && this.#isUnanswered(entry) && nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
+      this.isAfterRestart(nowMs) && this.isUnanswered(entry) && nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
     if (isSilent) markForeign(nat, entry, true);
     return isSilent;
   }
@@ -154,7 +157,7 @@ export class FlowLife {
   }
 
   /** The machine has sent nothing. The first segment of the remote may have been its FIN. */
-  #isUnanswered(entry: number): boolean {
+  isUnanswered(entry: number): boolean {
     const { nat } = this.#parts;
     return (
       nat.queues.queueOf[entry] === HALF_OPEN &&
@@ -317,7 +320,7 @@ export class FlowLife {
    */
   #trackSyn(packet: HostPacket, nowMs: number): void {
     const { nat, direct } = this.#parts;
-    const { entry, inner, isFromMachine } = packet;
+    const { entry, batch, inner, isFromMachine } = packet;
     if (startsTcpFlow(inner)) direct.forget(entry); // MUXes may send a new connection elsewhere
     const isOpen = nat.queues.queueOf[entry] !== HALF_OPEN && !nat.isClosed(entry);
     const isOfInitiator = isFromMachine === (nat.direction[entry] === OUTBOUND);
@@ -325,6 +328,8 @@ export class FlowLife {
       ? isOfInitiator && (nat.isClosed(entry) || isFromMachine)
       : !isOfInitiator && isFromMachine && !repeatsSynAck(nat, packet);
     if (begins && (isOpen || nat.isClosed(entry))) this.restart(entry, nowMs);
+    if (isFromMachine && !isOfInitiator)
+      nat.history.sentSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
   /** A new connection begins with the ports of the entry's old one. */
@@ -390,7 +395,7 @@ export class FlowLife {
   abort(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
-    const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.#isUnanswered(entry));
+    const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.isUnanswered(entry));
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     known.takeBack(entry);

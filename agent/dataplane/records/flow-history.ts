@@ -28,6 +28,9 @@ const OPENED = 9;
 const FIRST_BYTE = 10;
 const PAUSE_END = 12;
 const CLOSED = 13;
+/** Number of the machine's SYN-ACKs, and the acknowledgement that the last one asks for. */
+const SYN_ACKS = 14;
+const SYN_ACK_END = 15;
 
 /**
  * One addition counts a packet and its bytes. After 128 packets the word is negative and moves to the totals: by then
@@ -233,6 +236,20 @@ export class FlowHistory {
     const hasBegun = (this.#words[(entry << SHIFT) + STATE]! & (HAS_SENT << side)) !== 0; // else it was unknown
     if (hasBegun && ((upTo - this.sentUpTo(entry, side)) | 0) > 0) this.hasData(entry, side, lastMs);
     this.setSentUpTo(entry, side, upTo);
+  }
+
+  /** Notes a SYN-ACK of the machine with this sequence number. */
+  sentSynAck(entry: number, sequence: number): void {
+    this.#words[(entry << SHIFT) + SYN_ACKS]!++;
+    this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
+  }
+
+  /** True if the machine has sent SYN-ACKs and nothing else, and `ack` does not acknowledge the last one. */
+  awaitsOtherAck(entry: number, ack: number): boolean {
+    const synAcks = this.#words[(entry << SHIFT) + SYN_ACKS]!;
+    return (
+      synAcks > 0 && synAcks === this.packets(entry, MACHINE) && ack !== this.#words[(entry << SHIFT) + SYN_ACK_END]
+    );
   }
 
   /** The handshake is complete. One that this host has seen counts at least 1 ms, and others nothing. */

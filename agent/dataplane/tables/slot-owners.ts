@@ -1,7 +1,7 @@
 /**
  * Owners of Maglev slots. For each pool in which a DIP of this host has or had slots, the host keeps the current and
  * earlier Maglev tables of the MUXes, newest first. The owners of a flow are the members that have its slot in these
- * tables, each once.
+ * tables, each once. Stand-ins from the newest table fill the rest of the list (`stand-ins.ts`).
  *
  *     VIP:port -> rule -> pool, distribution -> hash -> slot -> owners, newest first, eight at most -> their locators
  *
@@ -20,8 +20,9 @@ import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
+import { StandIns } from "./stand-ins.js";
 
-/** Maximum number of owners of one slot, and thus of hosts that a segment without state visits. */
+/** Maximum number of owners and stand-ins of one slot, and thus of hosts that a segment without state visits. */
 const OWNERS_MAX = 8;
 
 /**
@@ -37,6 +38,8 @@ interface KnownTable {
   readonly item: HostTableItem;
   /** Null: not built yet. */
   built: MaglevTable | null;
+  /** Null: not needed yet. */
+  standIns: StandIns | null;
 }
 
 interface OwnedPool {
@@ -47,7 +50,7 @@ interface OwnedPool {
 }
 
 export class SlotOwners {
-  /** Owners of the flow of the last `lookUp`, newest first. */
+  /** Owners of the flow of the last `lookUp`, newest first. After `addStandIns`, those follow. */
   readonly owners = new Int32Array(OWNERS_MAX);
   /** Number of looked-up flows with more than eight owners, and of tables, rules and owners without room (S2). */
   overflowed = 0;
@@ -114,6 +117,20 @@ export class SlotOwners {
     return count;
   }
 
+  /** Adds the stand-ins of the hash's slot behind its `count` owners, and returns the number of both. */
+  addStandIns(poolId: PoolId, hash: number, count: number): number {
+    const newest = this.#pools.get(poolId)?.tables[0];
+    if (newest === undefined) return count;
+    newest.standIns ??= new StandIns(maglevSize(newest.item.maxMembers), newest.item.members, OWNERS_MAX);
+    return newest.standIns.append(hash, this.owners, count);
+  }
+
+  /** True if several DIPs may have flows of the pool. */
+  isShared(poolId: PoolId): boolean {
+    const tables = this.#pools.get(poolId)?.tables;
+    return tables !== undefined && (tables.length > 1 || tables[0]!.item.members.length > 1); // a pool has a table
+  }
+
   /**
    * True if one more segment of the pool may be forwarded now. Each pool has its own limit, so that a flood in one does
    * not affect others.
@@ -172,7 +189,7 @@ export class SlotOwners {
     }
     const { tables } = pool;
     const at = tables.findIndex((other) => other.item.revision < item.revision);
-    tables.splice(at < 0 ? tables.length : at, 0, { item, built: null });
+    tables.splice(at < 0 ? tables.length : at, 0, { item, built: null, standIns: null });
     this.#hasUnbuilt = true;
   }
 

@@ -8,7 +8,7 @@ import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { createAgentDataplane } from "../../../agent/dataplane/agent-dataplane.js";
 import { IPV4_TTL, writeIpv4Checksum } from "../../../lib/packet/ipv4.js";
 import { batchOf, encapsulate, packetsOf, read, SEED, tcp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, endpointItem, HOST, MUX, SMALL_LAYOUT, VIP } from "./agent-kit.js";
+import { AgentBench, DIP, endpointItem, HOST, MUX, type Sent, SMALL_LAYOUT, VIP } from "./agent-kit.js";
 
 const POOL = 1 as PoolId;
 const FORMER = "10.0.0.9";
@@ -155,6 +155,68 @@ describe("a segment that a restarted host delivered first", () => {
     expect(arrive(bench)).toEqual(["machine"]);
     expect(refuse(bench)).toHaveLength(1);
     expect(arrive(bench)).toEqual(["machine"]);
+  });
+});
+
+describe("a pool of two members, of which this host's owns the slot", () => {
+  const members = [1, 9].map((id) => ({ dipId: id as DipId, weight: id === 1 ? 1_000 : 1 }));
+  const items: readonly HostItem[] = [
+    ...[...HOST, ...RULE, ...owned(1, 1, DIP), ...owned(1, 9, FORMER)].filter(({ kind }) => kind !== "table"),
+    { kind: "table", poolId: POOL, revision: 1, maxMembers: 20, members },
+  ];
+  const CLIENT = "198.51.100.7:1001";
+  const places = ({ toMachine, toWire }: Sent): readonly string[] => [
+    ...toMachine.map(() => "machine"),
+    ...toWire.map((packet) => read(packet).destination),
+  ];
+  const answer = (bench: AgentBench, flags: string, sequence = 0): number =>
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, flags, { sequence })).toWire.length;
+  const inHandshake = (): AgentBench => {
+    const bench = new AgentBench(items);
+    bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
+    expect(answer(bench, "SA", 500)).toBe(1);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    return bench;
+  };
+
+  it("asks the stand-in after its own machine has refused, for as long as segments come", () => {
+    const bench = new AgentBench(items);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(answer(bench, "R")).toBe(0);
+    for (let seconds = 0; seconds < 60; seconds += 10) {
+      expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
+      bench.elapse(10_000);
+    }
+  });
+
+  it("does not take its machine's silence for a refusal, even after a restart", () => {
+    const bench = new AgentBench(items);
+    bench.agent.restarted();
+    bench.fromMux(segment(1_001));
+    bench.elapse(2_000);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+  });
+
+  it("lets its machine reset a connection that the stand-in does not have", () => {
+    const bench = new AgentBench(items);
+    const fromStandIn = () => places(bench.wire(encapsulate(segment(1_001), FORMER, DIP)));
+    expect([fromStandIn(), answer(bench, "R"), fromStandIn(), answer(bench, "R")]).toEqual([
+      ...[["machine"], 0],
+      ...[["machine"], 1],
+    ]);
+  });
+
+  it("withholds the reset that answers the handshake of another machine, and forwards further segments", () => {
+    const bench = inHandshake();
+    expect(answer(bench, "R", 9_000)).toBe(0);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
+  });
+
+  it("passes the reset of a machine that gives up its own handshake, or a connection that it has served", () => {
+    expect(answer(inHandshake(), "R", 501)).toBe(1);
+    const bench = inHandshake();
+    answer(bench, "A", 501);
+    expect(answer(bench, "R", 9_000)).toBe(1);
   });
 });
 

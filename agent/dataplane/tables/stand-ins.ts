@@ -1,0 +1,69 @@
+/**
+ * Stand-ins of a Maglev slot: the members that get it when others are left out of the table. MUXes leave members out by
+ * their own knowledge, and a host that was away has missed the tables of that time. Neither needs to be known here,
+ * because Maglev is close to rendezvous hashing. Members walk through their permutations at speeds in proportion to
+ * their weights, and the first to arrive at a slot takes it:
+ *
+ *     time of arrival = position of the slot in the member's permutation / weight
+ *
+ * Whichever members are missing, the slot therefore goes to the remaining one with the earliest time, or to one of the
+ * next: the speeds vary by a few per cent. Only the last free slots of a table go to whichever member has its turn.
+ */
+import type { TableMember } from "../../../lib/dataplane/host-items.js";
+import { maglevOffset, maglevSkip } from "../../../lib/dataplane/maglev.js";
+
+export class StandIns {
+  readonly #size: number;
+  readonly #members: readonly TableMember[];
+  readonly #offsets: Uint32Array;
+  /** Inverse of each member's skip, modulo the size. */
+  readonly #inverses: Uint32Array;
+  /** Times of arrival of the DIPs in the list of `append`. */
+  readonly #times: Float64Array;
+
+  /** `size`: number of slots, a prime. `listLength`: length of the lists that `append` fills. */
+  constructor(size: number, members: readonly TableMember[], listLength: number) {
+    this.#size = size;
+    this.#members = members;
+    this.#offsets = Uint32Array.from(members, ({ dipId }) => maglevOffset(dipId, size));
+    this.#inverses = Uint32Array.from(members, ({ dipId }) => inverse(maglevSkip(dipId, size), size));
+    this.#times = new Float64Array(listLength);
+  }
+
+  /**
+   * Fills `list` behind its first `count` DIPs with the other members that arrive first at the hash's slot, in their
+   * order. Returns the new count. The time grows with the number of members.
+   */
+  append(hash: number, list: Int32Array, count: number): number {
+    const size = this.#size;
+    const times = this.#times;
+    const slot = (hash >>> 0) % size;
+    let end = count;
+    for (let i = 0; i < this.#members.length; i++) {
+      const { dipId, weight } = this.#members[i]!; // all indexes are below their lengths
+      const time = (((slot + size - this.#offsets[i]!) * this.#inverses[i]!) % size) / weight;
+      let at = end;
+      while (at > count && times[at - 1]! > time) at--;
+      if (at === list.length || isAmong(dipId, list, count)) continue;
+      if (end < list.length) end++;
+      list.copyWithin(at + 1, at, end - 1);
+      times.copyWithin(at + 1, at, end - 1);
+      list[at] = dipId;
+      times[at] = time;
+    }
+    return end;
+  }
+}
+
+function isAmong(dipId: number, list: Int32Array, count: number): boolean {
+  for (let at = 0; at < count; at++) if (list[at] === dipId) return true;
+  return false;
+}
+
+/** Multiplicative inverse modulo a prime below 2^26, by Fermat's little theorem. */
+function inverse(value: number, prime: number): number {
+  let result = 1;
+  for (let power = value, exponent = prime - 2; exponent > 0; power = (power * power) % prime, exponent >>= 1)
+    if ((exponent & 1) === 1) result = (result * power) % prime;
+  return result;
+}
