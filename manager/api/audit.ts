@@ -15,6 +15,8 @@ export const actorOf = ({ identity, peer }: Caller): string =>
 const RECORD_MS = 2_000;
 /** Pause in ms after the leader had no room for a record. */
 const RETRY_MS = 100;
+/** Time in ms after which such a record is given up, so that waiting records cannot pile up without bound. */
+const GIVE_UP_MS = 30_000;
 
 /**
  * Records an action after it was done. Without a record the action is valid nevertheless, and this replica's log has
@@ -33,10 +35,12 @@ export async function recordAction(
   if (replica.state.featureLevel < ACTOR_LEVEL) return;
   const origin = { session: hex(replica.env.entropy(16)), sequence: 1 };
   const submit = () => replica.submit({ origin, actor, command: { kind: "record-action", ...done } }, RECORD_MS);
+  const { clock } = replica.env;
+  const untilMs = clock.nowMs() + GIVE_UP_MS;
   let result = await submit();
-  // A full queue empties. If the record were given up, a burst of actions would hide one of them.
-  while (!result.ok && result.code === "STAGE_OVERLOADED") {
-    await new Promise<void>((resolve) => void replica.env.clock.setTimer(RETRY_MS, resolve));
+  // A full queue empties. If the record were given up at once, a burst of actions would hide one of them.
+  while (!result.ok && result.code === "STAGE_OVERLOADED" && clock.nowMs() < untilMs) {
+    await new Promise<void>((resolve) => void clock.setTimer(RETRY_MS, resolve));
     result = await submit();
   }
   if (!result.ok) replica.env.log.warn("the action is not in the history", { ...facts, reason: result.message });
