@@ -325,6 +325,33 @@ describe("a watch", () => {
     expect(AnantaError.from(stuck.ended).message).toMatch(/^the watcher reads too slowly/);
   });
 
+  test("resumes after exactly 8,192 changes, just when the journal has dropped older ones", async () => {
+    const { apply, watch, time } = scene();
+    const indexes = Array.from({ length: 33 }, (_, at) =>
+      apply(...Array.from({ length: 256 }, (_, one) => `p${at}-${one}`)),
+    );
+    const [before, resumed] = [watch(indexes[0]! - 1), watch(indexes[0]!)];
+    await time.advance(1);
+    expect(before.ended).toBeInstanceOf(AnantaError);
+    expect(resumed.take().filter(({ type }) => type === "added")).toHaveLength(8_192);
+  });
+
+  test("a resumed watcher that pauses gets 2,000 deletions, and then the changes of that pause", async () => {
+    const { apply, told, watch, site, time } = scene();
+    const names = Array.from({ length: 2_000 }, (_, one) => `p${one}`);
+    const before = apply(...names);
+    site.delete(...names.map((name) => poolRef(name)));
+    told();
+    const resumed = watch(before, false);
+    apply(...names.map((name) => `new-${name}`));
+    await time.advance(1_000);
+    resumed.drain();
+    await time.advance(1);
+    const types = resumed.take().flatMap(({ type }) => (type === "deleted" || type === "added" ? type : []));
+    expect(types).toEqual([...names.map(() => "deleted"), ...names.map(() => "added")]);
+    expect(resumed.ended).toBeUndefined();
+  });
+
   test("an index that has expired ends the watch with an error that says what to do", () => {
     const { apply, watch } = scene();
     const before = apply("a");
