@@ -22,10 +22,13 @@ import { type Fault, hold, pick, without } from "./fault.js";
 const CLONE_PORTS_FROM = 30_000;
 /** Working time in ms in which a process starts and the site reacts to it. */
 const REACTS_MS = 30_000;
+/** Working time in ms in which a MUX and a host start from their disks, and get traffic. */
+const RETURN_MS = 8_000;
 const STATUS_MS = 3_000;
 
-const allAway: Fault = {
-  name: "away: all Managers, while a MUX and a host die",
+/** `first` returns before the others. A MUX that has not seen the connections of this time then gets half of them. */
+const allAway = (first: "the Managers" | "MUX and host"): Fault => ({
+  name: `away: all Managers, while a MUX and a host die; ${first} return first`,
   wide: true,
   async run(chaos, random) {
     const [mux, host] = [pick(random, chaos.site.plan.muxes).name, pick(random, chaos.site.plan.hosts).name];
@@ -35,17 +38,20 @@ const allAway: Fault = {
       chaos.processes.kill(name);
     }
     await connectWithout(chaos, host);
-    // The Managers return first. Otherwise connections that avoided the host end when the MUX returns: second chance
-    // knows only the members that the Managers have seen (docs/data-path.md).
-    for (const name of chaos.managers) chaos.processes.start(name);
-    const isOut = await chaos.work.within(REACTS_MS, async () => {
-      const hosts = (await chaos.leader())?.view.hosts ?? [];
-      return hosts.some(({ name, silent }) => name === host && silent !== "");
-    });
-    if (!isOut) chaos.promises.break("Managers that return find a dead host", host);
+    for (const name of first === "the Managers" ? chaos.managers : [mux, host]) chaos.processes.start(name);
+    if (first === "the Managers") await expectTakenOut(chaos, host);
+    else await chaos.work.within(RETURN_MS, () => false);
     return `${mux}, ${host}`;
   },
-};
+});
+
+async function expectTakenOut(chaos: ChaosSite, host: string): Promise<void> {
+  const isOut = await chaos.work.within(REACTS_MS, async () => {
+    const hosts = (await chaos.leader())?.view.hosts ?? [];
+    return hosts.some(({ name, silent }) => name === host && silent !== "");
+  });
+  if (!isOut) chaos.promises.break("Managers that return find a dead host", host);
+}
 
 /** `restore` gives the folder the content of the copy. */
 const setBack = (to: string, restore: (folder: string, copy: string) => void): Fault => ({
@@ -139,7 +145,8 @@ const clonedHost: Fault = {
 };
 
 export const MISUSE_FAULTS: readonly Fault[] = [
-  allAway,
+  allAway("the Managers"),
+  allAway("MUX and host"),
   setBack("a copy of its folder", replaceFolder),
   setBack("an image of its disk", overwriteFiles),
   clonedHost,
