@@ -54,8 +54,11 @@ static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface) {
   logged->interface = interface;
   logged->length = bytes;
   logged->seen = seen_now();
-  if (bytes > HEAD_BYTES) bytes = HEAD_BYTES;
-  if (bytes < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, bytes)) logged->length = 0;
+  // clang may test a copy of the length. Older verifiers follow only copies of 64 bits, which the barrier enforces.
+  __u64 copied = bytes;
+  asm volatile("" : "+r"(copied));
+  if (copied > HEAD_BYTES) copied = HEAD_BYTES;
+  if (copied < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, copied)) logged->length = 0;
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
 }
 
