@@ -1,7 +1,7 @@
 /**
  * Measures real packets through network namespaces of this machine (test/lab/). Each load (`real/loads.ts`) takes
- * several ways (`real/site.ts`) in turns: through Ananta, without a load balancer, through nftables and through HAProxy.
- * `real/rows.ts` compares them.
+ * several ways (`real/site.ts`) in turns: through Ananta, without a load balancer, through nftables and through
+ * HAProxy. `real/rows.ts` compares them.
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
