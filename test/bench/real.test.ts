@@ -26,12 +26,13 @@ describe("--only", () => {
 });
 
 describe("figures", () => {
-  const NO_COSTS = { allCpu: 0, muxCpu: 0, agentCpu: 0, atMux: 0, atHost: 0, toMux: 0, toAgent: 0, tracked: 0 };
+  const NO_TIMES = { allCpu: 0, muxCpu: 0, agentCpu: 0 };
+  const NO_PACKETS = { atMux: 0, atHost: 0, toMux: 0, toAgent: 0, tracked: 0, muxDrops: 0, agentDrops: 0 };
 
   function figure(name: string, taken: readonly (readonly [LoadName, WayName, Partial<Sample>])[]): number | undefined {
     const samples = new Samples();
     for (const [load, way, sample] of taken)
-      samples.of(load, way).samples.push({ units: 1, perSecond: 1, seconds: 1, ...NO_COSTS, ...sample });
+      samples.of(load, way).samples.push({ units: 1, perSecond: 1, seconds: 1, ...NO_TIMES, ...NO_PACKETS, ...sample });
     return FIGURES.find(({ key }) => key === name)?.value(samples, 1);
   }
 

@@ -28,7 +28,20 @@ interface Packets {
   readonly toAgent: number;
   /** Packets that the kernel forwarded, and whose headers the agent read afterwards. */
   readonly tracked: number;
+  /** Packets that the rules dropped, in the kernel or in the process. */
+  readonly muxDrops: number;
+  readonly agentDrops: number;
 }
+
+const NOT_COUNTED: Packets = {
+  atMux: NaN,
+  atHost: NaN,
+  toMux: NaN,
+  toAgent: NaN,
+  tracked: NaN,
+  muxDrops: NaN,
+  agentDrops: NaN,
+};
 
 export type Costs = Times & Packets;
 
@@ -66,8 +79,7 @@ function timesOf({ mux, agent }: Way): Times {
 }
 
 async function packetsOf({ mux, agent, machine }: Way): Promise<Packets> {
-  if (mux === null || agent === null)
-    return { atMux: Number.NaN, atHost: Number.NaN, toMux: Number.NaN, toAgent: Number.NaN, tracked: Number.NaN };
+  if (mux === null || agent === null) return NOT_COUNTED;
   const [ofMux, ofAgent] = await Promise.all([metricsOf(mux), metricsOf(agent)]);
   const lostAtMux = ofMux(/^ananta_mux_ring_loss_total\{cause="rx-/) || 0;
   const lostAtAgent = ofAgent(/^ananta_agent_io_lost_total\{reason="queue_full"/) || 0;
@@ -77,6 +89,8 @@ async function packetsOf({ mux, agent, machine }: Way): Promise<Packets> {
     toMux: ofMux(/^ananta_mux_received_packets_total/) - ofMux(/^ananta_mux_kernel_packets_total/) + lostAtMux,
     toAgent: ofAgent(/^ananta_agent_processed_packets_total/) + lostAtAgent,
     tracked: ofAgent(/^ananta_agent_tracked_packets_total/),
+    muxDrops: ofMux(/^ananta_mux_packet_drop_total/) || 0,
+    agentDrops: ofAgent(/^ananta_agent_packet_drop_total/) || 0,
   };
 }
 

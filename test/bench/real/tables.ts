@@ -36,6 +36,8 @@ const columnsOf = ({ unit }: Load): readonly Column[] => [
   ["CPU %: MUX", (series) => text(100 * series.share("muxCpu", "seconds"))],
   ["agent", (series) => text(100 * series.share("agentCpu", "seconds"))],
   ...PACKET_COLUMNS,
+  ["drops %: MUX", (series) => text(100 * series.share("muxDrops", "atMux"), 1)],
+  ["agent", (series) => text(100 * series.share("agentDrops", "atHost"), 1)],
 ];
 
 /** The first line has the titles. Columns without any value are left out. */
