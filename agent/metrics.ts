@@ -189,6 +189,12 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       read: one(({ openRequests }) => openRequests),
     },
     {
+      name: "ananta_agent_snat_busy_destinations",
+      help: "Destinations to which the kernel begins outbound flows by itself; at most 16.",
+      type: "gauge",
+      read: () => [{ value: agent.dataplane.busyDestinations() }],
+    },
+    {
       name: "ananta_agent_snat_grants_total",
       help: "Requests for ports that were granted.",
       type: "counter",

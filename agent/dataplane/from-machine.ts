@@ -103,6 +103,8 @@ export class FromMachine {
     if (isIcmp(inner) && !isEcho(inner)) return this.#icmp(packet, nowMs, out);
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
+    const agreed = this.#stages.outbound.agreeWithKernel(packet, nowMs);
+    if (agreed !== CONTINUE) return agreed;
     const refused = this.#stages.life.refuseAborted(packet, nowMs, out);
     if (refused !== CONTINUE) return refused;
     if (this.#isDeniedAgain(packet)) return DROP.security_group;

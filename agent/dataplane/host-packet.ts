@@ -8,6 +8,7 @@
  * Headers keep addresses as words, as they are on the wire. `source` and `destination` are the numbers of the inner
  * addresses (`addresses.ts`), which all tables of the host use.
  */
+import { NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
@@ -56,6 +57,8 @@ export class HostPacket {
   isRetried = false;
   /** The kernel has sent the packet already. It is only tracked, and what the pipeline makes of it is discarded. */
   wasSent = false;
+  /** Table and SNAT port by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
+  ticket = NO_TICKET;
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 

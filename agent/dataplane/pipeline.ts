@@ -23,10 +23,12 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
+import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
@@ -37,11 +39,12 @@ import { HostFragments } from "./fragments.js";
 import { FromMachine } from "./from-machine.js";
 import { FromWire } from "./from-wire.js";
 import { HostPacket } from "./host-packet.js";
-import type { HostParts } from "./host-parts.js";
+import { type HostParts, WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import { IcmpErrors } from "./icmp-errors.js";
 import { InheritedFlows } from "./flows/inherited-flows.js";
 import { NatState } from "./flows/nat-state.js";
 import { SecondChance } from "./second-chance.js";
+import type { Circumstances } from "./snat/lent-ports.js";
 import { Outbound } from "./snat/outbound.js";
 import { StrayFlows } from "./flows/stray-flows.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
@@ -112,16 +115,20 @@ export class HostPipeline {
     this.#processAll(batch, link, nowMs, out);
   }
 
-  /** Processes packets that the kernel has sent already, so that their flows get the same state as all others. */
+  /**
+   * Processes packets that the kernel has sent already, so that their flows get the same state as all others.
+   * `batch.sources` has their tickets.
+   */
   track(batch: PacketBatch, nowMs: number): void {
     this.#packet.wasSent = true;
     this.#processAll(batch, -1, nowMs, this.#sent);
     this.#packet.wasSent = false;
+    this.#packet.ticket = NO_TICKET;
     this.#sent.clear();
   }
 
   #processAll(batch: PacketBatch, link: number, nowMs: number, out: PacketBatch): void {
-    const { counters, known } = this.#parts;
+    const { counters, known, lent } = this.#parts;
     const packet = this.#packet;
     packet.isRetried = false;
     known.nowMs = nowMs;
@@ -134,13 +141,16 @@ export class HostPipeline {
       packet.batch = batch;
       packet.entry = NOT_FOUND;
       packet.dipId = link < 0 ? batch.links[i]! : link;
+      packet.ticket = packet.wasSent && lent.knows(batch.sources[i]!) ? batch.sources[i]! : NO_TICKET;
       const verdict =
         packet.dipId === WIRE_LINK
           ? this.#fromWire.process(packet, offset, length, nowMs, out)
           : this.#fromMachine.process(packet, offset, length, nowMs, out);
       if (isDrop(verdict)) this.#dropped(verdict, nowMs);
+      if (packet.ticket !== NO_TICKET) lent.packetRead(packet.ticket);
     }
     known.flush();
+    lent.flush(nowMs);
   }
 
   #dropped(verdict: Verdict, nowMs: number): void {
@@ -188,6 +198,13 @@ export class HostPipeline {
     this.strays.tick(nowMs, out);
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
+    this.#parts.lent.tick(nowMs, this.#circumstances(nowMs));
+  }
+
+  #circumstances(nowMs: number): Circumstances {
+    const hasUnknownFlows = this.#life.hasUnknownFlows(PROTOCOL_UDP, nowMs);
+    const { fabricMtuBytes } = this.#parts;
+    return { fabricMtuBytes, unknownFromPort: hasUnknownFlows ? WELL_KNOWN_PORT_MAX + 1 : Infinity };
   }
 
   /** See `FlowLife.restarted`. */
@@ -204,6 +221,7 @@ export class HostPipeline {
   #tablesChanged(nowMs: number): void {
     this.#parts.known.tablesChanged();
     this.#inherited.tablesChanged(nowMs);
+    this.#parts.lent.renew(nowMs, this.#circumstances(nowMs));
   }
 
   /** Removes a NAT entry for a reason outside the packet path. `end`: index in `FLOW_ENDS`. */

@@ -12,12 +12,14 @@ import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
 import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { HostPrograms, removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
 import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
 import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
 import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { PortTables } from "../../lib/linux/bpf/port-tables.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
@@ -74,6 +76,7 @@ export interface LinuxIoOptions {
 
 export class LinuxIo implements PacketIo {
   readonly kernel: KernelFlows | null;
+  readonly kernelPorts: KernelPorts | null;
   cutsSegments = false;
   mtuBytes: number;
   /** Why the agent cannot serve; null: it can. */
@@ -139,6 +142,7 @@ export class LinuxIo implements PacketIo {
       connections.stop();
     }
     this.kernel = config.fast ? this.#known : null;
+    this.kernelPorts = config.fast ? new PortTables(programs.maps, this.#known) : null;
     this.#logged = new LoggedPackets(connections, (index) => {
       if (index === FROM_SERVER) return this.#sideWays.server?.dips;
       const served = this.#interfaces.atIndex(index);

@@ -47,6 +47,7 @@ export class LoggedPackets {
       if (dips === undefined) continue;
       // There is room for a longest packet. The next one overwrites what lies behind a short one.
       batch.arena.set(head, batch.reserve(length, WIRE_LINK));
+      batch.sources[batch.count - 1] = packet.ticket;
       dips?.link(batch, batch.count - 1);
     }
     flush();

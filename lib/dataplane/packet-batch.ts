@@ -47,7 +47,7 @@ export class PacketBatch {
   readonly offsets: Uint32Array;
   readonly lengths: Uint32Array;
   readonly links: Uint32Array;
-  /** Link that a packet to `HOST_LINK` came from. Unused for other packets. */
+  /** Link that a packet to `HOST_LINK` came from, or the ticket of a logged packet (`kernel-ports.ts`). */
   readonly sources: Uint32Array;
   /**
    * Number of data bytes per segment, if the kernel has joined TCP segments of the network to the only packet of the

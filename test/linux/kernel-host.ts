@@ -9,6 +9,7 @@ import { LoggedPackets } from "../../agent/io/logged-packets.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HOST_BPF, LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
 import { inWords, structOf } from "../../lib/dataplane/struct-layout.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import {
@@ -24,6 +25,7 @@ import {
 import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
 import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
 import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { PortTables } from "../../lib/linux/bpf/port-tables.js";
 import { seenNow } from "../../lib/linux/bpf/seen-clock.js";
 import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
 import { mapMemory } from "../../lib/linux/system.js";
@@ -59,6 +61,18 @@ const ENDPOINTS = 16;
 /** Maps and programs of the host. */
 export class HostKernel {
   readonly flows: KnownFlows;
+  /** A table that the pipeline has renewed stays in use, however slowly a test runs. */
+  readonly ports: KernelPorts = {
+    open: (index, destination) => this.#tables.open(index, destination),
+    renew: (index) => {
+      this.#renewed.add(index);
+      return this.#tables.renew(index);
+    },
+    close: (index) => {
+      this.#renewed.delete(index);
+      this.#tables.close(index);
+    },
+  };
   /** "frozen": the token buckets get no new tokens, however slowly a test runs. */
   buckets: "running" | "frozen" | "empty" = "running";
   /** Numbers of packets that the programs have translated, and of those that they have also logged. */
@@ -75,6 +89,8 @@ export class HostKernel {
   readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
+  readonly #tables: PortTables;
+  readonly #renewed = new Set<number>();
   #lastSeen = seenNow();
 
   constructor() {
@@ -82,6 +98,7 @@ export class HostKernel {
     const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
+    this.#tables = new PortTables(maps, this.flows);
     const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
     for (const { dipId, address, locator } of Object.values(MACHINES)) {
       const isServer = dipId === MACHINES.server.dipId;
@@ -110,8 +127,14 @@ export class HostKernel {
     const { action, packet } = run.tc(sent);
     if (action === (isServer ? "redirect" : "drop")) return null;
     assert.equal(action, isServer ? "next" : "redirect");
+    if (!isServer && this.#renewed.size > 0 && Buffer.compare(packet, sent) === 0) return null; // handed over
     this.translated++;
     return packet;
+  }
+
+  /** Makes the server's own calls to the outside leave by a VIP. */
+  giveServerOutboundNat(): void {
+    this.#local.map("outbound").set(addressKey(addressWords(MACHINES.server.address)!), Uint32Array.of(1));
   }
 
   /** True if the agent's socket gets a packet from the wire. */
@@ -147,6 +170,7 @@ export class HostKernel {
     const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
     this.#connections.waiting(); // the agent lives
+    for (const index of this.#renewed) this.#tables.renew(index);
     if (this.buckets !== "running") this.#holdBuckets();
     return run;
   }
@@ -161,11 +185,17 @@ export class HostKernel {
   }
 }
 
+/** Source port of an IPv4 or IPv6 packet without options. */
+export const sourcePortOf = (packet: Uint8Array): number =>
+  new DataView(packet.buffer, packet.byteOffset).getUint16(packet[0]! >> 4 === 6 ? 40 : 20);
+
 export class KernelHost extends AgentBench {
+  /** True if the programs have sent the last packet by themselves. */
+  tookLast = false;
   readonly #kernel: HostKernel;
 
   constructor(kernel: HostKernel, items: readonly HostItem[], options: Partial<AgentDataplaneOptions> = {}) {
-    super(items, { ...options, kernel: kernel.flows });
+    super(items, { ...options, kernel: kernel.flows, kernelPorts: kernel.ports });
     this.#kernel = kernel;
     this.agent.beforeChange(() => kernel.catchUp(this));
   }
@@ -177,6 +207,7 @@ export class KernelHost extends AgentBench {
 
   override wireTo(dipId: number, packet: Uint8Array): Sent {
     const translated = this.#kernel.fromWire(dipId, packet);
+    this.tookLast = translated !== null;
     if (translated !== null) return { toWire: [], toMachine: [translated] };
     this.#kernel.catchUp(this);
     const sent = super.wireTo(dipId, packet);
@@ -186,6 +217,7 @@ export class KernelHost extends AgentBench {
 
   override fromMachineOf(dipId: number, packet: Uint8Array): Sent {
     const translated = this.#kernel.fromMachine(dipId, packet);
+    this.tookLast = translated !== null;
     if (translated !== null) return { toWire: [translated], toMachine: [] };
     this.#kernel.catchUp(this);
     return super.fromMachineOf(dipId, packet);

@@ -284,8 +284,9 @@ export class FlowLife {
 
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
-    const { nat, known } = this.#parts;
+    const { nat, known, lent } = this.#parts;
     const { entry, inner, isFromMachine, batch } = packet;
+    lent.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
       // number of a RST is compared with the last acknowledgement.
@@ -399,6 +400,7 @@ export class FlowLife {
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     known.takeBack(entry);
+    this.#parts.lent.takeBack(entry);
     if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
       return;
@@ -456,7 +458,8 @@ export class FlowLife {
   }
 
   #remove(entry: number, nowMs: number): void {
-    const { nat, ports, mappings, direct } = this.#parts;
+    const { nat, ports, mappings, direct, lent } = this.#parts;
+    lent.changed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
       ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);

@@ -69,6 +69,8 @@ export class KnownFlows {
   readonly tallies: KernelTallies;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
+  /** True for a flow that the kernel translates anyway, and of which the pipeline must see every packet. */
+  needsLog: (entry: number) => boolean = () => false;
   readonly #kernel: KernelFlows | null;
   readonly #parts: KnownParts;
   readonly #recordOf: Int32Array;
@@ -328,7 +330,7 @@ export class KnownFlows {
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
     const queue = nat.state(entry);
-    if (this.#lacksAnswer(entry, nowMs)) return false; // (M4)
+    if (this.#lacksAnswer(entry, nowMs) || this.needsLog(entry)) return false; // (M4)
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);
   }

@@ -120,6 +120,7 @@ export class NatState {
   readonly counter: Uint32Array;
   readonly #detached: Uint8Array;
   readonly #hasPort: Uint8Array;
+  readonly #hasSibling: Uint8Array;
   readonly #staysSilent: Uint8Array;
   readonly #idleClasses = new IdleClasses();
   /** Last receive window of the machine, without its scale, and the scale from its SYN. */
@@ -159,6 +160,7 @@ export class NatState {
     this.idleQueue = new Uint8Array(capacity);
     this.history = new FlowHistory(capacity, keepsHistory);
     this.#hasPort = new Uint8Array(capacity);
+    this.#hasSibling = new Uint8Array(capacity);
     this.#staysSilent = new Uint8Array(capacity);
     this.timestamp = new Uint32Array(capacity);
     this.range = new Uint32Array(capacity);
@@ -235,6 +237,7 @@ export class NatState {
     this.windowScale[entry] = WINDOW_SCALE_MAX; // until a SYN shows it
     this.history.begin(entry, nowMs);
     this.#hasPort[entry] = 0;
+    this.#hasSibling[entry] = 0;
     this.#staysSilent[entry] = 0;
     this.idleQueue[entry] = protocol === PROTOCOL_TCP ? ESTABLISHED : UDP_ACTIVE;
     const word = (protocol << 24) | slot;
@@ -246,6 +249,8 @@ export class NatState {
     this.#outside.insert(entry, outsideHash, remote, vip, outsidePorts, word);
     if (this.#isOutboundUdp(entry)) {
       const hash = this.#hasher.ipv4(remote, vip, vipPort, PROTOCOL_UDP, 0);
+      const sibling = this.#byRemoteAddress.find(hash, remote, vip, vipPort, slot);
+      if (sibling !== NOT_FOUND) this.#hasSibling[entry] = this.#hasSibling[sibling] = 1;
       this.#byRemoteAddress.insert(entry, hash, remote, vip, vipPort, slot);
     }
     return entry;
@@ -271,6 +276,11 @@ export class NatState {
 
   sharesPort(entry: number): boolean {
     return this.#hasPort[entry] === SHARED_PORT;
+  }
+
+  /** True if a UDP flow with another port of the same remote has or had the entry's VIP port, too. */
+  hasSibling(entry: number): boolean {
+    return this.#hasSibling[entry] === 1;
   }
 
   hasPort(entry: number): boolean {

@@ -12,12 +12,11 @@
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { EVENT_HOLD, EVENT_SNAT_MISS } from "../../../lib/dataplane/event-ring.js";
-import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { NO_TICKET, portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { parseIpHeader, parsePorts } from "../../../lib/packet/parse.js";
-import { isIpv6Number } from "../tables/addresses.js";
 import { answerUnreachable } from "../answers.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import type { HostPacket } from "../host-packet.js";
@@ -29,6 +28,7 @@ import type { PacketSender } from "../packet-sender.js";
 import { homeOf } from "./port-demand.js";
 import { PortReuse } from "./port-reuse.js";
 import { NO_PORT } from "./port-search.js";
+import { firstIndexFor, mayLeaveBy } from "./vip-choice.js";
 
 export class Outbound {
   readonly #parts: HostParts;
@@ -43,34 +43,69 @@ export class Outbound {
     this.#reuse = new PortReuse(parts, life);
   }
 
+  /**
+   * Makes the pipeline agree with the kernel about the flow of a machine's packet, if both may begin it
+   * (`lent-ports.ts`). `CONTINUE`: they do, and `packet.entry` is the flow's entry or `NOT_FOUND`.
+   */
+  agreeWithKernel(packet: HostPacket, nowMs: number): Verdict {
+    const { nat, known, lent, held } = this.#parts;
+    const { entry, ticket } = packet;
+    if (!lent.claimFlow(packet))
+      return packet.isRetried || held.hold(packet, undefined, nowMs) ? HELD : DROP.snat_hold_full;
+    if (ticket === NO_TICKET || entry === NOT_FOUND) return CONTINUE;
+    if (nat.vip(entry) === lent.vipOf(ticket) && nat.vipPort(entry) === portOfTicket(ticket)) return CONTINUE;
+    known.forget(entry);
+    nat.detach(entry);
+    packet.entry = NOT_FOUND;
+    return CONTINUE;
+  }
+
   /** Sends the first packet of a flow with a SNAT port, or lets it wait for one. */
   start(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { tables, held } = this.#parts;
-    const { inner, source, destination, dipId, flow } = packet;
+    const { tables, held, lent } = this.#parts;
+    const { inner, source, destination, dipId, flow, ticket, wasSent } = packet;
+    if (wasSent && ticket === NO_TICKET) return DROP.no_flow; // the kernel has sent it by a flow that has ended since
     const vips = tables.outboundVips(dipId);
     if (vips.length === 0) return DROP.no_outbound_vip;
-    if (!packet.isRetried && held.size > 0 && held.isHeld(packet))
+    if (!packet.isRetried && !wasSent && held.size > 0 && held.isHeld(packet))
       return held.holdBehind(packet, vips[0]!.holdSeconds, nowMs) ? HELD : DROP.already_held; // not empty, also below
     flow.slot = packet.slot;
     flow.protocol = inner.protocol;
     flow.setInside(source, inner.sourcePort);
     flow.setRemote(destination, inner.destinationPort);
+    if (wasSent) return this.#startWith(packet, lent.vipOf(ticket), nowMs, out);
     const { isPaired, mapsEndpointIndependently } = vips[0]!;
     const isMapped = mapsEndpointIndependently && inner.protocol === PROTOCOL_UDP;
     const hasOneVip = isPaired || isMapped;
-    const first = hasOneVip ? this.#homeVip(packet, vips) : mixWords(destination, 0, 0, 0) >>> 0;
+    const first = hasOneVip ? this.#homeVip(packet, vips) : firstIndexFor(destination);
     for (let i = 0; i < vips.length; i++) {
       const leavesBy = vips[(first + i) % vips.length]!; // below length
-      if (isIpv6Number(leavesBy.vip) !== isIpv6Number(source) || leavesBy.vip === destination) continue;
-      const created = this.#create(packet, leavesBy, nowMs);
-      if (created === HELD && !hasOneVip) continue;
-      if (created === HELD) break;
-      if (created !== CONTINUE) return created;
-      const counter = this.#parts.nat.counter[packet.entry]!; // just created
-      this.#life.track(packet, nowMs);
-      return this.#sender.toWire(packet, flow.vip, flow.vipPort, counter, out);
+      if (!mayLeaveBy(leavesBy, flow)) continue;
+      const verdict = this.#leave(packet, leavesBy, nowMs, out);
+      if (verdict !== HELD) return verdict;
+      if (hasOneVip) break;
     }
     return packet.isRetried ? HELD : this.#hold(packet, vips[0]!, nowMs, out);
+  }
+
+  /** Creates the entry of a flow that the kernel has begun with this VIP. */
+  #startWith(packet: HostPacket, vip: number, nowMs: number, out: PacketBatch): Verdict {
+    for (const leavesBy of this.#parts.tables.outboundVips(packet.dipId)) {
+      if (leavesBy.vip !== vip) continue;
+      const verdict = this.#leave(packet, leavesBy, nowMs, out);
+      return verdict === HELD ? DROP.not_owned_port : verdict;
+    }
+    return DROP.no_outbound_vip;
+  }
+
+  /** Sends a first packet with a port of this VIP. `HELD`: no port is free. */
+  #leave(packet: HostPacket, leavesBy: OutboundVip, nowMs: number, out: PacketBatch): Verdict {
+    const created = this.#create(packet, leavesBy, nowMs);
+    if (created !== CONTINUE) return created;
+    const { flow, entry } = packet;
+    const counter = this.#parts.nat.counter[entry]!; // just created
+    this.#life.track(packet, nowMs);
+    return this.#sender.toWire(packet, flow.vip, flow.vipPort, counter, out);
   }
 
   /**
@@ -86,11 +121,11 @@ export class Outbound {
 
   /** Creates `packet.entry` with a port of this VIP. `HELD`: no port is free. */
   #create(packet: HostPacket, leavesBy: OutboundVip, nowMs: number): Verdict {
-    const { nat, ports, counters } = this.#parts;
+    const { nat, ports, counters, lent } = this.#parts;
     const { flow } = packet;
     const isTcp = flow.protocol === PROTOCOL_TCP;
     flow.vip = leavesBy.vip;
-    if (leavesBy.mapsEndpointIndependently && flow.protocol === PROTOCOL_UDP) {
+    if (leavesBy.mapsEndpointIndependently && flow.protocol === PROTOCOL_UDP && !packet.wasSent) {
       const mapped = this.#createMapped(packet, nowMs);
       if (mapped !== CONTINUE) return mapped;
     } else {
@@ -103,6 +138,7 @@ export class Outbound {
         return DROP.nat_table_full;
       }
       nat.takePort(packet.entry, allocatedRange, allocatedUse);
+      lent.begun(packet.entry);
     }
     nat.counter[packet.entry] = counters.vipPlace(leavesBy.vipId);
     nat.setIdle(packet.entry, isTcp ? leavesBy.tcpIdleMs : leavesBy.udpIdleMs, leavesBy.resetsWhenIdle);

@@ -4,7 +4,7 @@
  */
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { HostParts } from "../host-parts.js";
-import { isOver } from "./port-reuse.js";
+import { isOver } from "./reuse-terms.js";
 import type { PortUse } from "./snat-ports.js";
 
 export function portsInUse({

@@ -31,6 +31,7 @@ import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { NewFlowRate } from "./new-flow-rate.js";
 import { NO_PORT, PortSearch, type TakenPorts } from "./port-search.js";
+import type { PortSet } from "./port-set.js";
 
 /** Demand for ports of a DIP and protocol. */
 export interface PortDemand {
@@ -72,22 +73,6 @@ export interface PortUse {
   readonly busiestInUse: number;
 }
 
-interface PortSet {
-  readonly dipId: DipId;
-  readonly vipId: VipId;
-  readonly vip: number;
-  readonly protocol: PortProtocol;
-  /** Records of the ranges that new flows may use. */
-  readonly usable: number[];
-  /** Records of the ranges that were chosen for a recalled number of ranges (S3). */
-  readonly chosen: number[];
-  /** Number of ranges, stopped ones included. */
-  ranges: number;
-  /** Number of times that a range has become usable. */
-  gains: number;
-  readonly rate: NewFlowRate;
-}
-
 /**
  * Number of random tries for the port of a flow that is over, and the same after a search without result (S4). If every
  * fourth port suits, 32 tries fail once in 10,000 times.
@@ -104,6 +89,8 @@ export class SnatPorts {
   /** Records of the range and the use of the port that `allocate` returned last. */
   allocatedRange = 0;
   allocatedUse = 0;
+  /** Called when new flows may begin to use a range, or must cease to. */
+  onChange: (vip: number, protocol: number, range: number) => void = () => undefined;
   readonly #ranges: RecordTable;
   readonly #dipId: Uint32Array;
   readonly #setOf: Uint32Array;
@@ -272,11 +259,12 @@ export class SnatPorts {
 
   /**
    * Like `allocate`, for a flow whose port `flow.vipPort` is given. False: the DIP does not own the port, or there is
-   * no room.
+   * no room. `tookFreePort`: the flow counts for the rate of the demand.
    */
-  adopt(dipId: number, flow: NatFlow, nowMs: number): boolean {
+  adopt(dipId: number, flow: NatFlow, nowMs: number, tookFreePort = false): boolean {
     const record = this.findRange(flow.vip, flow.protocol, flow.vipPort >>> RANGE_SHIFT);
     if (record === NOT_FOUND || this.#dipId[record] !== dipId) return false;
+    if (tookFreePort) this.#sets[this.#setOf[record]!]!.rate.flows++;
     return this.#take(this.#setOf[record]!, record, flow, nowMs); // the range is in use
   }
 
@@ -378,7 +366,7 @@ export class SnatPorts {
     );
     set.chosen.splice(0, Infinity, ...all.slice(0, wanted));
     set.usable.splice(0, Infinity, ...all.slice(wanted));
-    for (const [index, record] of all.entries()) this.#isUsable[record] = index < wanted ? 0 : 1;
+    for (const [index, record] of all.entries()) this.#setUsable(record, index >= wanted);
     if (set.usable.some((record) => before.has(record))) set.gains++; // (S4)
   }
 
@@ -454,19 +442,26 @@ export class SnatPorts {
   #makeUsable(record: number): void {
     const set = this.#sets[this.#setOf[record]!]!;
     set.usable.push(record);
-    this.#isUsable[record] = 1;
+    this.#setUsable(record, true);
     set.gains++;
   }
 
   #makeUnusable(record: number): void {
     const { usable, chosen } = this.#sets[this.#setOf[record]!]!;
-    this.#isUsable[record] = 0;
+    this.#setUsable(record, false);
     for (const records of [usable, chosen]) {
       const index = records.indexOf(record);
       if (index < 0) continue;
       records[index] = records[records.length - 1]!;
       records.pop();
     }
+  }
+
+  #setUsable(record: number, isUsable: boolean): void {
+    if (this.isUsable(record) === isUsable) return;
+    this.#isUsable[record] = isUsable ? 1 : 0;
+    const { vip, protocol } = this.#sets[this.#setOf[record]!]!;
+    this.onChange(vip, protocol, this.#ranges.keyWord(record, 1) & 0xffff);
   }
 
   #ref(record: number): RangeRef {

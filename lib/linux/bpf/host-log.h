@@ -25,9 +25,14 @@ struct logged {
   __u32 number, interface, length, seen;
   __u8 head[HEAD_BYTES];
 };
+struct tickets {
+  __u32 of_packet[LOG_SIZE];
+};
 
 SHARED_ARRAY(log_state, struct log_state, 1);
 SHARED_ARRAY(log_packets, struct logged, LOG_SIZE);
+// `hit.ticket` of each logged packet. Each process has its own, and clears what it has read.
+SHARED_ARRAY(log_tickets, struct tickets, 1);
 
 static __always_inline __u32 unread_packets(const struct log_state *state) { return state->written - state->read; }
 
@@ -43,7 +48,7 @@ static __always_inline bool is_logged_for_agent(const struct log_state *state, _
 }
 
 // Logs the headers of a packet, before it is changed.
-static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface) {
+static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface, __u32 ticket) {
   __u32 bytes = skb->len - ETH_HLEN;
   struct log_state *state = only_value(&log_state);
   if (!state) return;
@@ -51,6 +56,8 @@ static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface) {
   __u32 at = number & (LOG_SIZE - 1);
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
+  struct tickets *tickets = ticket ? only_value(&log_tickets) : 0;
+  if (tickets) tickets->of_packet[number & (LOG_SIZE - 1)] = ticket;
   logged->interface = interface;
   logged->length = bytes;
   logged->seen = seen_now();
@@ -68,5 +75,5 @@ static __always_inline void report(struct __sk_buff *skb, const struct hit *hit,
     count(hit->record, interface != FROM_WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes,
           hit->acknowledged);
   else if (!hit->is_unlogged)
-    log_packet(skb, interface);
+    log_packet(skb, interface, hit->ticket);
 }

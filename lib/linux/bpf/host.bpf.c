@@ -9,7 +9,7 @@
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
 //   hears_*         packet sockets of these   select the packets for the agent, which the programs above drop
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
-#include "connections.h"
+#include "host-outbound.h"
 #include "host-routes.h"
 
 // BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a network card has verified.
@@ -57,6 +57,8 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   enum verdict verdict = classify(skb, side, IN_PLACE, interface_of(skb), &hit);
   if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
   if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit, true);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit, true);
+  if (verdict == HAND_OVER) return hand_over(skb, 0, interface_of(skb));
   if (verdict == FOR_AGENT && side == WIRE && hit.has_key && hit.outer_bytes &&
       hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
     return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
@@ -120,7 +122,7 @@ static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side si
   if (skb->pkt_type == PACKET_OUTGOING || classify(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT)
     return false;
   if (has_datagrams(skb, side, &hit) || classify_connection(skb, side, &hit, false) != FOR_AGENT) return false;
-  return side != WIRE || admit(&hit);
+  return classify_outbound(skb, side, &hit, false) == FOR_AGENT && (side != WIRE || admit(&hit));
 }
 
 // A function of its own, so that its stack frame and that of `is_for_mux` do not add up.

@@ -64,7 +64,8 @@ enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOC
 
 enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
-enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
+// `HAND_OVER`: for the agent, by its tap device and not by a packet socket.
+enum verdict { NOT_OURS, FOR_AGENT, KNOWN, HAND_OVER };
 
 // `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
 struct ip {
@@ -76,12 +77,12 @@ struct ip {
 };
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
-// `has_valid_length`: the length in the transport header fits the packet.
+// `has_valid_length`: the length in the transport header fits the packet. `ticket`: see host-outbound.h.
 struct hit {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
-  __u32 acknowledged, mss_max;
+  __u32 acknowledged, mss_max, ticket;
   __u16 checksum; // of an inner IPv4 header
   __u8 outer_bytes;
   bool outer_is_ipv6, is_ipv6, is_congested, has_key, has_valid_length, is_unlogged;

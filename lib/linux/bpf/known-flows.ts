@@ -51,6 +51,12 @@ const NOWHERE: AddressWords = [0, 0, 0, 0];
 /** Way of a machine's packets. The programs choose their hop themselves (`host-routes.h`). */
 const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
+/** Key of one direction of a flow, and a value that begins with its `struct flow`. */
+export interface FlowEntry {
+  readonly key: DataView;
+  readonly value: DataView;
+}
+
 export class KnownFlows implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
@@ -161,6 +167,26 @@ export class KnownFlows implements KernelFlows {
     this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED);
     this.#put(this.#fromWire(flow), flow.dip, flow.dipPort, hopTo(machine));
     return true;
+  }
+
+  /** The same object for as long as the way to the DIP's machine stays the same; undefined: it is not connected. */
+  machine(dipId: number): MachineInterfaces | undefined {
+    return this.#machines.get(dipId);
+  }
+
+  /** Returns the entries of both directions for another map, or none if the kernel cannot translate the flow. */
+  entriesOf(dipId: number, flow: KnownFlow, valueBytes: number): readonly FlowEntry[] {
+    const machine = this.#machines.get(dipId);
+    if (machine === undefined || !this.#canTranslate(flow)) return [];
+    const entry = (key: DataView, address: AddressWords, port: number, hop: Hop): FlowEntry => {
+      const value = new DataView(new ArrayBuffer(valueBytes));
+      writeTranslation(value, 0, address, port, hop);
+      return { key: copyOf(key), value };
+    };
+    return [
+      entry(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED),
+      entry(this.#fromWire(flow), flow.dip, flow.dipPort, hopTo(machine)),
+    ];
   }
 
   flush(): void {

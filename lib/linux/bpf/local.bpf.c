@@ -11,6 +11,7 @@
 //   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
 // All other packets pass unchanged. `ananta_wire` (host.bpf.c) handles tunnel packets from MUXes.
+#include "host-outbound.h"
 #include "host-ways.h"
 
 volatile const __u32 uplink = 0; // interface indexes
@@ -35,6 +36,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
   enum verdict verdict = classify(skb, CABLE, IN_PLACE, uplink, &hit);
   if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit, true);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, CABLE, &hit, true);
   if (verdict != KNOWN) return otherwise;
   report(skb, &hit, FROM_SERVER);
   if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);

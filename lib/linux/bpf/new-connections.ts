@@ -37,6 +37,8 @@ export interface LoggedPacket {
   length: number;
   /** Time of the packet: monotonic clock in units of 2^20 ns, modulo 2^32. */
   seen: number;
+  /** See `kernel-ports.ts`. */
+  ticket: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
   readonly head: Uint8Array;
 }
@@ -48,12 +50,13 @@ export class NewConnections {
   readonly #young: BpfMap;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
+  readonly #tickets: Uint32Array;
   readonly #tallies: Uint32Array;
   /** Values of `#tallies` when they were last taken. */
   readonly #taken: Uint32Array;
   readonly #stored = new Map<string, EndpointRecord>();
   readonly #head = new Int32Array(HEAD_WORDS);
-  readonly #packet = { interface: 0, length: 0, seen: 0, head: new Uint8Array(this.#head.buffer) };
+  readonly #packet = { interface: 0, length: 0, seen: 0, ticket: 0, head: new Uint8Array(this.#head.buffer) };
   #epoch: number;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
@@ -64,6 +67,7 @@ export class NewConnections {
     this.#young = new BpfMap(maps.get("young_flows")!);
     this.#state = new Int32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
     this.#log = new Int32Array(mapMemory(LOG_SIZE * structs.logged.sizeof, maps.get("log_packets")).bytes);
+    this.#tickets = new Uint32Array(mapMemory(structs.tickets.sizeof, maps.get("log_tickets")).bytes);
     this.#tallies = new Uint32Array(mapMemory(MAPS.tallies.entries * structs.tally.sizeof, maps.get("tallies")).bytes);
     this.#taken = new Uint32Array(this.#tallies.length);
     this.#epoch = this.#state[STATE.epoch]!;
@@ -143,6 +147,8 @@ export class NewConnections {
     packet.interface = log[word + LOGGED.interface]!;
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
+    packet.ticket = this.#tickets[number & (LOG_SIZE - 1)]!;
+    this.#tickets[number & (LOG_SIZE - 1)] = 0;
     const head = this.#head;
     for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
     Atomics.store(state, STATE.read, (number + 1) | 0);

@@ -14,6 +14,7 @@ import {
   VIP,
   VIRTUAL_MACHINE,
 } from "../site/plan.js";
+import { OPS_ADDRESS } from "../site/site-file.js";
 import { muxNumbers } from "../site/size.js";
 import { portOf } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
@@ -49,6 +50,37 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
           (pings.match(/ 0% packet loss/g) ?? []).length === 2,
         `seen as ${endpoint}, which belongs to ${dip}`,
       );
+    },
+  })),
+);
+
+const CALLS = 100;
+
+async function trackedPackets(host: number): Promise<number> {
+  const text = await on(`host${host}`, `curl -sS http://${OPS_ADDRESS}/metrics`);
+  return Number(/^ananta_agent_tracked_packets_total (\d+)/m.exec(text)?.[1]);
+}
+
+const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
+  FAMILIES.map((family) => ({
+    title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
+    async run() {
+      const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
+      const dig = `dig @${addressOf(CLIENT, family)} -p 5353 +tries=1 +time=3 +short`;
+      const calls = [
+        { command: `curl -sS -m 10 -H 'Connection: close' '${url}'`, answer: `${addressOf(VIP, family)} `, packets: 8 },
+        { command: `yes who.test | head -n ${CALLS} | ${dig} -f -`, answer: CLIENT.ipv4, packets: 2 },
+      ];
+      const seen: string[] = [];
+      for (const { command, answer, packets } of calls) {
+        await on(machine.name, command); // makes the destination busy
+        const before = await trackedPackets(machine.host);
+        const answers = (await on(machine.name, command)).split(answer).length - 1;
+        const tracked = (await trackedPackets(machine.host)) - before;
+        const text = `${answers} answers, ${tracked} packets by the kernel`;
+        seen.push(expect(answers === CALLS && tracked >= (CALLS * packets) / 2, text));
+      }
+      return seen.join("; ");
     },
   })),
 );
@@ -89,4 +121,4 @@ const untranslated: Check = {
   },
 };
 
-export const outbound: readonly Check[] = [...leave, handshake, ...ownVip, untranslated];
+export const outbound: readonly Check[] = [...leave, handshake, ...busy, ...ownVip, untranslated];

@@ -1,0 +1,20 @@
+/** Ranges that one DIP owns at one VIP for one protocol (`snat-ports.ts`). */
+import type { DipId, VipId } from "../../../lib/core/brands.js";
+import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
+import type { NewFlowRate } from "./new-flow-rate.js";
+
+export interface PortSet {
+  readonly dipId: DipId;
+  readonly vipId: VipId;
+  readonly vip: number;
+  readonly protocol: PortProtocol;
+  /** Records of the ranges that new flows may use. */
+  readonly usable: number[];
+  /** Records of the ranges that were chosen for a recalled number of ranges. */
+  readonly chosen: number[];
+  /** Number of ranges, stopped ones included. */
+  ranges: number;
+  /** Number of times that a range has become usable. */
+  gains: number;
+  readonly rate: NewFlowRate;
+}

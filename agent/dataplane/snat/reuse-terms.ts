@@ -1,0 +1,59 @@
+/**
+ * Terms on which a new flow may take the SNAT port of a flow to the same destination that is over, before its hold time
+ * has passed. Both flows belong to the same machine. The pipeline applies them in `port-reuse.ts`, and the kernel gets
+ * them from `busy-destination.ts`.
+ *
+ *     TCP, same port of the machine   keeps its VIP port if the remote can tell the connections apart (`mayReuse`)
+ *     TCP, another port               the SYN's sequence number is above the old connection's, and its timestamp is
+ *                                     not below. A remote in TIME-WAIT accepts such a SYN, whether it compares
+ *                                     sequence numbers (RFC 1122 §4.2.2.13) or timestamps (RFC 6191)
+ *     DNS, ping                       every request has its answer. The machine discards a late copy of an answer by
+ *                                     its id or sequence number
+ *
+ * Machines choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
+ * SYN in four.
+ */
+import { HELD_FRAGMENT_MS } from "../../../lib/dataplane/layouts.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/nat-state.js";
+import { FIN_INSIDE, isAborted, knowsSequences, wasResetByRemote } from "../flows/tcp-track.js";
+
+/**
+ * Time in ms after a reset of the machine in which only the same port of the machine may follow. Data of the remote may
+ * be on its way. A machine also answers a stray segment with a reset while it connects, and then goes on.
+ */
+const OWN_RESET_MS = 1_000;
+
+/** True for a closed connection, and for a DNS query or ping with all its answers. */
+export function isOver(nat: NatState, entry: number): boolean {
+  const protocol = nat.protocol(entry);
+  if (protocol === PROTOCOL_TCP) return nat.isClosed(entry);
+  if (protocol === PROTOCOL_UDP) return nat.state(entry) === UDP_ANSWERED;
+  return nat.history.hasAllAnswers(entry);
+}
+
+/** Flows from any port of the machine that may have the entry's port at once. "newer": SYNs with newer numbers. */
+export function followersOf(nat: NatState, entry: number, nowMs: number): "none" | "newer" | "all" {
+  if (!isOver(nat, entry) || isAborted(nat, entry)) return "none";
+  // The first fragment of an answer makes the flow over, and the others still need its entry.
+  if (nat.protocol(entry) !== PROTOCOL_TCP)
+    return nat.history.isFragmented(entry) && nat.queues.idleMs(entry, nowMs) < HELD_FRAGMENT_MS ? "none" : "all";
+  if (isOwnReset(nat, entry) && nat.queues.idleMs(entry, nowMs) < OWN_RESET_MS) return "none";
+  return hasOwnFin(nat, entry) || knowsSequences(nat, entry) ? "newer" : "all"; // else reset during the handshake
+}
+
+/** Sequence number behind everything that the machine has sent in a closed connection. */
+export const endOfMachine = (nat: NatState, entry: number): number =>
+  hasOwnFin(nat, entry) ? nat.finInside[entry]! : nat.ackOutside[entry]!;
+
+/**
+ * True if the machine has reset its own attempt. The remote may be in TIME-WAIT on this port, and has sent an old ACK.
+ * The next SYN from the same port of the machine must therefore get another one.
+ */
+export const isOwnAttemptReset = (nat: NatState, entry: number): boolean =>
+  isOwnReset(nat, entry) && !knowsSequences(nat, entry);
+
+const isOwnReset = (nat: NatState, entry: number): boolean =>
+  nat.state(entry) === HOLD_RESET && !wasResetByRemote(nat, entry);
+
+const hasOwnFin = (nat: NatState, entry: number): boolean => (nat.tcpFlags[entry]! & FIN_INSIDE) !== 0;
