@@ -1,7 +1,7 @@
 /**
  * The table of ports of the kernel's program (`struct port` in `lib/linux/bpf/mux.h`): rules, inbound NAT ports, SNAT
- * ranges, and the DIPs that these name. It is a hash table in shared memory, so a change needs no system call, and is in
- * force when its method returns.
+ * ranges, and the DIPs that these name. It is a hash table in shared memory, so a change needs no system call, and is
+ * in force when its method returns.
  *
  * Invariants
  * (K1) A record never moves, and is changed in place. The program therefore does not miss one that stays.

@@ -440,8 +440,8 @@ export class KernelTables {
   }
 
   /**
-   * Examines some of the DIPs, at most once per ms, and reports to `PathMtus` which of them the kernel sends to. Messages
-   * of routers are accepted only for paths in use.
+   * Examines some of the DIPs, at most once per ms, and reports to `PathMtus` which of them the kernel sends to.
+   * Messages of routers are accepted only for paths in use.
    */
   examineDips(): void {
     const nowMs = this.#shared[SHARED.now]!;

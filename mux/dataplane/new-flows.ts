@@ -6,9 +6,9 @@
  *     second packet             -> record CONFIRMED   -> trusted entry, handed over to the program
  *     first datagram            -> no record          -> adopted if the pipeline looks for its flow
  *
- * Read the records before packets are processed and before the tables change. During a flood of SYNs most records of the
- * first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until the flow
- * is handed over.
+ * Read the records before packets are processed and before the tables change. During a flood of SYNs most records of
+ * the first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until
+ * the flow is handed over.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";

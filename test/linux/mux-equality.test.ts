@@ -42,7 +42,9 @@ import { ProgramRun } from "./run-program.js";
 const PACKETS_MIN = 20_000;
 const PACKETS = Math.min(1_000_000, Math.max(PACKETS_MIN, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 0)));
 const MUX_IPV6 = "2001:db8::1" as IpAddress;
-/** Room and time for all flows. Kernel and pipeline displace different ones, and end idle ones at slightly other times. */
+/**
+ * Room and time for all flows. Kernel and pipeline displace different ones, and end idle ones at slightly other times.
+ */
 const LAYOUT = { ...SMALL_LAYOUT, members: 256, trustedFlows: 65_536, untrustedFlows: 131_072 };
 const OPTIONS = { addressIpv6: MUX_IPV6, layout: LAYOUT, timeouts: { trustedMs: 7_200_000 } };
 const XDP_DROP = 1;

@@ -169,7 +169,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.drops()).toEqual({ no_rule: 1_100 });
   });
 
-  it("leaves alone tests of the path, unfinished checksums, IPv4 addresses in IPv6, and VIPs that it does not announce", () => {
+  it("leaves alone path tests, unfinished checksums, IPv4 addresses in IPv6, and VIPs that are not announced", () => {
     const unfinished = QUERY.slice();
     const view = new DataView(unfinished.buffer);
     view.setUint16(26, foldSum(sumWords(view, 12, 8) + 17 + unfinished.length - 20));

@@ -129,7 +129,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       const relay = segment.slice();
       markRelayed(new DataView(relay.buffer), 0);
       const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
-      /** True if the process gets the packet. One to the port of path tests follows it, and shows when it is through. */
+      /** True if the process gets the packet. One to the port of path tests follows, and shows its end. */
       const takes = async (packet: Uint8Array): Promise<boolean> => {
         const before = mux.dataplane.telemetry.totals();
         for (const each of [packet, udp("198.51.100.7:1", `${VIP}:46803`)]) wire.send(each);

@@ -46,7 +46,8 @@ enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC, OUTDATED };
 // and goes to the pipeline.
 enum role { STATELESS, BEGINS, REOPENS, CONTINUES, RELAYED };
 
-// A packet without a known flow, and what was found out about it. The stack has no room for this.
+// A packet without a known flow, and what was found out about it. The stack has no room for this. Global
+// functions look it up themselves: Linux 6.1 takes no key of a map from the memory of their arguments.
 struct choice {
   // The caller fills these. `is_known`: the table of known flows has the packet's flow, which may be outdated.
   union flow_key key;
@@ -89,7 +90,8 @@ static __always_inline bool is_unfinished(const struct choice *choice) {
 }
 
 // Fills the addresses, the VIP and the id of the flow. Returns false for packets that are not for this code.
-__noinline int identify(struct choice *choice) {
+__noinline int identify(void) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return false;
   const struct inner *inner = &choice->inner;
   if (choice->family == 4) {
@@ -133,7 +135,8 @@ static __always_inline bool find_owner(struct choice *choice) {
 }
 
 // Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
-__noinline int refuse(struct choice *choice, __u32 reason) {
+__noinline int refuse(__u32 reason) {
+  struct choice *choice = only_value(&choices);
   if (!choice || READ_ONCE(shared.is_changing)) return UNKNOWN; // (C4)
   enum listing *what = bpf_map_lookup_elem(&listed, &choice->destination);
   if (!what || *what != ALL) return UNKNOWN;
@@ -143,7 +146,7 @@ __noinline int refuse(struct choice *choice, __u32 reason) {
 
 // `dip`: index in `dips`, ABSENT or UNSURE.
 static __always_inline enum verdict send_to(struct choice *choice, __s32 dip) {
-  if (dip < 0) return dip == UNSURE ? UNKNOWN : refuse(choice, NO_DIP);
+  if (dip < 0) return dip == UNSURE ? UNKNOWN : refuse(NO_DIP);
   choice->flow.dip = dip;
   return FORWARDED;
 }
@@ -154,7 +157,8 @@ static __always_inline struct young *find_young(const struct flow_id *id) {
 }
 
 // Fills the binding that the flow has so far (C1), and returns its index in `dips`, ABSENT or UNSURE.
-__noinline int find_binding(struct choice *choice) {
+__noinline int find_binding(void) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return UNSURE;
   struct binding *binding = &choice->young.binding;
   __s32 index = find_entry(&choice->id);
@@ -178,7 +182,8 @@ __noinline int find_binding(struct choice *choice) {
 }
 
 // Returns the member that the rule's pool selects, ABSENT or UNSURE. `is_open`: the flow has begun elsewhere.
-__noinline int select_member(const struct choice *choice, bool is_open) {
+__noinline int select_member(bool is_open) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return UNSURE;
   struct pool *pool = bpf_map_lookup_elem(&pools, &choice->owner.target);
   if (!pool) return UNSURE;
@@ -196,13 +201,14 @@ __noinline int select_member(const struct choice *choice, bool is_open) {
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
 static __always_inline enum verdict choose_in_mid_stream(struct choice *choice) {
   if (!shared.second_chance) return UNKNOWN;
-  __s32 member = select_member(choice, true);
+  __s32 member = select_member(true);
   __s32 dip = member < 0 ? member : word_at(&members, member);
-  return dip >= 0 && choice->owner.is_moved ? refuse(choice, RULE_MOVED) : send_to(choice, dip);
+  return dip >= 0 && choice->owner.is_moved ? refuse(RULE_MOVED) : send_to(choice, dip);
 }
 
 // Gives the flow a new binding. `former`: index in `dips` of its present one; negative: it has none.
-__noinline int choose_anew(struct choice *choice, int former) {
+__noinline int choose_anew(int former) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return UNKNOWN;
   struct binding *binding = &choice->young.binding;
   __u32 former_member = binding->member;
@@ -211,7 +217,7 @@ __noinline int choose_anew(struct choice *choice, int former) {
   if (choice->kind == NAT_PORT) {
     binding->dip_id = choice->owner.target;
   } else {
-    __s32 member = select_member(choice, false);
+    __s32 member = select_member(false);
     if (former >= 0 && (member < 0 || member != former_member)) return UNKNOWN; // (C3)
     if (member < 0) return send_to(choice, member);
     binding->member = member;
@@ -224,18 +230,19 @@ __noinline int choose_anew(struct choice *choice, int former) {
 }
 
 // Returns FORWARDED with `flow`, DROPPED with `reason`, or UNKNOWN. Changes nothing but the choice.
-__noinline int choose(struct choice *choice) {
+__noinline int choose(void) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return UNKNOWN;
   choice->changes = READ_ONCE(shared.changes);
   choice->role = STATELESS;
   choice->has_entry = false;
-  if (!shared.balances || !identify(choice) || !find_owner(choice)) return UNKNOWN;
+  if (!shared.balances || !identify() || !find_owner(choice)) return UNKNOWN;
   if (choice->kind == SNAT_RANGE) return send_to(choice, find_dip(choice->owner.target));
-  __s32 former = find_binding(choice);
+  __s32 former = find_binding();
   if (former == UNSURE) return UNKNOWN;
   if (!choice->kind) {
     if (former >= 0) return UNKNOWN; // its rule has been removed (C3)
-    if (shared.relay_credit <= 0) return refuse(choice, NO_RULE);
+    if (shared.relay_credit <= 0) return refuse(NO_RULE);
     choice->role = RELAYED;
     return UNKNOWN;
   }
@@ -244,7 +251,7 @@ __noinline int choose(struct choice *choice) {
     if (!is_syn && former < 0) return choose_in_mid_stream(choice);
     if (find_vip(&choice->source)) return UNKNOWN; // FastPath may redirect the connection
   }
-  if (is_syn || former < 0) return choose_anew(choice, former);
+  if (is_syn || former < 0) return choose_anew(former);
   choice->role = CONTINUES;
   return send_to(choice, former);
 }
@@ -320,7 +327,8 @@ static __always_inline void promote(struct choice *choice) {
 }
 
 // Stores and reports what a forwarded packet means for its flow.
-__noinline int remember(struct choice *choice) {
+__noinline int remember(void) {
+  struct choice *choice = only_value(&choices);
   if (!choice) return 0;
   if (choice->role == BEGINS) begin(choice);
   if (choice->role == REOPENS) report(choice, BEGUN, false); // a SYN does not extend the life of its flow

@@ -197,7 +197,7 @@ static __noinline enum verdict follow_choice(struct choice *choice, bool commit,
   if (!commit || verdict == DROPPED || verdict == FOR_TC) return verdict;
   end_known_flow(choice, verdict);
   if (choice->role == RELAYED) __sync_fetch_and_add(&shared.relay_credit, -1);
-  if (verdict == FORWARDED && choice->role != STATELESS) remember(choice);
+  if (verdict == FORWARDED && choice->role != STATELESS) remember();
   return verdict;
 }
 
@@ -225,7 +225,7 @@ static __always_inline enum verdict classify_ports(void *flows, const void *key,
   choice->is_known = is_known;
   // The tc program uses the choice that the socket filter has just made. If they disagreed, the packet would be lost or
   // sent twice.
-  if (!commit || from->is_xdp || !choice->is_waiting) choice->verdict = choose(choice);
+  if (!commit || from->is_xdp || !choice->is_waiting) choice->verdict = choose();
   choice->is_waiting = !commit;
   struct target found = {};
   enum verdict verdict = follow_choice(choice, commit, &found);

@@ -1,6 +1,6 @@
 /**
- * Runs the MUX's XDP program on packets of many flows in a scattered order, with tables of the default sizes. The program
- * changes the source address of the packet with each repetition (`lib/linux/bpf/measure.h`).
+ * Runs the MUX's XDP program on packets of many flows in a scattered order, with tables of the default sizes. The
+ * program changes the source address of the packet with each repetition (`lib/linux/bpf/measure.h`).
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { DipId, IpAddress, Ipv4, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
