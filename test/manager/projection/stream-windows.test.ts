@@ -86,7 +86,7 @@ class Host extends FakeStream<ToAgent, ananta.v1.AgentToManager.$Properties> {
   }
 
   override send(message: ToAgent): boolean {
-    this.#scene.time.schedule(1, () => this.#receive(decoded(ananta.v1.ManagerToAgent, message)));
+    this.#scene.time.schedule(1, () => this.#receive(message));
     return true;
   }
 
@@ -97,7 +97,7 @@ class Host extends FakeStream<ToAgent, ananta.v1.AgentToManager.$Properties> {
 
   #receive(message: ToAgent): void {
     if (this.#isClosed) return;
-    const { welcome, answers } = message as ananta.v1.ManagerToAgent;
+    const { welcome, answers } = decoded(ananta.v1.ManagerToAgent, message);
     if (welcome) this.windows = new RequestWindows(welcome.initialWindow);
     for (const { tenant, dipId } of welcome?.dips ?? []) this.#dips.set(tenant, dipId as DipId);
     if (!answers) return;
