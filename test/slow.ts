@@ -68,6 +68,7 @@ export const SLOW: readonly string[] = [
   "site/mux-reboot",
   "site/order",
   "site/pool-life",
+  "site/port-reserves",
   "site/recall",
   "site/scarcity",
   "site/services",

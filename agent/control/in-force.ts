@@ -7,7 +7,8 @@
  * (F1) A range is used only once it is in the durable record (H1).
  * (F2) Updates are put in force in order of arrival. If one fails, those behind it in the queue are dropped.
  * (F3) A range that is being released is stopped in the data plane and is not in the record. An update that does not
- *      show the release yet does not put it back.
+ *      show the release yet does not put it back. If the view has passed the release and still shows the range, the DIP
+ *      was granted it again, and uses it again.
  * (F4) A range leaves the record only when this host releases it or a welcome refuses it. If the view no longer shows a
  *      range, it is not used but still declared: a range keeps its owner when its VIP is deleted, and is back in the
  *      view when the VIP is created again. Declaring too many ranges is harmless, because the welcome refuses those of
@@ -18,7 +19,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Tables } from "../../lib/dataplane/contract.js";
 import type { HostChange, HostItem, HostRangeItem } from "../../lib/dataplane/host-items.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
-import { tableIndexOf, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
+import { comparePositions, tableIndexOf, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { isHeldFor, rangeName, type HeldRange } from "./held-range.js";
 import type { HeldRanges } from "./held-ranges.js";
@@ -60,6 +61,8 @@ export class InForce {
   readonly #events: InForceEvents;
   /** Ranges that are being released, by name. The view still shows each for the DIP that releases it. */
   readonly #releasing = new Map<string, HeldRange>();
+  /** Releases that the Managers have confirmed and the view has not reached. */
+  #confirmed: { readonly ranges: readonly HeldRange[]; readonly position: Position }[] = [];
   #queue: Work[] = [];
   #position: Position = { clusterEpoch: 0, index: 0 as LogIndex };
   #isRunning = false;
@@ -115,6 +118,12 @@ export class InForce {
       return [];
     }
     return stopped;
+  }
+
+  /** Notes that the entry at `index` has released ranges of `prepareRelease`. */
+  released(ranges: readonly HeldRange[], index: LogIndex): void {
+    this.#confirmed.push({ ranges, position: { ...this.#position, index } });
+    this.#resumeGrantedAgain();
   }
 
   resume(ranges: readonly HeldRange[]): void {
@@ -228,6 +237,7 @@ export class InForce {
     this.view.follow(received);
     this.#forgetReleases();
     this.#position = position;
+    this.#resumeGrantedAgain();
     const ours = digest === "" ? "" : this.view.viewDigest(this.#tables.digest());
     if (ours !== digest) {
       this.#log.error("digest differs from the Manager's", { index: position.index, ours, theirs: digest });
@@ -275,6 +285,14 @@ export class InForce {
   #isReleasing(range: HeldRange): boolean {
     const released = this.#releasing.get(rangeName(range));
     return released !== undefined && isHeldFor(released, { tenant: range.tenant, address: range.dip });
+  }
+
+  /** (F3) One update may cover both the release of a range and its next grant to the same DIP. */
+  #resumeGrantedAgain(): void {
+    const reached = this.#confirmed.filter(({ position }) => comparePositions(position, this.#position) <= 0);
+    this.#confirmed = this.#confirmed.filter((release) => !reached.includes(release));
+    const back = reached.flatMap(({ ranges }) => ranges.filter((range) => this.#releasing.get(rangeName(range)) === range));
+    if (back.length > 0) this.resume(back);
   }
 
   /** Ends releases whose ranges the view no longer shows for their DIPs. */

@@ -217,9 +217,12 @@ export class ManagerClient {
     if (message.answers) this.#requests.answered(message.answers, stream);
     else if (message.beat) {
       this.#portReports.beat(stream);
+      this.#requests.reservesReceived(message.beat.reserves, stream);
       if (message.beat.reportTraffic) this.#trafficReports.send(stream);
-    } else if (message.welcome) this.#welcome(message.welcome, stream);
-    else if (message.flowReset) {
+    } else if (message.welcome) {
+      this.#requests.reservesReceived(message.welcome.reserves, stream);
+      this.#welcome(message.welcome, stream);
+    } else if (message.flowReset) {
       const flows = this.#options.resetFlows(flowFilter(message.flowReset));
       stream.send({ flowsReset: { id: message.flowReset.id, flows } });
     } else if (message.capture) stream.send({ capture: this.#options.capture(message.capture) });

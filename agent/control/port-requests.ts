@@ -131,6 +131,11 @@ export class PortRequests {
     this.#windows.set(stream, new RequestWindows(initialWindow));
   }
 
+  /** Takes the sizes of the standing reserves. Two replicas may differ, so only the active one counts. */
+  reservesReceived(reserves: readonly ananta.v1.PortReserve[], stream: Stream): void {
+    if ((this.#options.streams.active ?? stream) === stream) this.#reserve.setStanding(reserves);
+  }
+
   /** Sends waiting requests, because another stream may now be the first one (A2). */
   streamsChanged(): void {
     this.#flushSoon();
@@ -214,6 +219,7 @@ export class PortRequests {
   #succeeded({ dipId, protocol, body }: OpenRequest, answer: ananta.v1.SnatAnswer): void {
     if (body.kind === "release") {
       this.#reserve.granted(dipId, protocol, "release");
+      this.#options.inForce.released(body.ranges, answer.index as LogIndex);
       return;
     }
     this.grants++;

@@ -2,7 +2,8 @@
  * [pure] Decides when a host requests SNAT ports and when it releases some, so that new connections find a free port
  * and hosts do not hoard ports. For each DIP and protocol:
  *
- *     need     = max(16, ports for 4 s at the current rate, half of the ports in use but at most 128)
+ *     need     = max(16, half of the standing reserve, ports for 4 s at the current rate,
+ *                    half of the ports in use but at most 128)
  *     request  when the busiest destination has fewer than `need` free ports, for as many as make it 2 x `need`
  *     release  ranges idle for 2 minutes, longest idle first, while 2 x `need` ports stay free
  *
@@ -11,7 +12,8 @@
  *      at random, so that hosts that were refused together do not return together. Without a hint the pause doubles
  *      each time, half of it random. It ends early when its reason is over. Requests and releases have separate pauses.
  *      A refused release has cost two durable writes, so its pauses always double.
- * (R3) Every DIP with an outbound VIP has a reserve before its first connection.
+ * (R3) Every DIP with an outbound VIP has a reserve before its first connection. The Managers set the size of a
+ *      standing reserve, and grant it with the VIP (manager/state/snat/reserves.ts).
  * (R4) Ranges that the Managers recall are released once their flows are over, whatever the reserve, and before ports
  *      are requested.
  */
@@ -71,8 +73,8 @@ export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
 
 /** Maximum random extension of a pause that the Managers have specified, as a fraction. */
 const JITTER = 0.25;
-/** Maximum number of ranges in one release. */
-const RELEASE_MAX = 64;
+/** Maximum number of ranges in one release, which names at most as many blocks. Half a VIP returns in 4 s. */
+const RELEASE_MAX = 1_024;
 /** Longest delay after a pause that has ended early, as a multiple of the first one. */
 const RESUME_SLOWEST = 25;
 
@@ -94,10 +96,17 @@ export class PortReserve {
   readonly #policy: ReservePolicy;
   readonly #random: Random;
   readonly #accounts = new Map<string, Account>();
+  /** Standing reserves in ports, by DIP and protocol. */
+  #standing = new Map<string, number>();
 
   constructor(policy: ReservePolicy, random: Random) {
     this.#policy = policy;
     this.#random = random;
+  }
+
+  /** Replaces the sizes of all standing reserves. */
+  setStanding(reserves: readonly { readonly dipId: number; readonly protocol: number; readonly ports: number }[]): void {
+    this.#standing = new Map(reserves.map(({ dipId, protocol, ports }) => [name(dipId, protocol), ports]));
   }
 
   /** Number of ports that should be free for the DIP. */
@@ -105,7 +114,8 @@ export class PortReserve {
     const { basePorts, aheadMs, burstPortsMax } = this.#policy;
     const ahead = Math.ceil((demand.newFlowsPerSecond * aheadMs) / 1_000);
     const burst = Math.min(burstPortsMax, Math.ceil((demand.portsOwned - demand.portsFree) / 2));
-    return Math.max(basePorts, ahead, burst);
+    const standing = this.#standing.get(name(demand.dipId, demand.protocol)) ?? 0;
+    return Math.max(basePorts, standing / 2, ahead, burst);
   }
 
   /**
@@ -232,4 +242,4 @@ export class PortReserve {
   }
 }
 
-const name = (dipId: DipId, protocol: PortProtocol): string => `${dipId}/${protocol}`;
+const name = (dipId: number, protocol: number): string => `${dipId}/${protocol}`;

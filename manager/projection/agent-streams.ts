@@ -359,6 +359,7 @@ class AgentSession {
         refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
         index: result.index,
         initialWindow: INITIAL_WINDOW,
+        reserves: [...replica.state.snatReserves(hostId)],
       },
     });
     this.#session.startBeats();
@@ -370,7 +371,8 @@ class AgentSession {
     this.pumpLater(); // progress, so that acknowledgements of an idle host advance
     const { appliedIndex } = replica.state;
     const news = { ...this.#session.managers.take(), ...this.#leader.take() };
-    this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, ...news } });
+    const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];
+    this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, ...news } });
   }
 
   #activate(host: HostId, activate: ananta.v1.AgentActivate): void {

@@ -20,12 +20,12 @@ import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { poolItems, vipItems } from "./views/item-sources.js";
 import { byNumber } from "./order.js";
 import type { Quarantine } from "./snat/port-space.js";
-import { QUARANTINE_MS } from "./snat/quarantine.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import { readSnapshot } from "./snapshot/snapshot-reader.js";
 import { StateCapture, writeSnapshot } from "./snapshot/snapshot-writer.js";
 import { listBlocks, listContests, listPage, listUsage, usageOf } from "./snat/listing.js";
 import { portCeiling } from "./snat/ceiling.js";
+import { reservesOf } from "./snat/reserves.js";
 import { sharePage } from "./snat/share-listing.js";
 import { digestOfBytes } from "./snapshot/state-digest.js";
 import type { StateMachine } from "./state-machine.js";
@@ -176,6 +176,7 @@ export function createStateMachine(): InspectableStateMachine {
     lentPorts: (spec, most) => lentPorts(state, spec, most),
     snatShares: (filter, after) => sharePage(state, filter, after),
     snatCeiling: (dip, protocol, enoughPorts) => portCeiling(state, dip, protocol, enoughPorts),
+    snatReserves: (host) => reservesOf(state, host),
     snatContests: () => listContests(state),
     snatUsage: () => listUsage(state),
     snatUsageOf: (vip) => usageOf(state, vip),
@@ -290,7 +291,7 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
   const mayEnd =
     resting !== null && (muxSafeIndex === undefined || !state.muxes.everJoined || muxSafeIndex >= resting.releaseIndex);
   const due = Math.min(
-    mayEnd ? resting.releasedAtMs + QUARANTINE_MS : Infinity,
+    mayEnd ? resting.endMs : Infinity,
     state.sessions.nextExpiryMs() ?? Infinity,
     state.withdrawals.nextEndMs() ?? Infinity,
     state.backoffs.nextMs() ?? Infinity,

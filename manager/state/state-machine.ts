@@ -11,6 +11,7 @@ import type { Drain } from "./drain-table.js";
 import type { DownMember } from "./health-table.js";
 import type { Host, Mux } from "./hosts-and-muxes.js";
 import type { LentPorts } from "./snat/lent-ports.js";
+import type { PortReserveSize } from "./snat/reserves.js";
 import type { PortCeiling } from "./snat/ceiling.js";
 import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
 import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
@@ -152,6 +153,8 @@ export interface StateMachine {
    * `most`.
    */
   lentPorts(spec: VipSpec, most: number): LentPorts;
+  /** Standing reserves of the host's DIPs that exceed the minimum; see `snat/reserves`. */
+  snatReserves(host: HostId): readonly PortReserveSize[];
   /** See `snat/ceiling`. */
   snatCeiling(dip: DipId, protocol: 6 | 17, enoughPorts: number): PortCeiling | null;
   /**

@@ -4,6 +4,9 @@ import { changedOwners } from "../../cli/start/ownership.js";
 
 /** Listings that are further apart in ms cannot be compared: a released range may have rested in between. */
 const COMPARABLE_MS = 100_000;
+/** The same for ranges of Host Agents, which rest for 5 s after a release. */
+const COMPARABLE_OF_AGENTS_MS = 4_000;
+const AGENT_HOST = /^host-\d+$/;
 
 export class OwnerWatch {
   /** One line per range whose owner changed too early. */
@@ -12,8 +15,11 @@ export class OwnerWatch {
 
   /** `askedMs` and `answeredMs`: the state of the listing is from between them. */
   seen(blocks: readonly OwnedPorts[], askedMs: number, answeredMs: number): void {
-    if (this.#last !== null && answeredMs - this.#last.askedMs < COMPARABLE_MS)
-      this.changed.push(...changedOwners(this.#last.blocks, blocks));
+    const apartMs = answeredMs - (this.#last?.askedMs ?? 0);
+    const comparable = (this.#last?.blocks ?? []).filter(
+      ({ host }) => apartMs < (AGENT_HOST.test(host) ? COMPARABLE_OF_AGENTS_MS : COMPARABLE_MS),
+    );
+    this.changed.push(...changedOwners(comparable, blocks));
     this.#last = { blocks, askedMs };
   }
 }

@@ -22,7 +22,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "range-is-granted-again-at-once",
     file: "manager/state/snat/quarantine.ts",
-    find: "nowMs >= quarantine.releasedAtMs + QUARANTINE_MS &&",
+    find: "nowMs >= quarantine.endMs &&",
     replace: "nowMs >= quarantine.releasedAtMs &&",
     breaks: "a released range stays in quarantine for 120 s (RFC 6888 REQ-8)",
     killers: ["sim", "test/manager/state/snat/quarantine.test.ts"],
@@ -54,8 +54,8 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "order-by-chance",
     file: "manager/state/snat/allocator.ts",
-    find: "      const first = space.findBlock(rounded);",
-    replace: "      const first = Math.random() < 0.9 ? space.findBlock(rounded) : -1;",
+    find: "      const first = space.findBlock(rounded, from);",
+    replace: "      const first = Math.random() < 0.9 ? space.findBlock(rounded, from) : -1;",
     breaks: "the same log gives the same state on every replica",
     killers: ["sim"],
   },
@@ -70,9 +70,9 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "time-of-the-replica-in-the-state",
     file: "manager/state/apply/snat.ts",
-    find: "state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index });",
+    find: "state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index, restMs });",
     replace:
-      "state.snat.release(space, block.range, block.count, dip.dipId, { nowMs: nowMs + Math.floor(performance.now()) % 7, index });",
+      "state.snat.release(space, block.range, block.count, dip.dipId, { nowMs: nowMs + Math.floor(performance.now()) % 7, index, restMs });",
     breaks: "the state machine reads no clock",
     killers: ["sim"],
   },

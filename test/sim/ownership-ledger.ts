@@ -3,8 +3,12 @@
  * allocator's tables. It is used to check what clients, agents and MUXes have.
  *
  *   free ── granted ──> owned ── released, orphaned ──> quarantined ── 120 s of cluster time ──> free
+ *
+ * Grants without a request have no result, and are read from the changes for the MUXes. The worlds are too short for an
+ * agent to release a range, which would rest for 5 s.
  */
 import type { DipId } from "../../lib/core/brands.js";
+import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
 import type { CommandBatch, RangeBlock } from "../../manager/state/commands/commands.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";
@@ -68,12 +72,25 @@ export class OwnershipLedger {
         }
       }
       if (result === undefined || !result.ok || result.index !== applied.index) return; // refused, or a stored answer
-      if (command.kind === "allocate-snat" && result.value.kind === "snat-allocated")
+      if (command.kind === "allocate-snat" && result.value.kind === "snat-allocated") {
+        this.grants++;
         this.#granted(command.dipId, result.value.blocks, applied.index, state);
-      else if (command.kind === "release-snat") this.#released(command.dipId, command.blocks, applied.index, state);
+      } else if (command.kind === "release-snat") this.#released(command.dipId, command.blocks, applied.index, state);
       else if (command.kind === "register-host") orphans.push(...this.#registered(command.name, applied.index, state));
     });
+    this.#grantedWithoutRequest(applied, state);
     return orphans;
+  }
+
+  #grantedWithoutRequest({ index, muxChanges }: AppliedBatch, state: StateMachine): void {
+    if (state.featureLevel < PORT_RESERVE_LEVEL) return;
+    for (const change of muxChanges) {
+      if (change.op !== "upsert" || change.item.kind !== "snat") continue;
+      const { vipId, protocol, range, dipId } = change.item;
+      const vip = state.vip(vipId)?.spec.address;
+      if (vip !== undefined && this.owner(rangeKey(vip, protocol, range)) !== dipId)
+        this.#granted(dipId, [{ vip, protocol, range, count: 1 }], index, state);
+    }
   }
 
   owner(key: string): DipId | null {
@@ -109,7 +126,6 @@ export class OwnershipLedger {
   }
 
   #granted(dip: DipId, blocks: readonly RangeBlock[], index: number, state: StateMachine): void {
-    this.grants++;
     for (const key of keysOf(blocks)) {
       const known = this.ranges.get(key);
       mustHold(

@@ -4,6 +4,7 @@
  *
  *   1. Objects take their spec, each after the objects that it names. A VIP waits for a pool that was never activated.
  *   2. Objects being deleted are removed, in the opposite order. A pool waits for an active VIP that still names it.
+ *   3. The members of a new VIP get their first SNAT ports.
  *
  * Waiting objects stay pending, so that activating up to the newest prepared entry completes all of them.
  */
@@ -14,6 +15,9 @@ import type { CommandResult } from "../commands/results.js";
 import { removeObject, storeObject } from "../configuration.js";
 import { behaviourOf, inCanonicalOrder } from "../kinds/index.js";
 import type { AnyStoredObject } from "../objects.js";
+import { isVip } from "../vip-map.js";
+import { grantFirstPortsOf } from "./first-ports.js";
+import { orphanReserves } from "./orphans.js";
 import { type ApplyContext, nothing } from "./outcome.js";
 
 export function activate(context: ApplyContext, command: ActivateCommand): CommandResult {
@@ -33,8 +37,13 @@ export function activate(context: ApplyContext, command: ActivateCommand): Comma
     behaviourOf(object.ref.kind).beforeActivation?.(state, object, index);
     storeObject(state, activated(object, index));
   }
-  for (const object of inOrder(OBJECT_KINDS.toReversed()))
-    if (object.deleting && !mustWait(object)) removeObject(state, object);
+  for (const object of inOrder(OBJECT_KINDS.toReversed())) {
+    if (!object.deleting || mustWait(object)) continue;
+    if (isVip(object)) orphanReserves(context, object.spec.address);
+    removeObject(state, object);
+  }
+  const created = prepared.filter(({ active, deleting }) => active === null && !deleting);
+  grantFirstPortsOf(context, created);
   return nothing(context);
 }
 

@@ -9,7 +9,8 @@
  *      running process may have got more ranges since it wrote its hello. In both cases the first hello after a restore
  *      covers all DIPs, and ranges that are unknown to the state are taken over (see `orphans`, `cluster-epoch`).
  *      From feature level 6 on, a DIP that the host no longer runs loses its ranges even if they are declared.
- *   4. Declared ranges that its DIPs do not own are refused: the agent must stop using them at once.
+ *   4. DIPs without ports get their first ones (see `first-ports`).
+ *   5. Declared ranges that its DIPs do not own are refused: the agent must stop using them at once.
  */
 import { familyOf } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
@@ -28,6 +29,8 @@ import { END_RANGE, FIRST_RANGE, type SnatProtocol, isRangeBlock } from "../snat
 import type { CommandResult } from "../commands/results.js";
 import type { Host } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
+import { RESERVE_MIN } from "../snat/reserves.js";
+import { grantFirstPorts } from "./first-ports.js";
 import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
@@ -60,7 +63,8 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
   const keeping = new Set(state.featureLevel < FORGETTING_LEVEL ? declaring : dips);
   const held = heldByDip(state, command.heldRanges, keeping);
   // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
-  for (const id of orphanable) orphan(context, state.dips.must(id), held);
+  let orphaned = 0;
+  for (const id of orphanable) orphaned += orphan(context, state.dips.must(id), held);
   const isMoved = placeDips(state, hostId, listed, dropped);
   state.hosts.put({
     hostId,
@@ -76,6 +80,8 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
   state.fences.delete(hostId);
   if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
   state.epoch.settle(hostId);
+  // An agent that starts again and again without its record would put one whole reserve after another into quarantine.
+  grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
   // A repeated hello on a new stream does not change the host's view.
   if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
   // For all DIPs of the host, because a running process may list fewer than it has.

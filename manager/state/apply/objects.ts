@@ -10,6 +10,7 @@ import type { CommandResult, ObjectOutcome } from "../commands/results.js";
 import type { State } from "../state.js";
 import { behaviourOf } from "../kinds/index.js";
 import { activated } from "./activate.js";
+import { grantFirstPortsOf } from "./first-ports.js";
 import { checkHostEndpoints } from "./host-endpoints.js";
 import { checkObjects } from "./object-checks.js";
 import { type CheckedObject, displayName } from "./object-request.js";
@@ -35,6 +36,8 @@ export function applyObjects(context: ApplyContext, command: ApplyObjectsCommand
   // Referenced objects are stored first: in the request a VIP may precede a pool that it names.
   for (const kind of OBJECT_KINDS)
     for (const object of checked) if (object.request.ref.kind === kind) store(context, object);
+  const changed = checked.flatMap(({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || []);
+  grantFirstPortsOf(context, changed);
   const objects = checked.map(({ request, before, isChanged }): ObjectOutcome => {
     const generation = context.state.objects.get(request.ref)?.generation ?? 0;
     return {

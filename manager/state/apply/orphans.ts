@@ -6,9 +6,11 @@
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import type { HeldRange, RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
-import { END_RANGE, type SnatProtocol } from "../snat/port-ranges.js";
+import { byNumber } from "../order.js";
+import { END_RANGE, SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
 import type { PortSpace } from "../snat/port-space.js";
 import { RANGE_OWNED } from "../snat/range-records.js";
+import { hasReserve, isSilent } from "../snat/reserves.js";
 import type { State } from "../state.js";
 import type { ApplyContext } from "./outcome.js";
 
@@ -33,11 +35,18 @@ export function heldByDip(state: State, heldRanges: readonly HeldRange[], declar
 
 const NOTHING: Held = new Map();
 
-/** Begins the quarantine of every range that the DIP owns and its host did not declare. Returns their number. */
-export function orphan(context: ApplyContext, dip: DipRecord, held: Held): number {
+/**
+ * Begins the quarantine of every range in `spaces` that the DIP owns and its host did not declare. Returns their number.
+ */
+export function orphan(
+  context: ApplyContext,
+  dip: DipRecord,
+  held: Held,
+  spaces = context.state.snat.spacesOf(dip.dipId),
+): number {
   const { state, index, nowMs } = context;
   let ranges = 0;
-  for (const space of state.snat.spacesOf(dip.dipId)) {
+  for (const space of spaces) {
     const marks = held.get(heldKey(dip.dipId, space.vip, space.protocol));
     const orphaned: RangeBlock[] = [];
     space.visitOwned(dip.dipId, (first, count) => {
@@ -60,6 +69,17 @@ export function orphan(context: ApplyContext, dip: DipRecord, held: Held): numbe
 
 /** Like `orphan`, for a host that declares nothing. */
 export const orphanAll = (context: ApplyContext, dip: DipRecord): number => orphan(context, dip, NOTHING);
+
+/**
+ * Takes back the ranges of a VIP that is removed. Hosts no longer see them and would never release them, so that
+ * standing reserves would fill the MUXes' table. A silent host keeps its ranges, because it may go on using them.
+ */
+export function orphanReserves(context: ApplyContext, vip: IpAddress): void {
+  const { state } = context;
+  for (const space of SNAT_PROTOCOLS.flatMap((protocol) => state.snat.space(vip, protocol) ?? []))
+    for (const dip of [...space.ownedByDip.keys()].sort(byNumber).map((id) => state.dips.must(id)))
+      if (hasReserve(state, dip) && !isSilent(state, dip)) orphan(context, dip, NOTHING, [space]);
+}
 
 /**
  * Gives the host's DIPs the declared ranges that the restored state does not assign to them: free or quarantined

@@ -12,17 +12,18 @@ import {
   FIRST_RANGE,
   PORTS_PER_RANGE,
   RANGES_PER_SPACE,
-  SNAT_PROTOCOLS,
   formatBlock,
   isRangeBlock,
 } from "../snat/port-ranges.js";
-import { QUARANTINE_MS } from "../snat/quarantine.js";
+import { QUARANTINE_MS, SHORT_QUARANTINE_MS } from "../snat/quarantine.js";
+import { hasReserve } from "../snat/reserves.js";
+import type { State } from "../state.js";
 import type { Claim, PortSpace } from "../snat/port-space.js";
-import { claimRanges, rangesGranted } from "./claims.js";
-import { grantable } from "../snat/share.js";
+import { claimRanges } from "./claims.js";
+import { candidates, grantRanges, spaceOf } from "./grants.js";
 import type { CommandResult } from "../commands/results.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
-import { type TableRoom, refuseTable, roomIn, tableRoom } from "./table-room.js";
+import { refuseTable } from "./table-room.js";
 
 const HOSTS_NAMED_MAX = 5;
 /** Retry time in ms after a restore, whose duration depends on how fast the hosts return. */
@@ -31,20 +32,19 @@ const EPOCH_RETRY_MS = 1_000;
 const KEPT_RETRY_MS = 1_000;
 
 /**
- * Retry time in ms when ports are recalled. Released ports are quarantined for minutes, so that earlier retries find
- * nothing. Well below the time after which a claim expires.
+ * Retry time in ms when ports are recalled. They return as their flows end, so that earlier retries find
+ * little. Well below the time after which a claim expires.
  */
 const CLAIM_RETRY_MS = 10_000;
 
+/**
+ * A DIP with a standing reserve claims this multiple of what it owns, up to its fair share. Its host can only request
+ * what the flows of the moment need, and each round of recalls may take more than a minute.
+ */
+const CLAIM_GROWTH = 32;
+
 /** Maximum number of owners named in the error. */
 const OWNERS_NAMED_MAX = 3;
-
-interface Choice {
-  readonly vip: OutboundVip;
-  readonly space: PortSpace;
-  /** Maximum number of ranges that the DIP may get here, at least 1. */
-  readonly most: number;
-}
 
 /**
  * Grants ports of the VIP that has the most free ones, as many as its other DIPs leave (see `snat/share`). If possible
@@ -86,18 +86,9 @@ export function allocateSnat(context: ApplyContext, command: AllocateSnatCommand
   if (!state.epoch.isSettled) return refuseUnsettled(context);
   if (state.muxes.liveCount === 0)
     return refuse(context, "NO_LIVE_MUX", "no MUX is live, so none could deliver the replies");
-  const room = tableRoom(state, dip.tenant, 2 * need);
-  if (room.free < 1) return refuseTable(context, dip);
-
-  const choice = choose(context, vips, { dip: dip.dipId, protocol: command.protocol, need, room });
-  if (choice === "table") return refuseTable(context, dip);
-  if (choice === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
-  const { space, most } = choice;
-  const blocks = state.snat.grant(space, dip.dipId, need, most, context.index);
-  assert(blocks.length > 0, "a chosen VIP has a free range that the DIP may own");
-  for (const block of blocks) state.projection.rangesGranted(block, dip);
-  const granted = blocks.reduce((sum, { count }) => sum + count, 0);
-  rangesGranted(state, space, dip.dipId, granted, context.nowMs);
+  const blocks = grantRanges(context, dip, command.protocol, need);
+  if (blocks === "table") return refuseTable(context, dip);
+  if (blocks === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
   return succeed(context, { kind: "snat-allocated", blocks });
 }
 
@@ -118,51 +109,6 @@ function refuseUnsettled(context: ApplyContext): CommandResult {
     hostsMissing: unsettled.missing.length,
     retryAfterMs: Math.max(waitMs, EPOCH_RETRY_MS),
   });
-}
-
-interface Wanted {
-  readonly dip: DipId;
-  readonly protocol: 6 | 17;
-  readonly need: number;
-  readonly room: TableRoom;
-}
-
-/**
- * Chooses the active VIP with the most free ranges among those where the DIP may get some, the lowest id on a tie.
- * Otherwise returns what prevents a grant: the VIPs' ports, or if these suffice, the MUXes' tables.
- */
-function choose(
-  context: ApplyContext,
-  vips: readonly OutboundVip[],
-  { dip, protocol, need, room }: Wanted,
-): Choice | "stock" | "table" {
-  let best: Choice | null = null;
-  let hasStock = false;
-  for (const vip of candidates(context, vips, dip)) {
-    const space = spaceOf(context, vip, protocol);
-    if (best !== null && space.freeCount <= best.space.freeCount) continue;
-    const inStock = Math.min(grantable(space, dip, 2 * need), vip.maxRanges - space.ownedBy(dip));
-    const most = Math.min(inStock, roomIn(room, space, dip));
-    hasStock ||= inStock > 0;
-    if (most > 0) best = { vip, space, most };
-  }
-  return best ?? (hasStock ? "table" : "stock");
-}
-
-const spaceOf = (context: ApplyContext, vip: OutboundVip, protocol: 6 | 17): PortSpace =>
-  context.state.snat.openSpace(vip.address, protocol);
-
-/**
- * Active VIPs that the DIP may use: all, or with paired selection only the one of which it owns most, or else one
- * chosen by its id.
- */
-function candidates(context: ApplyContext, vips: readonly OutboundVip[], dip: DipId): readonly OutboundVip[] {
-  const active = vips.filter(({ isActive }) => isActive);
-  if (active.length < 2 || !active.some(({ isPaired }) => isPaired)) return active;
-  const ownedAt = ({ address }: OutboundVip): number =>
-    SNAT_PROTOCOLS.reduce((sum, protocol) => sum + (context.state.snat.space(address, protocol)?.ownedBy(dip) ?? 0), 0);
-  const home = active.reduce((best, vip) => (ownedAt(vip) > ownedAt(best) ? vip : best));
-  return [ownedAt(home) > 0 ? home : active[dip % active.length]!]; // the index is in range
 }
 
 /** Error when nothing can be granted: the DIP has reached its limit, or all ports are in use. */
@@ -188,7 +134,9 @@ function refuseStock(
     });
   }
   for (const { vip, space } of below) {
-    const wanted = Math.min(need, vip.maxRanges - space.ownedBy(dip.dipId));
+    const owned = space.ownedBy(dip.dipId);
+    const growth = hasReserve(context.state, dip) ? CLAIM_GROWTH * owned : 0;
+    const wanted = Math.min(Math.max(need, growth), vip.maxRanges - owned);
     const claim = claimRanges(context.state, { space, dip: dip.dipId, wanted }, context.nowMs);
     if (claim !== null && context.state.snat.recalls.surplusIn(space).length > 0)
       return refuseRecalling(context, dip, { vip, space, claim });
@@ -245,7 +193,7 @@ function refuseKept(context: ApplyContext, dip: DipRecord, vip: OutboundVip, spa
       quarantined: space.quarantinedCount,
       reason: isReserved ? "reserved" : "fair-share",
       topOwners: topOwners(context, space),
-      retryAfterMs: isContested ? CLAIM_RETRY_MS : KEPT_RETRY_MS,
+      retryAfterMs: isContested ? claimRetryMs(context.state, dip) : KEPT_RETRY_MS,
     },
   );
 }
@@ -270,8 +218,9 @@ function refuseRecalling(
     rests === 0
       ? ""
       : `; ${rests} rest, the first for another ${Math.ceil(Math.max(0, freeAtMs(space) - context.nowMs) / 1_000)} s`;
+  const restMs = Math.max(...asked.map(({ dip: id }) => restMsOf(context.state, context.state.dips.must(id))));
   const waits = `DIP ${dip.tenant}/${dip.address} waits for ${claim.ranges * PORTS_PER_RANGE} ports of VIP ${vip.name}`;
-  const message = `${waits}: others are asked for what they own above their fair share, ${names.join(", ")}${more}; ports come back when their flows are over, and rest for ${QUARANTINE_MS / 1_000} s${rest}`;
+  const message = `${waits}: others are asked for what they own above their fair share, ${names.join(", ")}${more}; ports come back when their flows are over, and rest for ${restMs / 1_000} s${rest}`;
   return refuse(context, "SNAT_PORTS_EXHAUSTED", message, {
     dip: dip.address,
     vip: vip.address,
@@ -282,7 +231,7 @@ function refuseRecalling(
     waitingPorts: claim.ranges * PORTS_PER_RANGE,
     recalledPorts: recalled,
     topOwners: topOwners(context, space),
-    retryAfterMs: CLAIM_RETRY_MS,
+    retryAfterMs: claimRetryMs(context.state, dip),
   });
 }
 
@@ -299,8 +248,13 @@ function topOwners(context: ApplyContext, space: PortSpace): string {
 }
 
 /** Earliest cluster time at which a quarantined range of the space becomes free; Infinity without any. */
-const freeAtMs = (space: PortSpace): number =>
-  space.firstQuarantine === null ? Infinity : space.firstQuarantine.releasedAtMs + QUARANTINE_MS;
+const freeAtMs = (space: PortSpace): number => space.firstQuarantine?.endMs ?? Infinity;
+
+/** Time in ms for which ranges rest after the DIP has released them. */
+const restMsOf = (state: State, dip: DipRecord): number =>
+  hasReserve(state, dip) ? SHORT_QUARANTINE_MS : QUARANTINE_MS;
+
+const claimRetryMs = (state: State, dip: DipRecord): number => Math.min(CLAIM_RETRY_MS, restMsOf(state, dip));
 
 /**
  * Ends the ownership of the blocks, all or none, and begins their quarantine. Returns INVALID_ARGUMENT when the DIP
@@ -321,11 +275,12 @@ export function releaseSnat(context: ApplyContext, command: ReleaseSnatCommand):
   }
   if (overlap(command.blocks))
     return refuse(context, "INVALID_ARGUMENT", "a range is named twice in one release", { dip: dip.address });
+  const restMs = restMsOf(state, dip);
   let ranges = 0;
   for (const block of command.blocks) {
     const space = state.snat.space(block.vip, block.protocol);
     assert(space !== null, "owned ranges lie in a space");
-    state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index });
+    state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index, restMs });
     state.projection.rangesReleased(block, dip);
     ranges += block.count;
   }

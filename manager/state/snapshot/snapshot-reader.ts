@@ -17,6 +17,7 @@ import {
   snapshotFormatOf,
 } from "./snapshot-lines.js";
 import { FIRST_RANGE } from "../snat/port-ranges.js";
+import { QUARANTINE_MS } from "../snat/quarantine.js";
 import { type State, createState } from "../state.js";
 import { readLines } from "./text-chunks.js";
 
@@ -186,14 +187,14 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       return;
     }
     case "quarantine": {
-      const [, vip, protocol, range, dip, nowMs, index, runs] = line;
+      const [, vip, protocol, range, dip, nowMs, index, runs, restMs = QUARANTINE_MS] = line;
       const space = state.snat.openForReading(vip, protocol);
       let at = range;
       for (const [count, granted] of runs) {
         state.snat.take(space, at, count, dip, granted);
         at += count;
       }
-      state.snat.release(space, range, at - range, dip, { nowMs, index });
+      state.snat.release(space, range, at - range, dip, { nowMs, index, restMs });
       space.cursor = FIRST_RANGE;
       return;
     }

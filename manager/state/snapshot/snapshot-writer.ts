@@ -18,6 +18,7 @@ import { byNumber } from "../order.js";
 import type { OverloadBackoff } from "../overload-backoff.js";
 import { FIRST_RANGE } from "../snat/port-ranges.js";
 import type { PortSpace, Quarantine } from "../snat/port-space.js";
+import { QUARANTINE_MS } from "../snat/quarantine.js";
 import type { Recall } from "../snat/recalls.js";
 import type { SnatAllocator } from "../snat/allocator.js";
 import { claimsInOrder } from "../snat/claims.js";
@@ -238,12 +239,14 @@ function* snatLines(
     reading.of(space).visitAllOwned((range, count, dip, granted) => runs.push([range, count, dip, granted]));
     if (runs.length > 0) yield ["owned", space.vip, space.protocol, runs];
   }
-  for (const { space, range, count, dip, releasedAtMs, releaseIndex } of quarantines) {
+  for (const { space, range, count, dip, releasedAtMs, endMs, releaseIndex } of quarantines) {
     const runs = reading
       .of(space)
       .grantRuns(range, count)
       .map((run) => [run.count, run.grantedIndex] as const);
-    yield ["quarantine", space.vip, space.protocol, range, dip, releasedAtMs, releaseIndex, runs];
+    const line = ["quarantine", space.vip, space.protocol, range, dip, releasedAtMs, releaseIndex, runs] as const;
+    const restMs = endMs - releasedAtMs;
+    yield restMs === QUARANTINE_MS ? [...line] : [...line, restMs]; // other times exist from feature level 7 on
   }
   // An empty space that was never used needs no line: it is created again when needed.
   for (const space of spaces) {

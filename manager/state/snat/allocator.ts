@@ -16,11 +16,11 @@ import { BeforeImages } from "../snapshot/before-images.js";
 import type { RangeBlock } from "../commands/commands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
 import type { VipLending } from "./outbound-index.js";
-import { RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } from "./port-ranges.js";
+import { FIRST_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } from "./port-ranges.js";
 import { PortSpace, type Quarantine } from "./port-space.js";
 import { RANGE_OWNED, RANGE_QUARANTINED } from "./range-records.js";
 import { Recalls } from "./recalls.js";
-import { QuarantineQueue, quarantineIsOver } from "./quarantine.js";
+import { QUARANTINE_MS, QuarantineQueue, quarantineIsOver } from "./quarantine.js";
 import { TenantRanges } from "./tenant-ranges.js";
 
 interface SpacePair {
@@ -41,6 +41,8 @@ export interface SnatSources {
 export interface ReleaseMoment {
   readonly nowMs: number;
   readonly index: LogIndex;
+  /** Its duration in ms. Default: `QUARANTINE_MS`. */
+  readonly restMs?: number;
 }
 
 /** Neighbouring ranges of one grant whose ownership has ended. */
@@ -87,6 +89,11 @@ export class SnatAllocator {
     return protocol === 6 ? pair.tcp : pair.udp;
   }
 
+  /** Number of ranges that rules would exclude from a new space. */
+  rangesOfRules(vip: IpAddress, protocol: SnatProtocol): number {
+    return [...this.#sources.excludedRanges(vip, protocol)].filter((range) => range >= FIRST_RANGE).length;
+  }
+
   /** Returns the space, and creates it if necessary. */
   openSpace(vip: IpAddress, protocol: SnatProtocol): PortSpace {
     let pair = this.#pairs.get(vip);
@@ -125,12 +132,12 @@ export class SnatAllocator {
   /**
    * Grants `need` ranges: one aligned block of the next power of two if there is one and `most` allows it, otherwise
    * smaller blocks of at most `need` ranges in total. Grants at least one range when `most` >= 1 and the space has a
-   * free one.
+   * free one. `from`: start of the search; default: the end of the last grant.
    */
-  grant(space: PortSpace, dip: DipId, need: number, most: number, index: LogIndex): RangeBlock[] {
+  grant(space: PortSpace, dip: DipId, need: number, most: number, index: LogIndex, from?: number): RangeBlock[] {
     const rounded = nextPowerOfTwo(need);
     if (rounded <= most) {
-      const first = space.findBlock(rounded);
+      const first = space.findBlock(rounded, from);
       if (first >= 0) return [this.take(space, first, rounded, dip, index)];
     }
     const blocks: RangeBlock[] = [];
@@ -138,7 +145,7 @@ export class SnatAllocator {
     let size = rounded;
     while (left > 0) {
       while (size > left) size >>>= 1;
-      const first = space.findBlock(size);
+      const first = space.findBlock(size, from);
       if (first < 0) {
         size >>>= 1; // terminates: a block of one range exists while any range is free
         continue;
@@ -176,6 +183,7 @@ export class SnatAllocator {
       count,
       dip,
       releasedAtMs: moment.nowMs,
+      endMs: moment.nowMs + (moment.restMs ?? QUARANTINE_MS),
       releaseIndex: moment.index,
       nextInSpace: null,
     });

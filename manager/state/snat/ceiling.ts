@@ -3,7 +3,7 @@ import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import type { State } from "../state.js";
 import type { OutboundVip } from "./outbound-index.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE, type SnatProtocol } from "./port-ranges.js";
-import { grantable } from "./share.js";
+import { grantable, newcomersAt } from "./share.js";
 
 /** Ports that a DIP owns or could get now, at all its VIPs. */
 export interface PortCeiling {
@@ -32,7 +32,7 @@ export function portCeiling(
   let [owned, more, isLimited] = [0, 0, false];
   for (const vip of vips) {
     const space = snat.space(vip.address, protocol);
-    const inStock = space === null ? RANGES_PER_SPACE : grantable(space, dipId, enough);
+    const inStock = space === null ? RANGES_PER_SPACE : grantable(space, dipId, enough, newcomersAt(state.featureLevel));
     const allowed = Math.max(0, vip.maxRanges - ownedAt(vip));
     owned += ownedAt(vip);
     more += Math.min(inStock, allowed);

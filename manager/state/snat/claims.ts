@@ -40,6 +40,8 @@ export interface ClaimContext {
   readonly nowMs: number;
   /** True when a host runs the DIP and can return ranges. */
   readonly canGive: (dip: DipId) => boolean;
+  /** True: the tolerance of (C3) only keeps a recall from beginning, and does not end one early. */
+  readonly completesRecalls: boolean;
 }
 
 /**
@@ -76,7 +78,7 @@ export function claimsInOrder(space: PortSpace): readonly Claim[] {
 }
 
 /** Computes the ranges of each claim, and which owners are asked for how many (C1, C4). O(DIPs at the VIP). */
-function settleClaims(space: PortSpace, { recalls, nowMs, canGive }: ClaimContext): void {
+function settleClaims(space: PortSpace, { recalls, nowMs, canGive, completesRecalls }: ClaimContext): void {
   const level = space.claims.size === 0 ? Infinity : fairLevel(space);
   let target = 0;
   let missing = SCARCE_BELOW + space.shortfall - space.freeCount - space.quarantinedCount;
@@ -94,9 +96,10 @@ function settleClaims(space: PortSpace, { recalls, nowMs, canGive }: ClaimContex
   const asked = new Map<DipId, number>();
   if (space.claims.size > 0 && level < Infinity) {
     const richFrom = target + Math.max(SLACK_RANGES, Math.ceil(target * SLACK_SHARE));
+    const isAsked = (dip: DipId): boolean => completesRecalls && recalls.surplusOf(space, dip) !== null;
     const rich = [...space.ownedByDip]
       .map(([dip, owned]) => ({ dip, owned, excess: owned - Math.max(level, guaranteed(space, dip)) }))
-      .filter(({ dip, owned, excess }) => owned >= richFrom && excess > 0 && canGive(dip))
+      .filter(({ dip, owned, excess }) => (owned >= richFrom || isAsked(dip)) && excess > 0 && canGive(dip))
       .sort((a, b) => b.owned - a.owned || a.dip - b.dip);
     for (const { dip, excess } of rich.slice(0, ASKED_MAX)) {
       if (missing <= 0) break;

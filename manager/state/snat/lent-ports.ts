@@ -5,7 +5,6 @@
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 import { portsIn } from "../../../lib/core/ports.js";
 import { PORTS_PER_RANGE, type SnatProtocol, rangeOfPort } from "./port-ranges.js";
-import { QUARANTINE_MS } from "./quarantine.js";
 import type { Dip } from "../objects.js";
 import type { PortSpace } from "./port-space.js";
 import type { State } from "../state.js";
@@ -97,6 +96,6 @@ function restEndsOf(space: PortSpace): ReadonlyMap<number, number> {
   const ends = new Map<number, number>();
   for (let resting = space.firstQuarantine; resting !== null; resting = resting.nextInSpace)
     for (let range = resting.range; range < resting.range + resting.count; range++)
-      ends.set(range, resting.releasedAtMs + QUARANTINE_MS);
+      ends.set(range, resting.endMs);
   return ends;
 }

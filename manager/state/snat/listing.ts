@@ -6,7 +6,6 @@ import { RANGES_PER_SPACE, SNAT_PROTOCOLS } from "./port-ranges.js";
 import type { Dip } from "../objects.js";
 import type { PortSpace } from "./port-space.js";
 import { claimsInOrder } from "./claims.js";
-import { QUARANTINE_MS } from "./quarantine.js";
 import type { SnatBlock, SnatContest, SnatFilter, SnatPage, SnatSpace, SnatUsage } from "../state-machine.js";
 import type { State } from "../state.js";
 
@@ -69,7 +68,7 @@ function blocksOf(state: State, space: PortSpace, filter: SnatFilter): readonly 
     }
   });
   for (let resting = space.firstQuarantine; resting !== null; resting = resting.nextInSpace) {
-    const freeAtMs = resting.releasedAtMs + QUARANTINE_MS;
+    const freeAtMs = resting.endMs;
     for (const run of space.grantRuns(resting.range, resting.count))
       add(run.first, run.count, resting.dip, run.grantedIndex, freeAtMs);
   }

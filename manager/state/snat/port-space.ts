@@ -9,8 +9,9 @@
  * If a rule needs a free range, it becomes excluded at once. An owned or quarantined range becomes excluded when its
  * quarantine ends.
  *
- * A bitmap of the free ranges is searched one word (32 ranges) at a time. The search continues where the last grant
- * ended (next fit), so that recently freed ranges are granted last. A space is created when it is first needed.
+ * A bitmap of the free ranges is searched one word (32 ranges) at a time. By default the search continues where the
+ * last grant ended (next fit), so that recently freed ranges are granted last. A space is created when it is first
+ * needed.
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
@@ -59,6 +60,8 @@ export interface Quarantine {
   /** Last owner. */
   readonly dip: DipId;
   readonly releasedAtMs: number;
+  /** Earliest cluster time at which it ends. */
+  readonly endMs: number;
   readonly releaseIndex: LogIndex;
   /** Next quarantine of the same space. */
   nextInSpace: Quarantine | null;
@@ -82,8 +85,8 @@ export class PortSpace {
   shortfall = 0;
   readonly claims = new Map<DipId, Claim>();
   /** Cached result of a computation; null: must be computed again. */
-  knownLevel: { readonly stock: number; readonly level: number } | null = null;
-  /** First and last item in the list of this space's quarantines, the oldest first. */
+  knownLevel: { readonly stock: number; readonly newcomers: number; readonly level: number } | null = null;
+  /** First and last item in the list of this space's quarantines, in order of their end. */
   firstQuarantine: Quarantine | null = null;
   lastQuarantine: Quarantine | null = null;
 
@@ -121,20 +124,17 @@ export class PortSpace {
     return this.#records.stateOf(range) === RANGE_OWNED && this.#records.ownerOf(range) === dip;
   }
 
-  /**
-   * First range of a free, aligned block of `count` (a power of two) at or after the cursor, with wrap-around; -1:
-   * none.
-   */
-  findBlock(count: number): number {
+  /** First range of a free, aligned block of `count` (a power of two) at or after `from`, with wrap-around; -1: none. */
+  findBlock(count: number, from = this.cursor): number {
     if (count > this.freeCount) return -1;
-    return count <= 32 ? this.#findInWords(count) : this.#findWholeWords(count >>> 5);
+    return count <= 32 ? this.#findInWords(count, from) : this.#findWholeWords(count >>> 5, from);
   }
 
-  #findInWords(count: number): number {
+  #findInWords(count: number, from: number): number {
     const aligned = ALIGNED[31 - Math.clz32(count)]!; // count is 1, 2, 4, 8, 16 or 32
-    const start = this.cursor >>> 5;
-    // The cursor's word is searched twice: first from the cursor on, and at the end completely.
-    let mask = -1 << (this.cursor & 31);
+    const start = from >>> 5;
+    // The first word is searched twice: first behind `from`, and at the end completely.
+    let mask = -1 << (from & 31);
     for (let step = 0; step <= WORDS; step++) {
       const word = (start + step) & (WORDS - 1);
       let bits = this.#free[word]!; // word < WORDS
@@ -148,9 +148,9 @@ export class PortSpace {
     return -1;
   }
 
-  #findWholeWords(words: number): number {
+  #findWholeWords(words: number, from: number): number {
     const blocks = WORDS / words;
-    const start = Math.ceil(this.cursor / (words << 5));
+    const start = Math.ceil(from / (words << 5));
     for (let step = 0; step < blocks; step++) {
       const first = ((start + step) % blocks) * words;
       let whole = true;

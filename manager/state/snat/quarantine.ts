@@ -1,7 +1,7 @@
 /**
- * Quarantine of released ranges before another DIP gets them (RFC 6888 REQ-8). It lasts until 120 s of cluster time
- * have passed *and* every live MUX has acknowledged the entry that released them. Both cluster time and log index only
- * grow, so the queue is first in, first out for both conditions: if its head cannot end, nothing behind it can.
+ * Quarantine of released ranges before another DIP gets them (RFC 6888 REQ-8). It lasts until its time has passed
+ * *and* every live MUX has acknowledged the entry that released them. The queue is in order of that time, and only its
+ * head may end.
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import type { PortSpace, Quarantine } from "./port-space.js";
@@ -11,17 +11,32 @@ import type { PortSpace, Quarantine } from "./port-space.js";
  */
 export const QUARANTINE_MS = 120_000;
 
+/**
+ * Quarantine after a release by a Host Agent, which has waited for the end of every flow and of its hold time (RFC 6888
+ * REQ-8 A). It keeps two owners apart in the history, whose times are exact to a second.
+ */
+export const SHORT_QUARANTINE_MS = 5_000;
+
 export class QuarantineQueue {
   #entries: Quarantine[] = [];
   #head = 0;
 
-  /** Appends a quarantine. `releasedAtMs` and `releaseIndex` must not be lower than those of any earlier one. */
+  /** Adds a quarantine behind all that do not end later. O(1) if none does. */
   push(quarantine: Quarantine): void {
-    this.#entries.push(quarantine);
-    const { space } = quarantine;
-    if (space.lastQuarantine === null) space.firstQuarantine = quarantine;
-    else space.lastQuarantine.nextInSpace = quarantine;
-    space.lastQuarantine = quarantine;
+    const { space, endMs } = quarantine;
+    let at = this.#entries.length;
+    while (at > this.#head && this.#entries[at - 1]!.endMs > endMs) at--; // at > 0
+    this.#entries.splice(at, 0, quarantine);
+    let before = space.lastQuarantine;
+    if (before !== null && before.endMs > endMs) {
+      before = null;
+      for (let next = space.firstQuarantine; next !== null && next.endMs <= endMs; next = next.nextInSpace)
+        before = next;
+    }
+    quarantine.nextInSpace = before === null ? space.firstQuarantine : before.nextInSpace;
+    if (before === null) space.firstQuarantine = quarantine;
+    else before.nextInSpace = quarantine;
+    if (quarantine.nextInSpace === null) space.lastQuarantine = quarantine;
   }
 
   peek(): Quarantine | null {
@@ -71,7 +86,5 @@ export function quarantineIsOver(
   muxSafeIndex: LogIndex,
   muxEverJoined: boolean,
 ): boolean {
-  return (
-    nowMs >= quarantine.releasedAtMs + QUARANTINE_MS && (!muxEverJoined || muxSafeIndex >= quarantine.releaseIndex)
-  );
+  return nowMs >= quarantine.endMs && (!muxEverJoined || muxSafeIndex >= quarantine.releaseIndex);
 }

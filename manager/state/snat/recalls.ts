@@ -3,8 +3,7 @@
  * opens no new flows on a recalled range and returns it when its last flow has ended. (In Ananta §3.5.1 hosts return
  * idle ranges by themselves; here the Managers ask for them.)
  *
- *     a rule needs a port of it --> recalled (owned) --release--> quarantined --120 s, and every MUX knows--> the
- *     rule's
+ *     a rule needs a port of it --> recalled (owned) --release--> quarantined --> the rule's
  *                                     `-- no rule needs it any more --> owned as before
  *     others lack their fair share --> a number of ranges, chosen by the owner's host --release--> quarantined --> free
  *                                     `-- no DIP waits any more --> owned as before

@@ -5,13 +5,14 @@
  *   2. Claims of others that were made before its own, if it has one (see `claims`).
  *   3. Scarcity: the last sixteenth of the ranges is shared by max-min. It is distributed like water that is poured
  *      over the DIPs and fills the lowest first. A DIP may rise to the resulting level and no further, so that a DIP
- *      without ports always finds some.
+ *      without ports always finds some. From feature level 7 on, a DIP that is not there yet gets its part, too.
  *   4. The number of free ranges.
  *
  * Owned ranges are never taken away for this. The result depends only on the state, so that every replica computes the
  * same.
  */
 import type { DipId } from "../../../lib/core/brands.js";
+import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { RANGES_PER_SPACE } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
 
@@ -21,18 +22,21 @@ import type { PortSpace } from "./port-space.js";
  */
 export const SCARCE_BELOW = RANGES_PER_SPACE / 16;
 
+/** Number of future DIPs that share the last sixteenth. Without one, a VIP's only member could take all ports. */
+export const newcomersAt = (featureLevel: number): number => (featureLevel < PORT_RESERVE_LEVEL ? 0 : 1);
+
 /**
  * Number of ranges that the DIP may get of the space, 0..freeCount. Values above `enough` may be too low, which saves
  * time.
  */
-export function grantable(space: PortSpace, dip: DipId, enough = Infinity): number {
+export function grantable(space: PortSpace, dip: DipId, enough = Infinity, newcomers = 0): number {
   const own = Math.min(space.missingRanges(dip), space.freeCount);
   const unreserved = Math.max(0, space.freeCount - space.shortfall - claimedAhead(space, dip));
   const scarce = Math.min(unreserved, SCARCE_BELOW);
   const plenty = own + unreserved - scarce;
   if (plenty >= enough) return plenty;
   const owned = space.ownedBy(dip) + plenty;
-  return plenty + Math.min(scarce, Math.max(0, waterLevel(space, scarce, { dip, owned }) - owned));
+  return plenty + Math.min(scarce, Math.max(0, waterLevel(space, scarce, { dip, owned }, newcomers) - owned));
 }
 
 /** Number of ranges that are kept for claims made before the DIP's own. */
@@ -51,17 +55,18 @@ function claimedAhead(space: PortSpace, dip: DipId): number {
 
 /**
  * Level in ranges, rounded up, that the poorest DIPs reach when `stock` ranges are distributed to the poorest first.
- * `to`: a DIP that is assumed to own the given number of ranges.
+ * `to`: a DIP that is assumed to own the given number of ranges. `newcomers`: further DIPs without any.
  */
 export function waterLevel(
   space: PortSpace,
   stock: number,
   to: { readonly dip: DipId; readonly owned: number } | null = null,
+  newcomers = 0,
 ): number {
   const isAsItIs = to === null || (to.owned === space.ownedBy(to.dip) && (to.owned > 0 || space.members.has(to.dip)));
   const known = isAsItIs ? space.knownLevel : null;
-  if (known !== null && known.stock === stock) return known.level;
-  const owned: number[] = [];
+  if (known !== null && known.stock === stock && known.newcomers === newcomers) return known.level;
+  const owned = Array.from({ length: newcomers }, () => 0);
   for (const [dip, count] of space.ownedByDip) if (isAsItIs || dip !== to?.dip) owned.push(count);
   for (const member of space.members)
     if (space.ownedBy(member) === 0 && (isAsItIs || member !== to?.dip)) owned.push(0);
@@ -79,6 +84,6 @@ export function waterLevel(
     left -= needed;
     level = next;
   }
-  if (isAsItIs) space.knownLevel = { stock, level };
+  if (isAsItIs) space.knownLevel = { stock, newcomers, level };
   return level;
 }

@@ -34,6 +34,17 @@ describe("the reserve of one DIP", () => {
     expect(action?.kind === "allocate" ? action.ports : null).toBe(asks);
   });
 
+  it("keeps between half and all of its standing reserve free", () => {
+    const action = (portsFree: number) => {
+      const policy = reserve();
+      policy.setStanding([{ dipId: dip, protocol: 6, ports: 512 }]);
+      return policy.step([demand(portsFree)], idle(100), 0)[0];
+    };
+    expect([action(256), action(512)]).toEqual([undefined, undefined]);
+    expect(action(248)).toMatchObject({ kind: "allocate", ports: 264 });
+    expect(action(528)).toMatchObject({ kind: "release", ranges: idle(2) });
+  });
+
   it("has one open request at a time, and sends the next one only after its answer", () => {
     const policy = reserve();
     expect(policy.step([demand(0)], [], 0)).toHaveLength(1);

@@ -163,13 +163,15 @@ export function assertTenantRanges(state: State): void {
 export function assertQuarantines(state: State): void {
   const resting = new Map<PortSpace, Set<number>>();
   let lastMs = 0;
-  let lastIndex = 0;
+  const lastIndexes = new Map<number, number>();
   for (const quarantine of state.snat.quarantines) {
-    const { space, range, count, dip, releasedAtMs, releaseIndex } = quarantine;
-    assert(releasedAtMs >= lastMs && releaseIndex >= lastIndex, "quarantines are in order of release");
+    const { space, range, count, dip, releasedAtMs, endMs, releaseIndex } = quarantine;
+    const restMs = endMs - releasedAtMs;
+    assert(endMs >= lastMs, "quarantines are in order of their end");
+    assert(releaseIndex >= (lastIndexes.get(restMs) ?? 0), "quarantines of one duration are in order of release");
     assert(releasedAtMs <= state.time.nowMs, "no range was released in the future");
-    lastMs = releasedAtMs;
-    lastIndex = releaseIndex;
+    lastMs = endMs;
+    lastIndexes.set(restMs, releaseIndex);
     const ranges = resting.get(space) ?? new Set();
     resting.set(space, ranges);
     for (let at = range; at < range + count; at++) {
@@ -184,7 +186,10 @@ export function assertQuarantines(state: State): void {
   for (const space of state.snat.spaces()) {
     assert((resting.get(space)?.size ?? 0) === space.quarantinedCount, "every resting range is in a quarantine");
     let listed = 0;
-    for (let next = space.firstQuarantine; next !== null; next = next.nextInSpace) listed += next.count;
+    for (let next = space.firstQuarantine; next !== null; next = next.nextInSpace) {
+      assert(next.endMs <= (next.nextInSpace?.endMs ?? Infinity), "a space lists its quarantines in order");
+      listed += next.count;
+    }
     assert(listed === space.quarantinedCount, "a space lists its own quarantines");
   }
 }

@@ -195,7 +195,7 @@ test("at most 64 DIPs are asked at a time, the largest owners; together for no m
   const space = new PortSpace(WEB as IpAddress, 6);
   for (let id = 1; id <= 80; id++) give(space, id as DipId, id <= 10 ? 80 : 100);
   const recalls = new Recalls();
-  const context = { recalls, nowMs: 0, canGive: () => true };
+  const context = { recalls, nowMs: 0, canGive: () => true, completesRecalls: false };
   for (let id = 81; id <= 120; id++) makeClaim(space, id as DipId, 400, context);
   const asked = recalls.surplusIn(space);
   expect(asked).toHaveLength(64);
@@ -249,7 +249,7 @@ test.each(SEEDS)("after any requests and releases, shares are max-min and guaran
     const owned = new Map<DipId, number[]>();
     for (let step = 0; step < 250; step++) {
       nowMs += random.below(5_000);
-      const context = { recalls, nowMs, canGive: (id: DipId) => id !== members };
+      const context = { recalls, nowMs, canGive: (id: DipId) => id !== members, completesRecalls: false };
       lapseClaims(space, context);
       const id = (random.below(members) + 1) as DipId;
       const held = owned.get(id) ?? [];

@@ -1,0 +1,69 @@
+/**
+ * Grants a DIP its standing reserve (snat/reserves.ts) in the entry that lets it use a VIP: the one that registers its
+ * host, adds it to a pool, or activates the VIP. The update that tells its host of the VIP then also has ports, which
+ * every MUX knows by then. Where nothing can be granted, the host requests ports as it does later on.
+ */
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
+import type { DipRecord } from "../dip-table.js";
+import type { AnyStoredObject } from "../objects.js";
+import { byNumber } from "../order.js";
+import { SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
+import { hasReserve, isSilent, powerOfTwoWithin, RESERVE_MIN, reserveRanges } from "../snat/reserves.js";
+import type { State } from "../state.js";
+import { isPool, isVip } from "../vip-map.js";
+import { grantRanges } from "./grants.js";
+import type { ApplyContext } from "./outcome.js";
+
+/**
+ * Maximum numbers of grants and of their ranges in one command, which is applied in one step: some tens of ms. Hosts
+ * request the rest.
+ */
+const GRANTS_MAX = 512;
+const RANGES_MAX = 8_192;
+
+/** Grants to those of the DIPs that own no port of their VIPs. `most`: maximum number of ranges of one grant. */
+export function grantFirstPorts(context: ApplyContext, dips: readonly DipId[], most = Infinity): void {
+  const { state } = context;
+  if (!state.epoch.isSettled || state.muxes.liveCount === 0) return;
+  const lacking: (readonly [DipRecord, SnatProtocol])[] = [];
+  for (const id of dips) {
+    const dip = state.dips.must(id);
+    // A silent host may be dead, and would keep the ports until it is fenced.
+    if (!hasReserve(state, dip) || isSilent(state, dip)) continue;
+    for (const protocol of SNAT_PROTOCOLS) if (lacksPorts(state, dip, protocol)) lacking.push([dip, protocol]);
+    if (lacking.length >= GRANTS_MAX) break;
+  }
+  for (const [dip, protocol] of lacking) {
+    const share = Math.max(RESERVE_MIN, powerOfTwoWithin(RANGES_MAX / lacking.length));
+    grantRanges(context, dip, protocol, Math.min(most, share, reserveRanges(state, dip, protocol)));
+  }
+}
+
+/** Like `grantFirstPorts`, for the members of VIPs that are among the objects or name a pool among them. */
+export function grantFirstPortsOf(context: ApplyContext, objects: readonly AnyStoredObject[]): void {
+  const { state } = context;
+  if (state.featureLevel < PORT_RESERVE_LEVEL) return;
+  const addresses = new Set<IpAddress>();
+  for (const object of objects) {
+    const vips = isVip(object) ? [object] : isPool(object) ? state.objects.usersOf(object.poolId) : [];
+    for (const { spec } of vips) if (spec.outbound !== null) addresses.add(spec.address);
+  }
+  const members = [...addresses].flatMap((address) =>
+    [...(state.outbound.lendingOf(address)?.members ?? [])].filter((id) =>
+      SNAT_PROTOCOLS.some((protocol) => ownedAt(state, address, protocol, id) === 0),
+    ),
+  );
+  grantFirstPorts(context, [...new Set(members)].sort(byNumber));
+}
+
+const lacksPorts = (state: State, dip: DipRecord, protocol: SnatProtocol): boolean => {
+  const vips = state.outbound.vipsFor(dip);
+  return (
+    vips.some(({ isActive }) => isActive) &&
+    vips.every(({ address }) => ownedAt(state, address, protocol, dip.dipId) === 0)
+  );
+};
+
+const ownedAt = ({ snat }: State, vip: IpAddress, protocol: SnatProtocol, dip: DipId): number =>
+  snat.space(vip, protocol)?.ownedBy(dip) ?? 0;
