@@ -77,7 +77,7 @@ export const SERVER_PORT = 443 as Port;
 /** Port of the machines' hash service. */
 export const BULK_PORT = 9_000 as Port;
 
-const DEMO_POOL = "demo-pool";
+export const DEMO_POOL = "demo-pool";
 const IPV6_POOL = "demo-ipv6-pool";
 export const DEMO_VIP = address("203.0.113.10");
 /** VIP of the IPv6 machines. */

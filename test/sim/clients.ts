@@ -36,7 +36,9 @@ export interface ClientCounters {
 
 /** Pool to which the objects of this workload refer. */
 export const POOL = "grant-pool";
-const CALL_MS = 700;
+/** The requesters never have enough, so their VIPs have a limit. */
+export const OUTBOUND = { pools: [POOL], maxPorts: 1_024 };
+export const CALL_MS = 700;
 
 interface Origin {
   readonly session: string;
@@ -47,7 +49,7 @@ interface Origin {
 const isRepeated = (code: ErrorCode): boolean =>
   isTransient(code) || ["STAGE_OVERLOADED", "STORAGE_RESERVE_REACHED", "NO_LIVE_MUX"].includes(code);
 
-abstract class Client {
+export abstract class Client {
   protected readonly site: SimSite;
   protected readonly env: Env;
   protected readonly api: ManagerApi;
@@ -286,7 +288,7 @@ export class Operators extends Client {
       register.sent = sequence;
       const object = {
         metadata: { name: register.name, labels: { write: String(sequence) } },
-        vip: { address: `203.0.113.${100 + n}`, outbound: { pools: [POOL] } },
+        vip: { address: `203.0.113.${100 + n}`, outbound: OUTBOUND },
       };
       const request = { origin: { session: register.session.id, sequence }, objects: [object] };
       const answer = await this.untilAnswered((channel) =>
@@ -306,7 +308,7 @@ export class Operators extends Client {
       const vip = {
         address: "203.0.113.99",
         rules: [{ name: "service", protocol: 6, port, pool: POOL }],
-        outbound: { pools: [POOL] },
+        outbound: OUTBOUND,
       };
       const objects = [{ metadata: { name: "churn" }, vip }];
       if (this.random.below(4) === 0)

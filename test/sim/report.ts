@@ -1,8 +1,9 @@
 /** Summary of many worlds. */
+import type { BurstCounts } from "./bursts.js";
 import { FAULT_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
 import type { WorldReport } from "./run-world.js";
 
-export interface Totals {
+export interface Totals extends BurstCounts {
   seeds: number;
   virtualMs: number;
   events: number;
@@ -32,6 +33,7 @@ export function emptyTotals(): Totals {
     answered: 0,
     reads: 0,
     packets: 0,
+    ...{ bursts: 0, inElections: 0, ofNewMachines: 0, excused: 0 },
     violations: [],
   };
 }
@@ -48,6 +50,10 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "answered",
     "reads",
     "packets",
+    "bursts",
+    "inElections",
+    "ofNewMachines",
+    "excused",
   ] as const)
     totals[key] += report[key];
   for (const [kind, times] of Object.entries(report.faults) as [FaultKind, number][])
@@ -62,6 +68,7 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
     `requests        ${totals.requests}, ${totals.answered} of them granted; ${totals.grants} grants, ${totals.reads} linearizable reads`,
   );
   print(`packets judged  ${totals.packets}`);
+  print(`bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`);
   print(`looks           ${totals.checks} after events, ${totals.fullChecks} in full`);
   print("faults");
   for (const [kind, times] of totals.faults)

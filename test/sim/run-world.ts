@@ -8,8 +8,9 @@ import { formatLine } from "../kit/capture-log.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
 import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../cli/start/site.js";
 import { FlowGenerator } from "../../cli/start/flow-generator.js";
-import { ManagerApi } from "../../cli/start/control/manager-api.js";
-import { Operators, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
+import { type ApiObject, ManagerApi } from "../../cli/start/control/manager-api.js";
+import { type BurstCounts, Bursts, NEWCOMERS, SPARE_DIPS } from "./bursts.js";
+import { Operators, OUTBOUND, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
 import type { FaultKind } from "./fault-script.js";
 import { Injector } from "./inject.js";
 import { SET_BACK, SimSite } from "./site.js";
@@ -18,7 +19,7 @@ import { Violation, mustHold } from "./violation.js";
 import { Watch } from "./watch.js";
 import type { WorldPlan } from "./world-plan.js";
 
-export interface WorldReport {
+export interface WorldReport extends Readonly<BurstCounts> {
   readonly seed: number;
   readonly virtualMs: number;
   readonly events: number;
@@ -63,6 +64,8 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
   const counters: ClientCounters = { requests: 0, answered: 0, refused: new Map(), reads: 0 };
   const requesters = new SnatRequesters(site, counters, watch);
   const operators = new Operators(site, counters);
+  const bursts = new Bursts(site, counters);
+  if (plan.hasBursts === true) watch.bursts = bursts;
   const injector = new Injector(site, requesters);
   let violation: WorldReport["violation"] = null;
   try {
@@ -70,12 +73,13 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     requesters.start();
     operators.start();
     startFlows(site);
+    watch.bursts?.start();
     injector.start();
     await world.advance(plan.faultMs);
     injector.stop();
     requesters.stop();
     operators.stop();
-    await comeBack(site, () => requesters.running + operators.running + injector.changes.running);
+    await comeBack(site, () => requesters.running + operators.running + bursts.running + injector.changes.running);
     watch.fullCheck();
   } catch (caught) {
     const found =
@@ -103,6 +107,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     answered: counters.answered,
     reads: counters.reads,
     packets: watch.packets,
+    ...bursts.counts,
     violation,
   };
 }
@@ -120,12 +125,21 @@ async function build(site: SimSite): Promise<void> {
     metadata: { name: POOL },
     backendPool: { members: requesterDips(site.plan.clients.requesters).map((dip) => ({ dip })) },
   };
-  const vip = { metadata: { name: "grants" }, vip: { address: "203.0.113.11", outbound: { pools: [POOL] } } };
+  const vip = { metadata: { name: "grants" }, vip: { address: "203.0.113.11", outbound: OUTBOUND } };
   const limits = { deadlineMs: 20_000, hedgeMs: 3_000 };
   for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= (site.plan.featureLevel ?? 0); featureLevel++)
     await world.run(api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
-  await world.run(api.apply(api.newSession(), [...exampleObjects(site.layout), pool, vip], limits));
+  await world.run(api.apply(api.newSession(), [...demoObjects(site), pool, vip], limits));
   api.close();
+}
+
+/** With bursts, the last machines join the pool later. */
+function demoObjects({ plan, layout }: SimSite): readonly ApiObject[] {
+  if (plan.hasBursts !== true) return exampleObjects(layout);
+  const spare = { metadata: { name: "spare" }, backendPool: { members: SPARE_DIPS.map((dip) => ({ dip })) } };
+  const withoutNewcomers = ({ backendPool, ...object }: ApiObject): ApiObject =>
+    backendPool ? { ...object, backendPool: { members: (backendPool.members ?? []).slice(0, -NEWCOMERS) } } : object;
+  return [...exampleObjects(layout).map(withoutNewcomers), spare];
 }
 
 function startFlows(site: SimSite): void {

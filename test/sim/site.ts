@@ -28,6 +28,8 @@ export const SET_BACK = "set back";
 export const CLONE_DIP = "10.7.0.1" as IpAddress;
 const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
+/** With the product's 4 s, every burst would make its host request thousands of ranges. */
+const RESERVE_AHEAD_MS = 200;
 
 /** Small tables, sufficient for three hosts and fast to create, because processes start a dozen times in a world. */
 const SMALL_MUX: Partial<MuxLayout> = {
@@ -215,6 +217,7 @@ export class SimSite {
         dataFolder: `/data/${one.name}`,
         dips: planned.machines.map((machine) => ({ address: machine.dip, nic: machine.nic })),
         io: { kind: "fabric", listen: planned.wire, router: this.layout.router, vmListen: planned.vmListen },
+        timings: { reserveAheadMs: RESERVE_AHEAD_MS },
       }),
       { failed: (error) => this.#endedByItself(one, start, error), layout: SMALL_HOST },
     );

@@ -19,6 +19,7 @@ import { mustBeDurableOnAQuorum } from "./durability.js";
 import { hashText, hashValue } from "./trace-hash.js";
 import { OwnershipLedger, rangeKey } from "./ownership-ledger.js";
 import { RouteWatch } from "./route-watch.js";
+import type { Bursts } from "./bursts.js";
 import type { ClientJudge } from "./clients.js";
 import { CLONE_DIP, WIPED, type ManagerProcess, type Process, type SimSite, type SiteObserver } from "./site.js";
 import { Violation, mustHold } from "./violation.js";
@@ -65,6 +66,7 @@ export class Watch implements SiteObserver, ClientJudge {
   #nextFullMs = FULL_CHECK_MS;
   #newestState: StateMachine | null = null;
   site: SimSite | null = null;
+  bursts: Bursts | null = null;
   /** Number of checks of each invariant. */
   checks = 0;
   fullChecks = 0;
@@ -255,7 +257,9 @@ export class Watch implements SiteObserver, ClientJudge {
     for (const change of applied.muxChanges)
       if (change.op === "upsert" && change.item.kind === "vip")
         this.#vipOf.set(change.item.address, String(change.item.vipId));
-    for (const { host, key } of this.ledger.entry(batch, applied, state))
+    const orphans = this.ledger.entry(batch, applied, state);
+    this.bursts?.applied(batch, state, orphans);
+    for (const { host, key } of orphans)
       if (this.hasLostItsName(host)) this.#takenRanges.set(host, (this.#takenRanges.get(host) ?? new Set()).add(key));
   }
 

@@ -37,6 +37,8 @@ export interface WorldPlan {
     /** Number of flows that machines keep open to the internet. */
     readonly flows: number;
   };
+  /** True adds the workload of `bursts.ts`, which needs the feature level of standing reserves. */
+  readonly hasBursts?: boolean;
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];
@@ -46,6 +48,8 @@ export interface WorldPlan {
 
 /** One world in this number exceeds the fault budget. */
 const BEYOND_ONE_IN = 20;
+/** One world in this number runs at the first feature level, and the others at the highest. */
+const OLDEST_ONE_IN = 4;
 
 export function drawPlan(seed: number): WorldPlan {
   const random = createRandom(seed);
@@ -90,7 +94,9 @@ export function drawPlan(seed: number): WorldPlan {
     },
     faultMs,
     faults: drawScript(random.fork(), { faultMs, budget }),
-    featureLevel: one(FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX),
+    ...(random.below(OLDEST_ONE_IN) === 0
+      ? { featureLevel: FEATURE_LEVEL_FIRST }
+      : { featureLevel: FEATURE_LEVEL_MAX, hasBursts: true }),
   };
 }
 
