@@ -19,7 +19,12 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Tables } from "../../lib/dataplane/contract.js";
 import type { HostChange, HostItem, HostRangeItem } from "../../lib/dataplane/host-items.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
-import { comparePositions, tableIndexOf, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
+import {
+  comparePositions,
+  tableIndexOf,
+  type Position,
+  type ReceivedDelta,
+} from "../../lib/dataplane/projection-receiver.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { isHeldFor, rangeName, type HeldRange } from "./held-range.js";
 import type { HeldRanges } from "./held-ranges.js";
@@ -291,7 +296,9 @@ export class InForce {
   #resumeGrantedAgain(): void {
     const reached = this.#confirmed.filter(({ position }) => comparePositions(position, this.#position) <= 0);
     this.#confirmed = this.#confirmed.filter((release) => !reached.includes(release));
-    const back = reached.flatMap(({ ranges }) => ranges.filter((range) => this.#releasing.get(rangeName(range)) === range));
+    const back = reached.flatMap(({ ranges }) =>
+      ranges.filter((range) => this.#releasing.get(rangeName(range)) === range),
+    );
     if (back.length > 0) this.resume(back);
   }
 

@@ -105,7 +105,9 @@ export class PortReserve {
   }
 
   /** Replaces the sizes of all standing reserves. */
-  setStanding(reserves: readonly { readonly dipId: number; readonly protocol: number; readonly ports: number }[]): void {
+  setStanding(
+    reserves: readonly { readonly dipId: number; readonly protocol: number; readonly ports: number }[],
+  ): void {
     this.#standing = new Map(reserves.map(({ dipId, protocol, ports }) => [name(dipId, protocol), ports]));
   }
 

@@ -168,12 +168,13 @@ async function begin(site: EmbeddedSite, onEvent: (text: string) => void): Promi
   await site.whenReady(READY_TIMEOUT_MS);
   onEvent("a leader is elected, all MUXes are live, all hosts are connected; try: npx ananta status");
   if (site.formed) return;
-  const { changes, inForce } = await site.apply(exampleObjects(site.plan));
-  for (const change of changes) onEvent(`applied: ${change}`);
-  onEvent(inForce ? "in force on all MUXes" : "not yet in force on all MUXes");
+  // Before the objects, because their defaults depend on the level.
   await site.raiseLevel().catch((caught: unknown) => {
     onEvent(`the site can use all features after: ananta cluster upgrade (${AnantaError.from(caught).message})`);
   });
+  const { changes, inForce } = await site.apply(exampleObjects(site.plan));
+  for (const change of changes) onEvent(`applied: ${change}`);
+  onEvent(inForce ? "in force on all MUXes" : "not yet in force on all MUXes");
 }
 
 async function main(): Promise<number> {

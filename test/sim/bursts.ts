@@ -80,7 +80,8 @@ export class Bursts extends Client {
       const ports = blocks.reduce((sum, { count }) => sum + 8 * count, 0);
       if (ports >= 2 * RESERVE_PORTS) continue;
       // The entry may also have ended the reason.
-      const mayLack = host.isExpired || kinds.has("renew-hosts") || kinds.has("join-mux") || this.#excusedHosts.has(host.name);
+      const mayLack =
+        host.isExpired || kinds.has("renew-hosts") || kinds.has("join-mux") || this.#excusedHosts.has(host.name);
       const hasMux = state.muxes().some((mux) => mux.state === "live");
       mustHold(mayLack || !hasMux, "a new machine has ports", () => `${address} owns ${ports} after its entry`);
       this.#excusedHosts.add(host.name);
@@ -94,7 +95,10 @@ export class Bursts extends Client {
     for (let sequence = 1; sequence <= NEWCOMERS; sequence++) {
       await this.pause(this.random.below(Math.floor(plan.faultMs / NEWCOMERS)));
       const members = machines.slice(0, machines.length - NEWCOMERS + sequence);
-      const pool = { metadata: { name: DEMO_POOL }, backendPool: { members: members.map(({ address }) => ({ dip: address })) } };
+      const pool = {
+        metadata: { name: DEMO_POOL },
+        backendPool: { members: members.map(({ address }) => ({ dip: address })) },
+      };
       const request = { origin: { session, sequence }, objects: [pool] };
       this.#newcomers.add(members.at(-1)!); // a site has more machines than newcomers
       await this.untilAnswered((channel) => channel.call(OPERATOR_APPLY, request, { deadlineMs: CALL_MS }));
@@ -118,7 +122,10 @@ export class Bursts extends Client {
       const { machine, to } = burst;
       for (const end = Math.min(BURST_FLOWS, burst.sent + FLOWS_PER_TICK); burst.sent < end; burst.sent++) {
         const sourcePort = (10_000 + burst.sent) as Port;
-        machine.sendUdp({ source: machine.address, sourcePort, destination: to, destinationPort: SERVER_PORT }, NOTHING);
+        machine.sendUdp(
+          { source: machine.address, sourcePort, destination: to, destinationPort: SERVER_PORT },
+          NOTHING,
+        );
       }
     }
     if (this.site.world.nowMs >= this.#nextLookMs) this.#look();

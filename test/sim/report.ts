@@ -68,7 +68,9 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
     `requests        ${totals.requests}, ${totals.answered} of them granted; ${totals.grants} grants, ${totals.reads} linearizable reads`,
   );
   print(`packets judged  ${totals.packets}`);
-  print(`bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`);
+  print(
+    `bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`,
+  );
   print(`looks           ${totals.checks} after events, ${totals.fullChecks} in full`);
   print("faults");
   for (const [kind, times] of totals.faults)

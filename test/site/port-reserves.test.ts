@@ -54,7 +54,12 @@ it("a burst of 5,000 lasting connections/s after a long rest does not wait, thou
   await site.advance(130_000); // longer than ranges beyond the reserve stay
   const leader = site.managers.leader()!;
   site.managers.kill(leader);
-  const burst = flowsFrom(site, 1, { flows: 10_000, opensPerSecond: 5_000, openingMax: 10_000, requestIntervalMs: 60_000 });
+  const burst = flowsFrom(site, 1, {
+    flows: 10_000,
+    opensPerSecond: 5_000,
+    openingMax: 10_000,
+    requestIntervalMs: 60_000,
+  });
   await site.advance(2_100);
   expect(burst.statistics()).toMatchObject({ answeredOnce: 10_000, brokenCount: 0 });
   expect(waited(site, 1)).toBe(0);
@@ -73,7 +78,8 @@ async function takePortsForIdleDips({ managers }: WholeSite): Promise<void> {
   let sequence = 0;
   const origin = () => ({ session: bootId, sequence: ++sequence });
   const dips = IDLE.map((address) => ({ address }));
-  const incarnation = (await managers.call(1, SNAT_REGISTER, { origin: origin(), host, bootId, dips })).incarnation ?? 0;
+  const incarnation =
+    (await managers.call(1, SNAT_REGISTER, { origin: origin(), host, bootId, dips })).incarnation ?? 0;
   for (const dip of IDLE)
     await managers.call(1, SNAT_ALLOCATE, { origin: origin(), host, incarnation, dip, protocol: 6, ports: 2_048 });
 }
@@ -85,7 +91,10 @@ it("after a greedy machine, a second one connects at once, and has its fair shar
     site.managers
       .manager(site.managers.leader() ?? 1)
       .state.snatBlocks({ protocol: 6 })
-      .reduce((sum, { dip, state, count }) => (dip.address === address && state === "owned" ? sum + 8 * count : sum), 0);
+      .reduce(
+        (sum, { dip, state, count }) => (dip.address === address && state === "owned" ? sum + 8 * count : sum),
+        0,
+      );
   const churn = { opensMax: null, opensPerSecond: 120, lifetimeMs: 40_000, requestIntervalMs: 56_000 };
   const greedy = flowsFrom(site, 1, { ...churn, flows: 6_000 });
   await site.advance(45_000);

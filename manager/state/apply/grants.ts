@@ -71,7 +71,10 @@ function choose(
   for (const vip of candidates(context, vips, dip)) {
     const space = spaceOf(context, vip, protocol);
     if (best !== null && space.freeCount <= best.space.freeCount) continue;
-    const inStock = Math.min(grantable(space, dip, 2 * need, newcomersAt(context.state.featureLevel)), vip.maxRanges - space.ownedBy(dip));
+    const inStock = Math.min(
+      grantable(space, dip, 2 * need, newcomersAt(context.state.featureLevel)),
+      vip.maxRanges - space.ownedBy(dip),
+    );
     const most = Math.min(inStock, roomIn(room, space, dip));
     hasStock ||= inStock > 0;
     if (most > 0) best = { vip, space, most };

@@ -36,7 +36,9 @@ export function applyObjects(context: ApplyContext, command: ApplyObjectsCommand
   // Referenced objects are stored first: in the request a VIP may precede a pool that it names.
   for (const kind of OBJECT_KINDS)
     for (const object of checked) if (object.request.ref.kind === kind) store(context, object);
-  const changed = checked.flatMap(({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || []);
+  const changed = checked.flatMap(
+    ({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || [],
+  );
   grantFirstPortsOf(context, changed);
   const objects = checked.map(({ request, before, isChanged }): ObjectOutcome => {
     const generation = context.state.objects.get(request.ref)?.generation ?? 0;

@@ -83,7 +83,17 @@ export type RegionLine = ["region", string, string, string, 0 | 1, string, numbe
 export type OwnedRuns = readonly (readonly [range: number, count: number, dip: DipId, granted: LogIndex])[];
 export type OwnedLine = ["owned", IpAddress, SnatProtocol, OwnedRuns];
 export type GrantRuns = readonly (readonly [count: number, granted: LogIndex])[];
-export type QuarantineLine = ["quarantine", IpAddress, SnatProtocol, number, DipId, number, LogIndex, GrantRuns, restMs?: number];
+export type QuarantineLine = [
+  "quarantine",
+  IpAddress,
+  SnatProtocol,
+  number,
+  DipId,
+  number,
+  LogIndex,
+  GrantRuns,
+  restMs?: number,
+];
 /** The last element is the start time. */
 export type RecallLine = ["recall", IpAddress, SnatProtocol, number, DipId, number];
 /** The last elements are the number of ranges and the start time. */

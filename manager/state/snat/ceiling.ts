@@ -32,7 +32,8 @@ export function portCeiling(
   let [owned, more, isLimited] = [0, 0, false];
   for (const vip of vips) {
     const space = snat.space(vip.address, protocol);
-    const inStock = space === null ? RANGES_PER_SPACE : grantable(space, dipId, enough, newcomersAt(state.featureLevel));
+    const inStock =
+      space === null ? RANGES_PER_SPACE : grantable(space, dipId, enough, newcomersAt(state.featureLevel));
     const allowed = Math.max(0, vip.maxRanges - ownedAt(vip));
     owned += ownedAt(vip);
     more += Math.min(inStock, allowed);

@@ -95,7 +95,6 @@ function describe(
 function restEndsOf(space: PortSpace): ReadonlyMap<number, number> {
   const ends = new Map<number, number>();
   for (let resting = space.firstQuarantine; resting !== null; resting = resting.nextInSpace)
-    for (let range = resting.range; range < resting.range + resting.count; range++)
-      ends.set(range, resting.endMs);
+    for (let range = resting.range; range < resting.range + resting.count; range++) ends.set(range, resting.endMs);
   return ends;
 }

@@ -89,18 +89,21 @@ describe("what is in force, and its record", () => {
     expect(owners()).toEqual(["128 10.1.1.2"]);
   });
 
-  it.each(["before", "after"])("uses a range that it got again, if its release is confirmed %s the view", async (when) => {
-    const { world, held, inForce, view, owners, dataplane } = await host("granted again");
-    await view(range(1));
-    const given = await world.run(inForce.prepareRelease([...held.ranges()]));
-    if (when === "before") inForce.released(given, 3 as LogIndex);
-    await view(range(1)); // from before the release
-    expect([owners(), dataplane.stoppedRanges().length]).toEqual([[], 1]);
-    await view(range(1));
-    if (when === "after") inForce.released(given, 3 as LogIndex);
-    await world.advance(10);
-    expect([owners(), dataplane.stoppedRanges()]).toEqual([["128 10.1.1.1"], []]);
-  });
+  it.each(["before", "after"])(
+    "uses a range that it got again, if its release is confirmed %s the view",
+    async (when) => {
+      const { world, held, inForce, view, owners, dataplane } = await host("granted again");
+      await view(range(1));
+      const given = await world.run(inForce.prepareRelease([...held.ranges()]));
+      if (when === "before") inForce.released(given, 3 as LogIndex);
+      await view(range(1)); // from before the release
+      expect([owners(), dataplane.stoppedRanges().length]).toEqual([[], 1]);
+      await view(range(1));
+      if (when === "after") inForce.released(given, 3 as LogIndex);
+      await world.advance(10);
+      expect([owners(), dataplane.stoppedRanges()]).toEqual([["128 10.1.1.1"], []]);
+    },
+  );
 
   it("keeps the record of a range while its VIP is deleted, and uses it again with the VIP", async () => {
     const { inForce, view, owners } = await host("vip deleted");

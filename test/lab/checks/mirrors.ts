@@ -1,6 +1,6 @@
 /** A machine of the site gets copies of all packets of another one, and reads them with tcpdump and tshark. */
 import { mkdirSync, rmSync } from "node:fs";
-import { ananta, raiseLevel } from "../site/ananta.js";
+import { ananta } from "../site/ananta.js";
 import { CommandError, on, Program, shell, until } from "../site/commands.js";
 import { apply } from "../site/objects.js";
 import { CLIENT, CONTAINER, inFolder, KINDS, type Machine, SECOND_CONTAINER, vipOf } from "../site/plan.js";
@@ -37,14 +37,7 @@ spec:
   packetsPerSecond: ${rate}
 `;
 
-let isRaised = false;
-
-/** Applies sessions. The first call raises the cluster to the feature level that they need. */
-async function mirror(...sessions: readonly Session[]): Promise<void> {
-  if (!isRaised) await raiseLevel();
-  isRaised = true;
-  await apply(sessions.map(session));
-}
+const mirror = (...sessions: readonly Session[]): Promise<void> => apply(sessions.map(session));
 
 /** Everything in the machine that a mirror session might change. */
 const stateOf = ({ name }: Machine): Promise<string> =>

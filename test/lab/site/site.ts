@@ -1,6 +1,6 @@
 /** Starts the site and waits until it serves, and removes it completely. */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
-import { ananta, isReady, startAgent, startManager, startMux } from "./ananta.js";
+import { ananta, isReady, raiseLevel, startAgent, startManager, startMux } from "./ananta.js";
 import { until } from "./commands.js";
 import { makeMachine } from "./machines.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
@@ -65,6 +65,7 @@ async function untilServing({ muxes }: Size, { agents, manifests, vip }: Site): 
     const { length } = (await ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
     return length >= servers.length;
   });
+  await raiseLevel(); // before the objects, because their defaults depend on the level
   await apply(manifests);
   await running(`${muxes} next hops at the routers`, READY_SECONDS, async () => {
     const { ipv4, ipv6 } = await nextHops(vip);
