@@ -203,7 +203,7 @@ function randomPacket(random: Random): RandomPacket {
   if (isDamaged) damage(random, whole);
   const bytes = random.below(200) === 0 ? whole.subarray(0, random.below(whole.length)) : whole;
   const isPlain = !isDamaged && bytes === whole && !isFromVip && bytes.length >= TC_BYTES_MIN && bytes.length < 1_000;
-  return { bytes, hasSyn: isDamaged || letters.includes("S"), path: isPlain ? (path as Path) : null };
+  return { bytes, hasSyn: isDamaged || letters.includes("S"), path: isPlain ? path : null };
 }
 
 /** Changes a byte of the headers. The IPv4 checksum stays valid: only the pipeline verifies it, and later the host. */
