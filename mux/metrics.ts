@@ -179,7 +179,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     },
     {
       name: "ananta_mux_kernel_packets_total",
-      help: "Packets of known flows that the kernel handled by itself: forwarded, or dropped for a VIP's fair share. All other counters include them.",
+      help: "Packets that the kernel has forwarded or dropped by itself. All other counters include them.",
       type: "counter",
       labels: ["verdict"],
       read: () => {
