@@ -147,7 +147,10 @@ function nextPacket(random: Random, flow: Flow): { readonly from: "remote" | "ma
   if (flags !== "A" && flow.packets > 1 && !isInbound)
     flow.packetsMax = Math.min(flow.packetsMax, flow.packets + PACKETS_AFTER_END);
   const tos = random.below(4) === 0 ? random.below(256) : 0;
-  const numbers = { sequence: 100 + flow.packets, acknowledgement: flags === "S" ? 0 : 100 + flow.packets };
+  // Acknowledgements go on rising here, which they do only after a forged FIN. One that hits such a FIN by chance ends
+  // the connection in the pipeline, and not in the kernel, which keeps only the newest.
+  const ahead = from === "remote" && flags === "FA" ? 1_000_000 : 0;
+  const numbers = { sequence: 100 + flow.packets + ahead, acknowledgement: flags === "S" ? 0 : 100 + flow.packets };
   return { from, packet: tcp(source, destination, flags, { payload, tos, ttl: 1 + random.below(255), ...numbers }) };
 }
 
