@@ -1,0 +1,86 @@
+/** A kernel in memory, for tests of what the agent passes to it. */
+import {
+  type KernelFlows,
+  type KernelEndpoint,
+  type InheritedFlow,
+  type KnownFlow,
+  RECORD_ACKNOWLEDGED,
+  RECORD_BYTES,
+  RECORD_PACKETS,
+  RECORD_WORDS,
+} from "../../../lib/dataplane/known-flow.js";
+import { formatWords } from "../../../lib/packet/address-words.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
+
+const text = (words: AddressWords): string => formatWords(words[0], words[1], words[2], words[3]);
+
+/** The kernel as the agent sees it. It stays when an agent ends. */
+export class Kernel implements KernelFlows {
+  readonly records = new Uint32Array(40 * RECORD_WORDS);
+  muxes: readonly string[] = [];
+  /** Endpoints whose new flows it translates. */
+  selected: readonly KernelEndpoint[] = [];
+  tookOver = false;
+  readonly #flows = new Map<number, { readonly version: number; readonly flow: KnownFlow }>();
+
+  add(record: number, version: number, _dipId: number, flow: KnownFlow): boolean {
+    this.#flows.set(record, { version, flow });
+    return true;
+  }
+
+  idleMs(): number {
+    return 0;
+  }
+
+  forget(): void {}
+  flush(): void {}
+  endConnection(): void {}
+  clean(): void {}
+  takeTallies(): void {}
+
+  setEndpoints(endpoints: readonly KernelEndpoint[]): void {
+    this.selected = endpoints;
+  }
+
+  /** "vip > dip" of each of these with TCP. */
+  get endpoints(): readonly string[] {
+    return this.selected
+      .filter(({ protocol }) => protocol === 6)
+      .map(({ vip, vipPort, dip, dipPort }) => `${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`);
+  }
+
+  setMuxes(muxes: readonly AddressWords[]): void {
+    this.muxes = muxes.map(text);
+  }
+
+  inherited(): readonly InheritedFlow[] {
+    return this.#known().map(([record, { version, flow }]) => ({ ...flow, record, version, idleMs: 1_000 }));
+  }
+
+  /** "remote > vip > dip" of each flow that it translates. */
+  get flows(): readonly string[] {
+    return this.#known().map(([, { flow }]) => {
+      const { remote, remotePort, vip, vipPort, dip, dipPort } = flow;
+      return `${text(remote)}:${remotePort} > ${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`;
+    });
+  }
+
+  /** Locator of each flow's machine. */
+  get locators(): readonly (string | null)[] {
+    return this.#known().map(([, { flow }]) => (flow.locator === null ? null : text(flow.locator)));
+  }
+
+  /** Counts packets of the first flow in each direction. */
+  pass(fromRemote: number, fromMachine: number, acknowledged: readonly [number, number] = [0, 0]): void {
+    const at = this.#known()[0]![0] * RECORD_WORDS;
+    this.records[at + RECORD_PACKETS]! += fromRemote;
+    this.records[at + RECORD_PACKETS + 2]! += fromMachine;
+    this.records[at + RECORD_BYTES]! += 1_000 * fromRemote;
+    this.records[at + RECORD_BYTES + 2]! += 1_000 * fromMachine;
+    this.records.set(acknowledged, at + RECORD_ACKNOWLEDGED);
+  }
+
+  #known(): readonly [number, { readonly version: number; readonly flow: KnownFlow }][] {
+    return [...this.#flows].filter(([record, { version }]) => this.records[record * RECORD_WORDS] === version);
+  }
+}
