@@ -47,9 +47,9 @@ async function expectSurvival(change: () => Promise<void>): Promise<void> {
   await site.advance(35_000); // the second machines repeat their SYN-ACKs, and give up
   const { answers } = flows.statistics();
   await site.advance(4_000);
-  expect(site.hostDrops()["no_flow"], "second machines have refused connections").toBeGreaterThan(0);
   expect(flows.statistics()).toMatchObject({ open: FLOWS, brokenCount: 0 });
   expect(flows.statistics().answers - answers).toBeGreaterThanOrEqual(FLOWS);
+  expect(site.hostDrops()["no_flow"], "second machines have refused connections").toBeGreaterThan(0);
 }
 
 describe("an open connection survives a late copy of its SYN", () => {
