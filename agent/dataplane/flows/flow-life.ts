@@ -76,6 +76,12 @@ const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 /** Time in ms after which a machine that knows a connection has answered a segment. */
 const ANSWER_MS = 1_000;
 
+/**
+ * Minimum life in ms of an entry whose reset was withheld. The client's next segment must find it, and may be a
+ * keepalive (75 s apart on Linux) or a late repetition (120 s).
+ */
+const REFUSED_MS = 240_000;
+
 /** Ports that are tried for a client whose own port is taken in the machine's view. */
 const OTHER_PORTS_MAX = 64;
 const PORT_FIRST = 1_024;
@@ -372,6 +378,11 @@ export class FlowLife {
     const { nat, known } = this.#parts;
     if (known.read(entry)) {
       nat.queues.touch(entry, nowMs); // the kernel has translated its packets
+      return;
+    }
+    const isRefused = isForeign(nat, entry) && nat.isClosed(entry);
+    if (isRefused && !nat.isCrowded && nat.history.ageMs(entry, nowMs) < REFUSED_MS) {
+      nat.queues.touch(entry, nowMs);
       return;
     }
     known.forget(entry); // the kernel must not forward the answer to the keepalive

@@ -189,6 +189,30 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     }
   });
 
+  it.each([75, 120])("asks the stand-in also if the next segment comes after %i s, and forgets it later", (pause) => {
+    const bench = new AgentBench(items);
+    const wait = (seconds: number): void => {
+      for (let left = seconds; left > 0; left -= 5) bench.elapse(5_000);
+    };
+    bench.fromMux(segment(1_001));
+    answer(bench, "R");
+    wait(pause);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
+    wait(200);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+  });
+
+  it("forgets refused connections early when its table is crowded", () => {
+    const bench = new AgentBench(items);
+    const refuse = (port: number): void => {
+      bench.fromMux(segment(port));
+      bench.fromMachine(tcp(`${DIP}:8080`, `198.51.100.7:${port}`, "R"));
+    };
+    for (let port = 1_001; port < 1_001 + SMALL_LAYOUT.flows * 0.85; port++) refuse(port);
+    bench.elapse(17_000);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+  });
+
   it("does not take its machine's silence for a refusal, even after a restart", () => {
     const bench = new AgentBench(items);
     bench.agent.restarted();
