@@ -8,6 +8,7 @@
  *     all other entries   their packets go to the agent: FastPath, aborted, inbound, or of another VIP
  */
 import type { DipId } from "../../../lib/core/brands.js";
+import { FOR_ANY, FOR_NEWER, FOR_SAME, OTHER_FLOW, PORTS, type PortTable, TRANSLATED } from "../../../lib/dataplane/kernel-ports.js";
 import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
@@ -16,7 +17,6 @@ import type { KnownFlows } from "../flows/known-flows.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { HOLD_REMOTE, type NatState } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
-import { FOR_ANY, FOR_NEWER, FOR_SAME, PORTS, type PortTable, TRANSLATED, OTHER_FLOW } from "./port-table.js";
 import { endOfMachine, followersOf, isOver, isOwnAttemptReset } from "./reuse-terms.js";
 import type { SnatPorts } from "./snat-ports.js";
 

@@ -30,7 +30,6 @@ import { type Addresses, isIpv6Number } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
 import { BusyDestination, type DestinationParts } from "./busy-destination.js";
-import { PortTable } from "./port-table.js";
 import { isOver } from "./reuse-terms.js";
 import { preferredVip } from "./vip-choice.js";
 
@@ -267,13 +266,13 @@ export class LentPorts {
       ...{ remote: addresses.wordsOf(remote), vip: addresses.wordsOf(vip) },
       mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6Number(vip) ? 6 : 4),
     };
-    const words = this.#kernel!.open(index, description); // only `tick` leads here
-    if (words === null) {
+    const table = this.#kernel!.open(index, description); // only `tick` leads here
+    if (table === null) {
       this.#indexes.remove(index);
       return;
     }
     for (const address of [locator, dip, remote, vip]) addresses.keep(address);
-    const destination = new BusyDestination(this.#parts, dipId, flow, new PortTable(words));
+    const destination = new BusyDestination(this.#parts, dipId, flow, table);
     const use = { flows, lastFlows: flows, busyAtMs: nowMs, retiredAtMs: Infinity };
     this.#loans[index] = { index, destination, locator, fabricMtuBytes, ...use };
     for (let entry = 0; entry < nat.capacity; entry++)

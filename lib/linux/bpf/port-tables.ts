@@ -1,9 +1,10 @@
 /** Busy destinations in the kernel's maps, and the memory of their port tables (`host-outbound.h`). */
 import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
-import { type KernelDestination, type KernelPorts, PORT_TABLES } from "../../dataplane/kernel-ports.js";
+import { type KernelDestination, type KernelPorts, PORT_TABLES, type PortTable } from "../../dataplane/kernel-ports.js";
 import { inWords, WORD_BYTES } from "../../dataplane/struct-layout.js";
 import { BpfMap } from "./bpf.js";
 import type { FlowEntry, KnownFlows, MachineInterfaces } from "./known-flows.js";
+import { SharedPortTable } from "./port-table.js";
 import { seenNow } from "./seen-clock.js";
 import { mapMemory } from "../system.js";
 
@@ -32,7 +33,7 @@ export class PortTables implements KernelPorts {
     this.#flows = flows;
   }
 
-  open(index: number, destination: KernelDestination): Uint32Array | null {
+  open(index: number, destination: KernelDestination): PortTable | null {
     const { dipId, mssBytes } = destination;
     const entries = this.#flows.entriesOf(dipId, { ...destination, dipPort: 0, vipPort: 0 }, DESTINATION.sizeof);
     if (entries.length === 0) return null;
@@ -45,7 +46,7 @@ export class PortTables implements KernelPorts {
       this.#destinations.set(key, value);
     }
     this.#open.set(index, { dipId, machine: this.#flows.machine(dipId), entries, words });
-    return words;
+    return new SharedPortTable(words);
   }
 
   renew(index: number): boolean {
