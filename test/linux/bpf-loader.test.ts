@@ -1,6 +1,7 @@
 /** The loader gives the kernel only the programs that are asked for, and explains a refusal. */
 import { describe, expect, it } from "vitest";
 import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
 import { loadRefusal } from "../../lib/linux/bpf/load-refusal.js";
 import { isRoot } from "../kit/own-network.js";
 
@@ -16,6 +17,14 @@ describe.runIf(isRoot)("an object (needs root)", () => {
       /^Linux \S+ refuses the program take of mux\.bpf\.o: its verifier says "cannot pass map_type .*bpf_redirect_map/,
     );
     for (const each of [object, other]) each.close();
+  });
+
+  it("takes only those shared maps that it has", () => {
+    const host = loadHostObject();
+    const bridge = new BpfObject(programFile("host-bridge.bpf.o"), undefined, mapsOf(host, SHARED_MAPS));
+    expect(bridge.program("ananta_port")).toBeGreaterThan(0);
+    expect(() => bridge.map("port_tables")).toThrow("has no port_tables");
+    for (const each of [bridge, host]) each.close();
   });
 
   it("loads a program once", () => {

@@ -8,7 +8,15 @@
  *     all other entries   their packets go to the agent: FastPath, aborted, inbound, or of another VIP
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import { FOR_ANY, FOR_NEWER, FOR_SAME, OTHER_FLOW, PORTS, type PortTable, TRANSLATED } from "../../../lib/dataplane/kernel-ports.js";
+import {
+  FOR_ANY,
+  FOR_NEWER,
+  FOR_SAME,
+  OTHER_FLOW,
+  PORTS,
+  type PortTable,
+  TRANSLATED,
+} from "../../../lib/dataplane/kernel-ports.js";
 import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";

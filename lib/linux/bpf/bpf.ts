@@ -96,8 +96,8 @@ export class BpfObject {
 
   /**
    * Creates the maps. `constants` are the values of the object's `const volatile` variables, in their order. `shared`
-   * has descriptors of maps that replace its own. `sizes` sets the number of entries of maps without a size in the
-   * source. Throws FAILED_PRECONDITION if the kernel refuses.
+   * has descriptors of maps that replace its own of the same name. `sizes` sets the number of entries of maps without a
+   * size in the source. Throws FAILED_PRECONDITION if the kernel refuses.
    */
   constructor(
     path: string,
@@ -140,7 +140,7 @@ export class BpfObject {
       const constants = this.#constants;
       if (constants && setInitialValue(this.#named(maps, CONSTANTS), constants, constants.byteLength) !== 0)
         throw new Error(`${this.#path}: other constants`);
-      for (const [name, fd] of shared) checked(`map ${name}`, reuseMap(this.#named(maps, name), fd));
+      for (const [name, map] of maps) if (shared.has(name)) checked(`map ${name}`, reuseMap(map, shared.get(name)!));
       for (const [name, entries] of Object.entries(sizes))
         checked(`entries of map ${name}`, setMaxEntries(this.#named(maps, name), entries));
       for (const program of programs.values()) setAutoload(program, false);
