@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // New flows of a machine to a busy destination. The agent has decided that such flows may leave, and by which VIP. It
-// keeps a table of the VIP's ports for this destination in shared memory (`agent/dataplane/snat/port-table.ts`).
+// keeps a table of the VIP's ports for this destination in shared memory (`lib/dataplane/kernel-ports.ts`).
 //
 //   first packet -> destination? -> a port that the table offers -> VIP:port -> router
 //                                                                '-> log -> agent
