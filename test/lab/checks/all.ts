@@ -7,6 +7,7 @@ import { deadHosts } from "./dead-hosts.js";
 import { encryption } from "./encryption.js";
 import { dns } from "./dns.js";
 import { failures } from "./failures.js";
+import { fairPorts } from "./fair-ports.js";
 import { fastPathLoad } from "./fastpath-load.js";
 import { flowRecords } from "./flow-records.js";
 import { health } from "./health.js";
@@ -32,6 +33,7 @@ import { twoServers } from "./two-servers.js";
 export const siteChecks = (muxes: number): readonly Check[] => [
   ...inbound,
   ...outbound,
+  fairPorts,
   ...layouts,
   ...dns,
   ...path,
