@@ -20,7 +20,7 @@ import type { ApplyContext } from "./outcome.js";
  * request the rest.
  */
 const GRANTS_MAX = 512;
-const RANGES_MAX = 8_192;
+const RANGES_MAX = 4_096;
 
 /** Grants to those of the DIPs that own no port of their VIPs. `most`: maximum number of ranges of one grant. */
 export function grantFirstPorts(context: ApplyContext, dips: readonly DipId[], most = Infinity): void {

@@ -19,9 +19,9 @@ const RATE = 700;
 const FIRST_MS = 500;
 
 const node = (name: string): string => `node ${resolve("dist", "test", "lab", "programs", `${name}.js`)}`;
-const callers = (...machines: readonly Machine[]): string => pool("callers", [...IDLE, ...machines.map(({ ipv4 }) => ipv4)]);
-const callsOf = ({ name }: Machine): Program =>
-  new Program(name, `${node("busy-client")} ${CLIENT.ipv4} 8080 ${RATE}`);
+const callers = (...machines: readonly Machine[]): string =>
+  pool("callers", [...IDLE, ...machines.map(({ ipv4 }) => ipv4)]);
+const callsOf = ({ name }: Machine): Program => new Program(name, `${node("busy-client")} ${CLIENT.ipv4} 8080 ${RATE}`);
 
 async function portsOf({ ipv4 }: Machine): Promise<number> {
   const { items } = JSON.parse(await ananta(`snat usage --vip ${ADDRESS} --dip ${ipv4} -o json`)) as {
@@ -37,7 +37,10 @@ export const fairPorts: Check = {
     await apply([callers(APP), vipOnly("callers", ADDRESS, rule, "  outbound: { pools: [callers] }\n")]);
     const folder = inFolder("idle-host");
     await shell(`cd ${inFolder()}; node ${program("cli")} certs create host/idle --out ${folder} --overwrite`);
-    await on("managers", `${connectionOfOperator()} ANANTA_CERTIFICATES=${folder} ${node("take-ports")} idle 2048 ${IDLE.join(" ")}`);
+    await on(
+      "managers",
+      `${connectionOfOperator()} ANANTA_CERTIFICATES=${folder} ${node("take-ports")} idle 2048 ${IDLE.join(" ")}`,
+    );
     try {
       const url = `http://${CLIENT.ipv4}:8080/port`;
       await until("the routes of the VIP", 15, () => on(APP.name, `curl -sS -m 1 ${url}`));

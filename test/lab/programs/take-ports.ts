@@ -10,5 +10,6 @@ const client = connect({ endpoints, certificates: process.env["ANANTA_CERTIFICAT
 const bootId = randomBytes(16).toString("hex");
 const { response } = await client.change(snat.register, { host, bootId, dips: dips.map((address) => ({ address })) });
 const { incarnation } = response;
-for (const dip of dips) await client.change(snat.allocate, { host, incarnation, dip, protocol: 6, ports: Number(ports) });
+for (const dip of dips)
+  await client.change(snat.allocate, { host, incarnation, dip, protocol: 6, ports: Number(ports) });
 client.close();
