@@ -28,7 +28,8 @@ import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES, sourcePortOf } from ".
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
-const PACKETS = Math.min(1_000_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 20_000));
+/** With fewer than 20,000, destinations would hardly become busy. */
+const PACKETS = Math.min(1_000_000, Math.max(20_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 0)));
 /** Numbers of packets between two ticks of 20 ms, and between two changes of configuration, on average. */
 const TICK_EVERY = 100;
 const CHANGE_EVERY = 1_000;
@@ -183,8 +184,9 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
     if (flows.some((flow) => flow?.destination === destination && flow.port === port)) return newFlow(destination);
     return { destination, port, steps: [...destination.script(random)], vipPort: 0 };
   };
-  /** For each destination: its flows, and those whose first packet the kernel has sent. */
+  /** For each destination: its flows since it has become busy, and those whose first packet the kernel has sent. */
   const counts = new Map(DESTINATIONS.map((destination) => [destination, { flows: 0, byKernel: 0 }]));
+  const ofBusy = { packets: 0, byKernel: 0 };
   try {
     for (let sent = 0; sent < PACKETS; sent++) {
       const changes = random.below(CHANGE_EVERY) === 0 ? [randomChange(random)] : [];
@@ -208,16 +210,22 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
         () => `packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`,
         (each) => (from === "machine" ? each.fromMachineOf(dipId, packet) : each.wireTo(dipId, fromMux)),
       );
+      const count = counts.get(flow.destination)!;
+      if (count.byKernel > 0) ofBusy.packets++;
+      if (count.byKernel > 0 && host.tookLast) ofBusy.byKernel++;
       if (flow.vipPort === 0) {
         expect(toWire, `packet ${sent} finds a port`).toHaveLength(1);
-        counts.get(flow.destination)!.flows++;
-        if (host.tookLast) counts.get(flow.destination)!.byKernel++;
+        if (host.tookLast) count.byKernel++;
+        if (count.byKernel > 0) count.flows++;
       }
       if (toWire[0] !== undefined) flow.vipPort = sourcePortOf(toWire[0]);
       if (flow.steps.length === 0) flows[place] = undefined;
     }
-    expect(kernel.translated / PACKETS).toBeGreaterThan(0.8);
-    for (const [{ remote }, count] of counts) expect(count.byKernel / count.flows, remote).toBeGreaterThan(0.6);
+    expect(ofBusy.byKernel / ofBusy.packets).toBeGreaterThan(0.9);
+    for (const [{ remote }, count] of counts) {
+      expect(count.byKernel, remote).toBeGreaterThan(PACKETS / 400);
+      expect(count.byKernel / count.flows, remote).toBeGreaterThan(0.8);
+    }
     host.elapse(20);
     reference.elapse(20);
     expect(host.drops()).toEqual(reference.drops());
