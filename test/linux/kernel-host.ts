@@ -91,7 +91,7 @@ export class HostKernel {
   readonly #log: LoggedPackets;
   readonly #tables: PortTables;
   readonly #renewed = new Set<number>();
-  #lastSeen = seenNow();
+  readonly #heldBuckets = new Map<number, { readonly due: number; readonly taken: number }>();
 
   constructor() {
     const maps = this.#maps;
@@ -175,13 +175,17 @@ export class HostKernel {
     return run;
   }
 
+  /** Runs before each program. A program takes or returns one token at most, and may move a full bucket to its time. */
   #holdBuckets(): void {
     const now = seenNow();
     for (let at = 0; at < this.#tallies.length; at += TALLY.words)
-      for (const { word, rate, burst } of BUCKETS)
-        if (this.buckets === "empty") this.#tallies[at + word] = now * rate + 2 * burst;
-        else this.#tallies[at + word]! += (now - this.#lastSeen) * rate;
-    this.#lastSeen = now;
+      for (const { word, rate, burst } of BUCKETS) {
+        const held = this.#heldBuckets.get(at + word) ?? { due: this.#tallies[at + word]!, taken: 0 };
+        const change = Math.sign((this.#tallies[at + word]! - held.due) | 0);
+        const taken = this.buckets === "empty" ? 2 * burst : Math.max(0, held.taken + change);
+        this.#tallies[at + word] = now * rate + taken;
+        this.#heldBuckets.set(at + word, { due: this.#tallies[at + word]!, taken });
+      }
   }
 }
 
