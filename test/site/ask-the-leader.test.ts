@@ -4,11 +4,22 @@
  * each leader in turn.
  */
 import { expect, it } from "vitest";
+import type { TcpHandle } from "../../cli/start/endpoints/endpoint.js";
 import { SERVER_PORT } from "../../cli/start/site.js";
 import { Call } from "./call.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
+
+/** Stays open after its answer, because another call could take the port of a closed one. */
+class OpenCall extends Call {
+  close = (): void => undefined;
+
+  override received(connection: TcpHandle, payload: Uint8Array): void {
+    this.text += new TextDecoder().decode(payload);
+    this.close = () => connection.close();
+  }
+}
 
 it("one stream of every host follows each change of leader, and connections that need new ports never wait for that", async () => {
   const site = await WholeSite.start(
@@ -35,9 +46,11 @@ it("one stream of every host follows each change of leader, and connections that
     const calls = [1, 2, 3].flatMap((host) =>
       Array.from(
         { length: 100 },
-        () => new Call(site, site.machine(host), destination(site.servers[0]!.address, SERVER_PORT)),
+        () => new OpenCall(site, site.machine(host), destination(site.servers[0]!.address, SERVER_PORT)),
       ),
     );
+    await world.runUntil(() => calls.every(({ text }) => text !== ""), 10_000, `all answers of round ${round}`);
+    for (const call of calls) call.close();
     await world.runUntil(() => calls.every(({ end }) => end === "closed"), 10_000, `all calls of round ${round}`);
     expect(new Set(calls.map(({ text }) => /saw=(\S+)/.exec(text)?.[1])).size, "a port for each").toBe(300);
     await world.runUntil(() => atLeader() === 3, 20_000, `a stream of every host to leader ${round + 1}`);

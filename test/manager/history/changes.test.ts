@@ -47,7 +47,8 @@ test("an action that is submitted again after a change of leader is recorded onc
     for (let attempt = 1; attempt <= 2; attempt++) changes.push(...recorded(site, submitted));
     return Promise.resolve(site.last!.results[0]!); // an entry with one command was applied
   };
-  const env = { log: silentLog, entropy: (bytes: number) => new Uint8Array(bytes).fill(7) } as unknown as Env;
+  const entropy = (bytes: number): Uint8Array => new Uint8Array(bytes).fill(7);
+  const env = { log: silentLog, entropy, clock: { nowMs: () => 0 } } as unknown as Env;
   const replica = { submit, env, state: site.machine };
   const subject = { kind: "Replica", tenant: "", name: "4" };
   await recordAction(replica, { identity: null, peer: "192.0.2.9:5000" }, { action: "removed", subject });
