@@ -27,8 +27,9 @@ export function doublyOwned(blocks: readonly OwnedPorts[]): readonly string[] {
 }
 
 /**
- * Returns ranges of `before` whose owner changed without a release. A released range rests for 120 s under its owner's
- * name, so within that time it must be listed, owned or resting, for the same DIP.
+ * Returns ranges of `before` whose owner changed without a release. A released range rests under its owner's name for
+ * 120 s (5 s if a Host Agent releases it at feature level 7), so within that time it must be listed, owned or resting,
+ * for the same DIP.
  */
 export function changedOwners(before: readonly OwnedPorts[], after: readonly OwnedPorts[]): readonly string[] {
   const now = index(after);

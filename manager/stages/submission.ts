@@ -2,7 +2,7 @@
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import type { StageEvent } from "../seda/stage.js";
-import type { SubmittedCommand } from "../state/commands/commands.js";
+import type { Command, SubmittedCommand } from "../state/commands/commands.js";
 import type { CommandResult } from "../state/commands/results.js";
 
 export interface Submission {
@@ -22,3 +22,7 @@ export interface QueuedSubmission extends StageEvent {
 export function refusal(error: AnantaError): CommandResult {
   return { ok: false, code: error.code, message: error.message, facts: error.facts, index: 0 as LogIndex };
 }
+
+/** Returns the tenant of the first object. A change usually concerns the objects of one tenant. */
+export const tenantOf = (command: Command & { readonly kind: "apply-objects" | "delete-objects" }): string =>
+  command.objects[0]?.ref.tenant ?? "";

@@ -10,6 +10,7 @@ import { endDrains } from "./apply/drains.js";
 import { hasProbe } from "./apply/health.js";
 import { checkHostEndpoints } from "./apply/host-endpoints.js";
 import { checkObjectCommand } from "./apply/objects.js";
+import { strandedRanges } from "./apply/orphans.js";
 import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
@@ -180,6 +181,7 @@ export function createStateMachine(): InspectableStateMachine {
     snatContests: () => listContests(state),
     snatUsage: () => listUsage(state),
     snatUsageOf: (vip) => usageOf(state, vip),
+    strandedRanges: () => strandedRanges(state),
     // Cached per entry: it is requested with every acknowledgement of a host, and needs a loop over all members of
     // pending pools.
     pendingActivation() {
@@ -202,7 +204,11 @@ export function createStateMachine(): InspectableStateMachine {
 const COMMANDS_PER_STEP = 64;
 
 const isLong = ({ kind }: Command): boolean =>
-  kind === "register-host" || kind === "apply-objects" || kind === "delete-objects" || kind === "activate";
+  kind === "register-host" ||
+  kind === "apply-objects" ||
+  kind === "delete-objects" ||
+  kind === "activate" ||
+  kind === "reclaim-ranges";
 
 /**
  * Applies the commands, then updates the views that depend on them. Only then the entry counts as applied. A command is

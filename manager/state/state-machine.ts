@@ -170,6 +170,8 @@ export interface StateMachine {
   snatContests(): readonly SnatContest[];
   /** Usage of one address. */
   snatUsageOf(vip: IpAddress): readonly SnatUsage[];
+  /** Addresses without a VIP, and the Host Agents whose DIPs still own ranges there. Empty below feature level 7. */
+  strandedRanges(): ReadonlyMap<IpAddress, readonly HostId[]>;
 
   /**
    * Changes that are not yet activated: the oldest and the newest such entry, and the hosts that must know them first.

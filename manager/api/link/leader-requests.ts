@@ -17,8 +17,7 @@
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Clock, Timer } from "../../../lib/runtime/env.js";
 import { Executor } from "../../seda/executor.js";
-import { Stage, type StageEvent } from "../../seda/stage.js";
-import type { StageReading } from "../../stages/pipeline.js";
+import { Stage, type StageEvent, type StageReading } from "../../seda/stage.js";
 import { SNAT_FORWARDING } from "../../stages/policy.js";
 import { refusal } from "../../stages/submission.js";
 import type { SubmittedCommand } from "../../state/commands/commands.js";

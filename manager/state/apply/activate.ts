@@ -15,9 +15,7 @@ import type { CommandResult } from "../commands/results.js";
 import { removeObject, storeObject } from "../configuration.js";
 import { behaviourOf, inCanonicalOrder } from "../kinds/index.js";
 import type { AnyStoredObject } from "../objects.js";
-import { isVip } from "../vip-map.js";
 import { grantFirstPortsOf } from "./first-ports.js";
-import { orphanReserves } from "./orphans.js";
 import { type ApplyContext, nothing } from "./outcome.js";
 
 export function activate(context: ApplyContext, command: ActivateCommand): CommandResult {
@@ -39,7 +37,6 @@ export function activate(context: ApplyContext, command: ActivateCommand): Comma
   }
   for (const object of inOrder(OBJECT_KINDS.toReversed())) {
     if (!object.deleting || mustWait(object)) continue;
-    if (isVip(object)) orphanReserves(context, object.spec.address);
     removeObject(state, object);
   }
   const created = prepared.filter(({ active, deleting }) => active === null && !deleting);

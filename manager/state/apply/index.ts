@@ -15,6 +15,7 @@ import { joinMux, leaveMux, loseMux } from "./muxes.js";
 import { applyObjects, deleteObjects } from "./objects.js";
 import { reportEndpoints } from "./regions.js";
 import { expiredText } from "../sessions.js";
+import { reclaimRanges } from "./orphans.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
 import { allocateSnat, releaseSnat } from "./snat.js";
 import { restoreVip, withdrawVip } from "./withdrawals.js";
@@ -68,6 +69,8 @@ function applyCommand(context: ApplyContext, command: Command): CommandResult {
       return deleteObjects(context, command);
     case "activate":
       return activate(context, command);
+    case "reclaim-ranges":
+      return reclaimRanges(context, command);
     case "withdraw-vip":
       return withdrawVip(context, command);
     case "restore-vip":

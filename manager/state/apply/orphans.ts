@@ -3,16 +3,17 @@
  * orphaned: they are unused, and their quarantine begins. In an epoch that is not settled the hello overrides the
  * restored state; see `cluster-epoch`.
  */
-import type { DipId, IpAddress } from "../../../lib/core/brands.js";
-import type { HeldRange, RangeBlock } from "../commands/commands.js";
+import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
+import type { HeldRange, RangeBlock, ReclaimRangesCommand } from "../commands/commands.js";
+import type { CommandResult } from "../commands/results.js";
 import type { DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import { END_RANGE, SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
 import type { PortSpace } from "../snat/port-space.js";
 import { RANGE_OWNED } from "../snat/range-records.js";
-import { hasReserve, isSilent } from "../snat/reserves.js";
+import { hasReserve } from "../snat/reserves.js";
 import type { State } from "../state.js";
-import type { ApplyContext } from "./outcome.js";
+import { type ApplyContext, nothing } from "./outcome.js";
 
 /** Declared ranges as bitmaps by DIP, address and protocol. */
 export type Held = ReadonlyMap<string, Uint8Array>;
@@ -70,15 +71,36 @@ export function orphan(
 /** Like `orphan`, for a host that declares nothing. */
 export const orphanAll = (context: ApplyContext, dip: DipRecord): number => orphan(context, dip, NOTHING);
 
-/**
- * Takes back the ranges of a VIP that is removed. Hosts no longer see them and would never release them, so that
- * standing reserves would fill the MUXes' table. A silent host keeps its ranges, because it may go on using them.
- */
-export function orphanReserves(context: ApplyContext, vip: IpAddress): void {
+/** DIPs with a standing reserve that own ranges of the address although it has no VIP, in order of id. */
+function strandedOwners(state: State, vip: IpAddress): readonly DipRecord[] {
+  if (state.objects.vipAt(vip) !== null) return [];
+  const owners = new Set(spacesAt(state, vip).flatMap(({ ownedByDip }) => [...ownedByDip.keys()]));
+  return [...owners]
+    .sort(byNumber)
+    .map((id) => state.dips.must(id))
+    .filter((dip) => hasReserve(state, dip));
+}
+
+const spacesAt = ({ snat }: State, vip: IpAddress): readonly PortSpace[] =>
+  SNAT_PROTOCOLS.flatMap((protocol) => snat.space(vip, protocol) ?? []);
+
+/** Hosts that `reclaimRanges` would take ranges from, by address. O(addresses with ranges). */
+export function strandedRanges(state: State): ReadonlyMap<IpAddress, readonly HostId[]> {
+  const stranded = new Map<IpAddress, readonly HostId[]>();
+  for (const vip of state.snat.addresses()) {
+    const owners = strandedOwners(state, vip);
+    if (owners.length > 0) stranded.set(vip, [...new Set(owners.flatMap(({ hostId }) => hostId ?? []))]);
+  }
+  return stranded;
+}
+
+/** Orphans the named hosts' ranges of deleted VIPs. Skips an address that has a VIP again. */
+export function reclaimRanges(context: ApplyContext, command: ReclaimRangesCommand): CommandResult {
   const { state } = context;
-  for (const space of SNAT_PROTOCOLS.flatMap((protocol) => state.snat.space(vip, protocol) ?? []))
-    for (const dip of [...space.ownedByDip.keys()].sort(byNumber).map((id) => state.dips.must(id)))
-      if (hasReserve(state, dip) && !isSilent(state, dip)) orphan(context, dip, NOTHING, [space]);
+  for (const { vip, hosts } of command.vips)
+    for (const dip of strandedOwners(state, vip))
+      if (dip.hostId !== null && hosts.includes(dip.hostId)) orphan(context, dip, NOTHING, spacesAt(state, vip));
+  return nothing(context);
 }
 
 /**

@@ -8,6 +8,7 @@ import { assert } from "../../../lib/core/assert.js";
 import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../lib/core/feature-level.js";
+import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { utf8 } from "../../../lib/core/utf8.js";
 import { address, count, integer, label, list, malformed, protocol, text, tuple } from "./command-fields.js";
 import {
@@ -24,6 +25,7 @@ import {
   levelOfCommandFormat,
   type Origin,
   type RangeBlock,
+  type ReclaimRangesCommand,
   type SubmittedCommand,
 } from "./commands.js";
 import { decodeApplyObject, decodeRef, encodeApplyObject, encodeRef } from "./object-codec.js";
@@ -151,6 +153,9 @@ function encodeCommand(command: Command, level: number): Fields {
       return [kind, command.objects.map(({ ref, expectedGeneration }) => [encodeRef(ref, level), expectedGeneration])];
     case "activate":
       return [kind, command.upToIndex];
+    case "reclaim-ranges":
+      if (level < PORT_RESERVE_LEVEL) needsLevel(kind, PORT_RESERVE_LEVEL, level);
+      return [kind, command.vips.map(({ vip, hosts }) => [vip, hosts])];
     case "register-host": {
       const dips = command.dips.map((dip) => [dip.tenant, dip.address, dip.locator]);
       return [
@@ -261,6 +266,9 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
     case "activate":
       expect(1);
       return { kind, upToIndex: count(a, "upToIndex") as LogIndex };
+    case "reclaim-ranges":
+      expect(1);
+      return { kind, vips: list(a, "vips", decodeReclaimed) };
     case "register-host":
       expect(4);
       return {
@@ -422,6 +430,11 @@ function decodeTransition(value: unknown): HealthTransition {
 function decodeHostStart(value: unknown): { readonly hostId: HostId; readonly incarnation: number } {
   const [hostId, incarnation] = tuple(value, 2, "a host");
   return { hostId: count(hostId, "hostId") as HostId, incarnation: count(incarnation, "incarnation") };
+}
+
+function decodeReclaimed(value: unknown): ReclaimRangesCommand["vips"][number] {
+  const [vip, hosts] = tuple(value, 2, "a deleted VIP");
+  return { vip: address(vip, "vip"), hosts: list(hosts, "hosts", (host) => count(host, "hostId") as HostId) };
 }
 
 function decodeDeletion(

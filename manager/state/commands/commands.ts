@@ -70,6 +70,7 @@ export type Command =
   | ApplyObjectsCommand
   | DeleteObjectsCommand
   | ActivateCommand
+  | ReclaimRangesCommand
   | WithdrawVipCommand
   | RestoreVipCommand
   | RegisterHostCommand
@@ -158,6 +159,12 @@ export interface DeleteObjectsCommand {
 export interface ActivateCommand {
   readonly kind: "activate";
   readonly upToIndex: LogIndex;
+}
+
+/** Takes back ranges of deleted VIPs from hosts that have the removal in force. From `PORT_RESERVE_LEVEL` on. */
+export interface ReclaimRangesCommand {
+  readonly kind: "reclaim-ranges";
+  readonly vips: readonly { readonly vip: IpAddress; readonly hosts: readonly HostId[] }[];
 }
 
 /** Withdraws a VIP's routes from all MUXes until its time is over or it is restored. */

@@ -113,6 +113,11 @@ export class SnatAllocator {
     return space;
   }
 
+  /** Addresses that have spaces, in no particular order. */
+  addresses(): Iterable<IpAddress> {
+    return this.#pairs.keys();
+  }
+
   /** All spaces, ordered by (address, protocol). */
   spaces(): readonly PortSpace[] {
     this.#inOrder ??= inOrderOfAddress(this.#pairs.keys());

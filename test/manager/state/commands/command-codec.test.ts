@@ -42,6 +42,7 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
   },
   "delete-objects": { kind: "delete-objects", objects: [{ ref: poolRef("p"), expectedGeneration: null }] },
   activate: { kind: "activate", upToIndex: 9 as LogIndex },
+  "reclaim-ranges": { kind: "reclaim-ranges", vips: [{ vip: ip("198.51.100.1"), hosts: [3 as HostId] }] },
   "register-host": registerHost("h", ["10.0.0.1@192.0.2.1"], [held("10.0.0.1", "198.51.100.1/17:1024-1039")]) as never,
   "withdraw-vip": {
     kind: "withdraw-vip",

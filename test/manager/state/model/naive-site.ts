@@ -169,6 +169,7 @@ export class NaiveSite extends NaiveHosts {
       case "tick":
       case "record-action":
       case "raise-level": // the model stays at level 1
+      case "reclaim-ranges":
       case "drain-host":
       case "undrain-host":
       case "remove-host":

@@ -102,13 +102,18 @@ describe("when one machine takes all that it can", () => {
   });
 });
 
-test("the reserves of a deleted VIP return, except from a silent host", () => {
+test("the reserves of a deleted VIP return only from the hosts that the leader names, while it stays deleted", () => {
   const site = siteWith([A, B]);
-  site.ok("none", { kind: "expire-hosts", hosts: [{ hostId: site.machine.hostByName("b")!.hostId, incarnation: 1 }] });
+  const address = blocksOf(site, A)[0]!.vip;
+  const [a, b] = [site.machine.hostByName("a")!.hostId, site.machine.hostByName("b")!.hostId];
   site.delete(vipRef("web"));
+  expect([...site.machine.strandedRanges()]).toEqual([]);
   site.activate();
+  expect([...site.machine.strandedRanges()]).toEqual([[address, [a, b]]]);
+  site.ok("none", { kind: "reclaim-ranges", vips: [{ vip: address, hosts: [a] }] });
   expect([portsOf(site, A), portsOf(site, A, 17), portsOf(site, B)]).toEqual([0, 0, 8_192]);
   site.configure(vip("web", VIP, { outbound: ["web"] }));
+  site.ok("none", { kind: "reclaim-ranges", vips: [{ vip: address, hosts: [a, b] }] });
   expect([portsOf(site, A), portsOf(site, B)]).toEqual([8_192, 8_192]);
 });
 
