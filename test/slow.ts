@@ -70,6 +70,7 @@ export const SLOW: readonly string[] = [
   "site/pool-life",
   "site/port-reserves",
   "site/recall",
+  "site/reclaim",
   "site/scarcity",
   "site/services",
   "site/stale-mux",

@@ -23,13 +23,13 @@ import { hasPorts, isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcp
 import { TCP_RST } from "../../lib/packet/tcp.js";
 import { isIpv6Number } from "./tables/addresses.js";
 import { answerUnreachable } from "./answers.js";
-import { isAllowedIn, isAllowedOut, mayAnswerClient } from "./inbound-admission.js";
+import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostFastpath } from "./fastpath.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import type { HostFragments } from "./fragments.js";
 import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
-import { type HostParts, WELL_KNOWN_PORT_MAX } from "./host-parts.js";
+import type { HostParts } from "./host-parts.js";
 import type { IcmpErrors } from "./icmp-errors.js";
 import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_ANSWERED } from "./flows/nat-state.js";
 import type { SecondChance } from "./second-chance.js";

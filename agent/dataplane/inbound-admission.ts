@@ -9,10 +9,12 @@ import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_SYN } from "../../lib/packet/tcp.js";
-import { WELL_KNOWN_PORT_MAX } from "./host-parts.js";
 import { NO_ADDRESS, isIpv6Number } from "./tables/addresses.js";
 import type { HostTables } from "./tables/tables.js";
 import { CONTINUE, type Verdict, isDrop } from "./verdict.js";
+
+/** Highest port for well-known services (RFC 6335 §6). SNAT never uses these ports. */
+export const WELL_KNOWN_PORT_MAX = 1_023;
 
 /** Packet from the wire to the machine of a DIP. */
 export interface InboundPacket {

@@ -236,7 +236,7 @@ const recordOf = (name: string, value: Uint8Array | null): Write =>
 /** Puts ranges into `pages` on the way. Yields null where so many were handled that packets should get their turn. */
 function* recordsOf(entries: Iterable<readonly [StoreKey, MuxItem | null]>, pages: RangePages): Iterable<Write | null> {
   function* changedPages(): Iterable<Write> {
-    for (const [number, bytes] of pages.takeChanged()) yield recordOf(PAGE_PREFIX + number, bytes);
+    for (const [number, bytes] of pages.takeChanged()) yield recordOf(`${PAGE_PREFIX}${number}`, bytes);
   }
   let ranges = 0;
   for (const [key, item] of entries) {
