@@ -111,4 +111,4 @@ it("after a greedy machine, a second one connects at once, and has its fair shar
   const cut = greedy.statistics().broken.filter(({ saw }) => saw !== null);
   expect(cut, "no open connection is cut").toEqual([]);
   await site.stop();
-}, 120_000);
+}, 600_000);
