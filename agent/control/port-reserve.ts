@@ -87,6 +87,8 @@ interface Pause {
 
 interface Account {
   open: boolean;
+  /** True if the DIP is newer than the sizes of the reserves. Its ranges may look idle after a jump of the clock. */
+  awaitsStanding: boolean;
   /** Number of pauses that have ended early since the last grant. */
   resumes: number;
   readonly pauses: Readonly<Record<RequestKind, Pause>>;
@@ -96,8 +98,8 @@ export class PortReserve {
   readonly #policy: ReservePolicy;
   readonly #random: Random;
   readonly #accounts = new Map<string, Account>();
-  /** Standing reserves in ports, by DIP and protocol. */
-  #standing = new Map<string, number>();
+  /** Standing reserves in ports, by DIP and protocol; null: none were received. */
+  #standing: ReadonlyMap<string, number> | null = null;
 
   constructor(policy: ReservePolicy, random: Random) {
     this.#policy = policy;
@@ -109,6 +111,7 @@ export class PortReserve {
     reserves: readonly { readonly dipId: number; readonly protocol: number; readonly ports: number }[],
   ): void {
     this.#standing = new Map(reserves.map(({ dipId, protocol, ports }) => [name(dipId, protocol), ports]));
+    for (const account of this.#accounts.values()) account.awaitsStanding = false;
   }
 
   /** Number of ports that should be free for the DIP. */
@@ -116,7 +119,7 @@ export class PortReserve {
     const { basePorts, aheadMs, burstPortsMax } = this.#policy;
     const ahead = Math.ceil((demand.newFlowsPerSecond * aheadMs) / 1_000);
     const burst = Math.min(burstPortsMax, Math.ceil((demand.portsOwned - demand.portsFree) / 2));
-    const standing = this.#standing.get(name(demand.dipId, demand.protocol)) ?? 0;
+    const standing = this.#standing?.get(name(demand.dipId, demand.protocol)) ?? 0;
     return Math.max(basePorts, standing / 2, ahead, burst);
   }
 
@@ -218,7 +221,7 @@ export class PortReserve {
     account: Account,
     nowMs: number,
   ): ReserveAction<Range> | null {
-    if (nowMs < account.pauses.release.untilMs) return null;
+    if (account.awaitsStanding || nowMs < account.pauses.release.untilMs) return null;
     const { portsPerRange } = this.#policy;
     const { dipId, protocol, portsFree } = demand;
     const spare = Math.floor((portsFree - 2 * this.need(demand)) / portsPerRange);
@@ -235,6 +238,7 @@ export class PortReserve {
     if (account === undefined) {
       account = {
         open: false,
+        awaitsStanding: this.#standing !== null && !this.#standing.has(key),
         resumes: 0,
         pauses: { allocate: { untilMs: 0, refusals: 0 }, release: { untilMs: 0, refusals: 0 } },
       };

@@ -42,7 +42,7 @@ describe("the site of npm start, with --no-restart", () => {
 
   test("status, get, apply, describe, snat list and delete work", async () => {
     const status = site.ananta("status");
-    expect(status.code).toBe(0);
+    expect(status.code, status.stdout).toBe(0);
     expect(status.stdout).toMatch(/Leader:\s+replica \d/);
     expect(site.ananta("get", "vips", "-o", "wide").stdout).toContain("203.0.113.10");
     const applied = site.ananta("apply", "-f", "examples/web.yaml");

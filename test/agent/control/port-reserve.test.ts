@@ -34,6 +34,14 @@ describe("the reserve of one DIP", () => {
     expect(action?.kind === "allocate" ? action.ports : null).toBe(asks);
   });
 
+  it("releases nothing of a new DIP before it has heard the size of its reserve", () => {
+    const policy = reserve();
+    policy.setStanding([]);
+    expect(policy.step([demand(512)], idle(100), 0)).toEqual([]);
+    policy.setStanding([]);
+    expect(policy.step([demand(512)], idle(100), 0)).toMatchObject([{ kind: "release" }]);
+  });
+
   it("keeps between half and all of its standing reserve free", () => {
     const action = (portsFree: number) => {
       const policy = reserve();
