@@ -55,6 +55,8 @@ export class Watch implements SiteObserver, ClientJudge {
   readonly #entries = new Map<number, number>();
   #newestIndex = 0;
   readonly #leaders = new Map<number, string>();
+  /** Newest committed index at the moment when each term got its leader. */
+  readonly #committedBefore = new Map<number, number>();
   readonly #managers = new Map<string, SeenManager>();
   readonly #muxes = new Map<string, { readonly process: Process<Mux>; readonly mux: Mux; seen: SeenTables }>();
   readonly #agents = new Map<string, { readonly process: Process<Agent>; readonly agent: Agent; seen: SeenTables }>();
@@ -211,10 +213,14 @@ export class Watch implements SiteObserver, ClientJudge {
       );
       if (before === undefined) {
         this.#leaders.set(term, process.name);
+        this.#committedBefore.set(term, this.#newestIndex);
+        // A paused candidate may count its votes after a later term has begun. It needs only the entries of earlier
+        // terms (Raft, figure 3), and can commit nothing.
+        const committed = Math.min(...[...this.#committedBefore].flatMap(([at, index]) => (at >= term ? index : [])));
         mustHold(
-          lastIndex >= this.#newestIndex,
+          lastIndex >= committed,
           "a leader holds every committed entry",
-          () => `${process.name} leads term ${term} with ${lastIndex} entries; ${this.#newestIndex} are committed`,
+          () => `${process.name} leads term ${term} with ${lastIndex} entries; ${committed} are committed`,
         );
       }
     }
