@@ -50,6 +50,7 @@ export class Bursts extends Client {
   readonly #known = new Set<string>();
   readonly #excusedHosts = new Set<string>();
   readonly #seen = new WeakMap<Agent, { waited: number; refused: number; withoutViewMs: number }>();
+  readonly #seenHosts = new Set<string>();
   #hadLeader = true;
   #nextLookMs = 0;
 
@@ -153,13 +154,16 @@ export class Bursts extends Client {
     this.#nextLookMs = nowMs + LOOK_MS;
     for (const { name, unit, ready } of this.site.agents) {
       if (unit === null || !ready) continue;
+      // An agent may start and get its view between two looks.
+      const hasRestarted = !this.#seen.has(unit) && this.#seenHosts.has(name);
+      this.#seenHosts.add(name);
       const before = this.#seen.get(unit) ?? { waited: 0, refused: 0, withoutViewMs: -Infinity };
       const { snatWaited: waited, inForce } = unit.status();
       const { drops } = unit.dataplane;
       const refused = drops[DROP.snat_hold_expired]! + drops[DROP.snat_hold_full]!;
       const withoutViewMs = inForce.index === 0 ? nowMs : before.withoutViewMs;
       this.#seen.set(unit, { waited, refused, withoutViewMs });
-      if (this.#excusedHosts.has(name) || nowMs - withoutViewMs <= WAIT_MS) {
+      if (hasRestarted || this.#excusedHosts.has(name) || nowMs - withoutViewMs <= WAIT_MS) {
         this.counts.excused += refused - before.refused;
         continue;
       }
