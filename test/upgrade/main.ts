@@ -67,6 +67,8 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
     }
     if (to.tls === "both") await mixed.whenEncrypted();
   }
+  // At feature level 7 agents get standing reserves, and may return older ranges that are idle.
+  problems.push(...changedOwners(ports, (await api.snatList({ endpoint: null, stale: false })).blocks));
   const upgrade = await mixed.ananta("cluster", "upgrade");
   if (upgrade.code !== 0) problems.push(`ananta cluster upgrade exits ${upgrade.code}`);
   say(upgrade.output.trim());
@@ -85,7 +87,7 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
       after.get(name) === spec ? [] : [`${name}: ${after.get(name) ?? "gone"}`],
     ),
   ];
-  problems.push(...changedOwners(ports, blocks), ...lost, ...doubled, ...changed);
+  problems.push(...lost, ...doubled, ...changed);
   for (const [code, count] of grants.refusals) problems.push(`${count} requests for ports were refused with ${code}`);
   for (const [code, count] of objects.refusals) problems.push(`${count} applies were refused with ${code}`);
   await mixed.stop();
