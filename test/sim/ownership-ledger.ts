@@ -4,9 +4,9 @@
  *
  *   free ── granted ──> owned ── released, orphaned ──> quarantined ── 120 s of cluster time ──> free
  *
- * Grants without a request have no result, and are read from the changes for the MUXes. The worlds are too short for an
- * agent to release a range, which would rest for 5 s.
+ * Grants without a request have no result, and are read from the changes for the MUXes.
  */
+import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { DipId } from "../../lib/core/brands.js";
 import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
 import type { CommandBatch, RangeBlock } from "../../manager/state/commands/commands.js";
@@ -16,10 +16,14 @@ import { mustHold } from "./violation.js";
 
 /** Duration of the quarantine in ms (RFC 6888 REQ-8). */
 const REST_MS = 120_000;
+/** The same after a release by a Host Agent, from feature level 7 on. */
+const AGENT_REST_MS = 5_000;
 
 export interface Ownership {
   readonly dip: DipId;
   readonly state: "owned" | "resting";
+  /** Default: `REST_MS`. */
+  readonly restMs?: number;
   /** Cluster time of the grant or the release. */
   readonly sinceMs: number;
   readonly index: number;
@@ -116,7 +120,7 @@ export class OwnershipLedger {
       }
     }
     for (const [key, known] of this.ranges) {
-      const mayBeFree = known.state === "resting" && state.clusterTimeMs - known.sinceMs >= REST_MS;
+      const mayBeFree = known.state === "resting" && state.clusterTimeMs - known.sinceMs >= (known.restMs ?? REST_MS);
       mustHold(
         listed.has(key) || mayBeFree,
         "a grant survives",
@@ -135,7 +139,7 @@ export class OwnershipLedger {
       );
       const restedMs = known === undefined ? Infinity : state.clusterTimeMs - known.sinceMs;
       mustHold(
-        restedMs >= REST_MS,
+        restedMs >= (known?.restMs ?? REST_MS),
         "a released range rests",
         () => `${key} is granted to DIP ${dip} after ${restedMs} ms, ${describe(known)}`,
       );
@@ -150,6 +154,8 @@ export class OwnershipLedger {
 
   #released(dip: DipId, blocks: readonly RangeBlock[], index: number, state: StateMachine): void {
     this.releases++;
+    const isOfAgent = state.hosts().some(({ dips, bootId }) => dips.includes(dip) && answersProbes(bootId));
+    const restMs = isOfAgent && state.featureLevel >= PORT_RESERVE_LEVEL ? AGENT_REST_MS : REST_MS;
     for (const key of keysOf(blocks)) {
       const known = this.ranges.get(key);
       mustHold(
@@ -157,7 +163,7 @@ export class OwnershipLedger {
         "only the owner releases",
         () => `${key} is released by DIP ${dip} at ${index}, ${describe(known)}`,
       );
-      this.ranges.set(key, { dip, state: "resting", sinceMs: state.clusterTimeMs, index });
+      this.ranges.set(key, { dip, state: "resting", restMs, sinceMs: state.clusterTimeMs, index });
     }
   }
 
