@@ -34,7 +34,7 @@ const PACKETS = Math.min(1_000_000, Math.max(20_000, Number(process.env["ANANTA_
 const TICK_EVERY = 100;
 const CHANGE_EVERY = 1_000;
 const FIRST_RANGE = 1_300;
-/** So few that most flows take the port of another one, and so many that they always find one. */
+/** Size of the port supply: most flows must take the port of another one, and always find one. */
 const RANGES = 24;
 
 const VIPS = { ipv4: VIP, ipv6: VIP, server: "203.0.113.12" } as const;

@@ -314,7 +314,8 @@ export class FlowLife {
       nat.history.hasAllAnswers(entry);
     const state = nat.state(entry);
     const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
-    // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle time.
+    // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle
+    // time.
     const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
     const queue = isAnswer || mayBeFlood ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);

@@ -19,7 +19,9 @@ const ALL_IPV6 = parsePrefix("::/0")!;
 export class GuardCompiler {
   readonly #groups: SecurityGroups;
   readonly #compiled = new Map<string, Guard | null>();
-  /** Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards. */
+  /**
+   * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards.
+   */
   #budget = GUARD_ENTRIES_MAX;
 
   constructor(groups: SecurityGroups) {

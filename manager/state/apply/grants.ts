@@ -13,8 +13,8 @@ import type { ApplyContext } from "./outcome.js";
 import { roomIn, type TableRoom, tableRoom } from "./table-room.js";
 
 /**
- * Start of the search for free ranges where DIPs have standing reserves. These may take half of a VIP's ports, and a new
- * rule on an owned port has to wait. Few services listen on the upper half.
+ * Start of the search for free ranges where DIPs have standing reserves. These may take half of a VIP's ports, and a
+ * new rule on an owned port has to wait. Few services listen on the upper half.
  */
 const EPHEMERAL_FIRST = rangeOfPort(32_768);
 

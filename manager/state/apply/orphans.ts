@@ -37,7 +37,8 @@ export function heldByDip(state: State, heldRanges: readonly HeldRange[], declar
 const NOTHING: Held = new Map();
 
 /**
- * Begins the quarantine of every range in `spaces` that the DIP owns and its host did not declare. Returns their number.
+ * Begins the quarantine of every range in `spaces` that the DIP owns and its host did not declare. Returns their
+ * number.
  */
 export function orphan(
   context: ApplyContext,

@@ -124,7 +124,9 @@ export class PortSpace {
     return this.#records.stateOf(range) === RANGE_OWNED && this.#records.ownerOf(range) === dip;
   }
 
-  /** First range of a free, aligned block of `count` (a power of two) at or after `from`, with wrap-around; -1: none. */
+  /**
+   * First range of a free, aligned block of `count` (a power of two) at or after `from`, with wrap-around; -1: none.
+   */
   findBlock(count: number, from = this.cursor): number {
     if (count > this.freeCount) return -1;
     return count <= 32 ? this.#findInWords(count, from) : this.#findWholeWords(count >>> 5, from);

@@ -18,7 +18,7 @@ import { ETHERNET, MUX, REPEAT, TO_SENDER, VIP, XDP_TX } from "./programs.js";
 
 const KNOWN_BITS = 20;
 const KNOWN_FLOWS = 2 ** KNOWN_BITS;
-/** So many sources that a young flow has been displaced long before its source comes again. */
+/** Number of sources: enough that a young flow is displaced long before its source comes again. */
 const FLOOD_BITS = 24;
 const LAYOUT = { ...MUX_LAYOUT, trustedFlows: KNOWN_FLOWS };
 /** Number of packets after which the pipeline reads the records of new flows, so that it loses none. */
