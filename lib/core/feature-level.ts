@@ -8,7 +8,7 @@
 import { AnantaError } from "./errors.js";
 
 /** Highest level that this build reads and writes. It reads and writes all lower ones too. */
-export const FEATURE_LEVEL_MAX = 7;
+export const FEATURE_LEVEL_MAX = 8;
 
 /** Level of a new cluster, and of every build that reports no level. */
 export const FEATURE_LEVEL_FIRST = 1;

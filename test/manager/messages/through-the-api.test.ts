@@ -57,8 +57,8 @@ const manyRules = (): ReturnType<typeof wireApplyObject>[] =>
   });
 
 const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
-  "feature_level: this build supports levels 1 to 7, not 8": ({ members }) =>
-    members.raiseFeatureLevel({ featureLevel: 8 }, CALL),
+  "feature_level: this build supports levels 1 to 8, not 9": ({ members }) =>
+    members.raiseFeatureLevel({ featureLevel: 9 }, CALL),
   "objects: 1001 given; use 1 to 1000": ({ service, next }) =>
     service.apply({ origin: next(), objects: Array.from({ length: 1_001 }, () => web) }, CALL),
   "one request stores at most 2 MB, and this one has 2.4 MB; make several requests": ({ service, next }) =>
