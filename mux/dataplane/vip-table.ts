@@ -27,6 +27,7 @@ export class VipTable {
    */
   readonly dropThresholds: Int32Array;
   readonly #kernel: KernelTables | null;
+  readonly #kernelPacketsBefore: Float64Array;
 
   constructor(capacity: number, kernel: KernelTables | null = null) {
     this.#kernel = kernel;
@@ -38,6 +39,7 @@ export class VipTable {
     this.tenantTags = new Uint32Array(capacity);
     this.packets = new Float64Array(capacity);
     this.bytes = new Float64Array(capacity);
+    this.#kernelPacketsBefore = new Float64Array(capacity);
     this.dropThresholds = new Int32Array(capacity);
   }
 
@@ -77,9 +79,10 @@ export class VipTable {
     const slot = this.#slots.upsert(vipId);
     if (isNew) {
       // The kernel's counters continue from the slot's former VIP, so their current value is subtracted.
-      this.packets[slot] = 0 - (this.#kernel?.vipPackets(slot) ?? 0);
+      this.packets[slot] = 0;
+      this.#kernelPacketsBefore[slot] = this.#kernel?.vipPackets(slot) ?? 0;
       this.bytes[slot] = 0 - (this.#kernel?.vipBytes(slot) ?? 0);
-      this.setDropThreshold(slot, 0);
+      this.setDropThreshold(slot, 0, true);
     }
     this.announced[slot] = announced ? 1 : 0;
     this.weights[slot] = Math.max(1, weight);
@@ -102,14 +105,14 @@ export class VipTable {
     if (slot !== NOT_FOUND) this.#slots.remove(slot);
   }
 
-  setDropThreshold(slot: number, threshold: number): void {
+  setDropThreshold(slot: number, threshold: number, isAlsoForKernel: boolean): void {
     if (this.dropThresholds[slot] === threshold) return;
     this.dropThresholds[slot] = threshold;
-    this.#kernel?.setDrop(slot, threshold);
+    if (isAlsoForKernel) this.#kernel?.setDrop(slot, threshold);
   }
 
   packetsOf(slot: number): number {
-    return this.packets[slot]! + (this.#kernel?.vipPackets(slot) ?? 0);
+    return this.packets[slot]! + (this.#kernel?.vipPackets(slot) ?? 0) - this.#kernelPacketsBefore[slot]!;
   }
 
   bytesOf(slot: number): number {

@@ -7,6 +7,9 @@
  * Packets that were lost before the pipeline count as demand too, in proportion to the packets received for each VIP.
  * Demand is therefore higher than what the pipeline received. If packets are lost, shares are below it even without a
  * configured limit.
+ *
+ * A configured limit holds for all packets. A capacity that follows from losses is that of the process, so it does not
+ * limit the packets that the kernel forwards by itself.
  */
 import type { VipId } from "../../lib/core/brands.js";
 import type { VipTable } from "../dataplane/vip-table.js";
@@ -35,6 +38,13 @@ export interface Load {
   readonly topTalkers: readonly TopTalker[];
 }
 
+/** Packets of a VIP in one interval: those that the capacity limits, and the others. */
+interface Count {
+  readonly slot: number;
+  readonly limited: number;
+  readonly unlimited: number;
+}
+
 /** Maximum number of VIPs in a report (`MuxOverload.top_talkers`). */
 const TALKERS_MAX = 10;
 
@@ -42,8 +52,10 @@ export class Fairness {
   report: Load = { isOverloaded: false, packetsPerSecond: 0, capacity: 0, topTalkers: [] };
   readonly #vips: VipTable;
   readonly #detector: OverloadDetector;
-  /** Packet count and VIP of each slot at the end of the last interval. */
-  readonly #before: Float64Array;
+  readonly #limitsKernel: boolean;
+  /** Packet counts and VIP of each slot at the end of the last interval. */
+  readonly #totals: Float64Array;
+  readonly #inPipeline: Float64Array;
   readonly #vipIds: Uint32Array;
   #atMs: number | null = null;
   #lostBefore = 0;
@@ -51,7 +63,9 @@ export class Fairness {
   constructor(vips: VipTable, options: OverloadOptions) {
     this.#vips = vips;
     this.#detector = new OverloadDetector(options);
-    this.#before = new Float64Array(vips.capacity);
+    this.#limitsKernel = options.packetsPerSecondMax > 0;
+    this.#totals = new Float64Array(vips.capacity);
+    this.#inPipeline = new Float64Array(vips.capacity);
     this.#vipIds = new Uint32Array(vips.capacity);
   }
 
@@ -68,46 +82,56 @@ export class Fairness {
     const intervalMs = nowMs - this.#atMs;
     if (intervalMs < FAIRNESS_INTERVAL_MS) return;
     this.#atMs = nowMs;
-    const slots: number[] = [];
-    const demands: { packetsPerSecond: number; weight: number }[] = [];
-    let packets = 0;
-    for (let slot = 0; slot < this.#vips.capacity; slot++) {
-      if (!this.#vips.isUsed(slot)) continue;
-      const vipId = this.#vips.vipId(slot);
-      const now = this.#vips.packetsOf(slot);
-      const grown = this.#vipIds[slot] === vipId ? now - this.#before[slot]! : now;
-      this.#vipIds[slot] = vipId;
-      this.#before[slot] = now;
-      if (grown === 0) {
-        this.#vips.setDropThreshold(slot, 0);
-        continue;
-      }
-      packets += grown;
-      slots.push(slot);
-      demands.push({ packetsPerSecond: (grown * 1_000) / intervalMs, weight: this.#vips.weights[slot]! });
-    }
+    const counts = this.#countsSinceLastInterval();
     const lostNow = lost - this.#lostBefore;
     this.#lostBefore = lost;
-    for (const demand of demands) demand.packetsPerSecond *= (packets + lostNow) / packets; // no demand, no packets
+    const perSecond = (count: number): number => (count * 1_000) / intervalMs;
+    const packets = counts.reduce((sum, { limited }) => sum + limited, 0);
+    const withLost = packets === 0 ? 1 : (packets + lostNow) / packets;
+    const demands = counts.map(({ slot, limited }) => ({
+      packetsPerSecond: perSecond(limited) * withLost,
+      weight: this.#vips.weights[slot]!,
+    }));
     this.#detector.observe({ packets, lost: lostNow, intervalMs });
     const { isOverloaded, capacity } = this.#detector;
     const shares = isOverloaded
       ? fairShares(demands, capacity)
       : demands.map(({ packetsPerSecond }) => packetsPerSecond);
-    slots.forEach((slot, i) => {
-      this.#vips.setDropThreshold(slot, dropThreshold(demands[i]!.packetsPerSecond, shares[i]!));
+    counts.forEach(({ slot }, i) => {
+      this.#vips.setDropThreshold(slot, dropThreshold(demands[i]!.packetsPerSecond, shares[i]!), this.#limitsKernel);
     });
-    const topTalkers = slots
-      .map((slot, i) => ({
+    const topTalkers = counts
+      .map(({ slot, unlimited }, i) => ({
         vipId: this.#vips.vipId(slot),
-        packetsPerSecond: demands[i]!.packetsPerSecond,
-        share: shares[i]!,
+        packetsPerSecond: demands[i]!.packetsPerSecond + perSecond(unlimited),
+        share: shares[i]! + perSecond(unlimited),
       }))
       .sort(
         (a, b) =>
           b.packetsPerSecond - b.share - (a.packetsPerSecond - a.share) || b.packetsPerSecond - a.packetsPerSecond,
       )
       .slice(0, TALKERS_MAX);
-    this.report = { isOverloaded, packetsPerSecond: ((packets + lostNow) * 1_000) / intervalMs, capacity, topTalkers };
+    const all = counts.reduce((sum, { unlimited }) => sum + unlimited, packets + lostNow);
+    this.report = { isOverloaded, packetsPerSecond: perSecond(all), capacity, topTalkers };
+  }
+
+  /** Returns the counts of the VIPs that had packets, and ends the drops of the others. */
+  #countsSinceLastInterval(): readonly Count[] {
+    const vips = this.#vips;
+    const counts: Count[] = [];
+    for (let slot = 0; slot < vips.capacity; slot++) {
+      if (!vips.isUsed(slot)) continue;
+      const isNew = this.#vipIds[slot] !== vips.vipId(slot);
+      const [total, inPipeline] = [vips.packetsOf(slot), vips.packets[slot]!];
+      const all = isNew ? total : total - this.#totals[slot]!;
+      const ofPipeline = inPipeline - (isNew ? 0 : this.#inPipeline[slot]!);
+      this.#vipIds[slot] = vips.vipId(slot);
+      this.#totals[slot] = total;
+      this.#inPipeline[slot] = inPipeline;
+      const limited = this.#limitsKernel ? all : ofPipeline;
+      if (all === 0) vips.setDropThreshold(slot, 0, this.#limitsKernel);
+      else counts.push({ slot, limited, unlimited: all - limited });
+    }
+    return counts;
   }
 }

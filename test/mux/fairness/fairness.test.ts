@@ -4,6 +4,7 @@ import { dropThreshold, fairShares, type Demand } from "../../../mux/fairness/fa
 import { Fairness } from "../../../mux/fairness/fairness.js";
 import { HeavyHitters } from "../../../mux/fairness/heavy-hitters.js";
 import { OverloadDetector } from "../../../mux/fairness/overload.js";
+import type { KernelTables } from "../../../mux/dataplane/kernel-tables.js";
 import { VipTable } from "../../../mux/dataplane/vip-table.js";
 import { formatWords } from "../../../lib/packet/address-words.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
@@ -127,6 +128,42 @@ describe("a MUX without a configured limit", () => {
     expect(vips.dropThresholds[0]).toBeGreaterThan(0);
     feed(Array.from({ length: 10 }, (): Row => [[500], 0]));
     expect([fairness.report.isOverloaded, vips.dropThresholds[0]]).toEqual([false, 0]);
+  });
+
+  /** Three VIPs. The kernel forwards 100,000 packets for the first in each interval; `drops` are its thresholds. */
+  function withKernel(packetsPerSecondMax: number): { fairness: Fairness; vips: VipTable; drops: number[] } {
+    const drops = [0, 0, 0];
+    const forwarded = [7, 7, 7]; // for the former VIPs of these slots
+    const kernel: Partial<KernelTables> = {
+      vipPackets: (slot) => forwarded[slot]!,
+      vipBytes: () => 0,
+      setDrop: (slot, threshold) => void (drops[slot] = threshold),
+    };
+    const vips = new VipTable(3, kernel as KernelTables);
+    for (let id = 1; id <= 3; id++) vips.put(id, Int32Array.of(0, 0, 0xffff, id), true, 1);
+    const fairness = new Fairness(vips, { packetsPerSecondMax });
+    const feed = feeder(fairness, vips);
+    for (let interval = 0; interval < 2; interval++) {
+      forwarded[0]! += 100_000;
+      feed([[[0, 150, 850], 500]]);
+    }
+    return { fairness, vips, drops };
+  }
+
+  it("does not limit what the kernel forwards when its process loses packets", () => {
+    const { fairness, vips, drops } = withKernel(0);
+    expect(fairness.report).toMatchObject({ isOverloaded: true, capacity: 2_000, packetsPerSecond: 203_000 });
+    expect(fairness.report.topTalkers.map(({ vipId, share }) => [vipId, share])).toEqual([
+      [3, 1_550],
+      [1, 200_000],
+      [2, 450],
+    ]);
+    expect([...vips.dropThresholds].map((threshold) => threshold > 0)).toEqual([false, false, true]);
+    expect(drops).toEqual([0, 0, 0]);
+  });
+
+  it("differs in this from a MUX with a limit", () => {
+    expect(withKernel(50_000).drops.map((threshold) => threshold > 0)).toEqual([true, false, false]);
   });
 
   // A stall at a low load looks like a low capacity. The load that follows must not be limited to it for ever.
