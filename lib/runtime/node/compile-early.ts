@@ -9,4 +9,5 @@
 import { setFlagsFromString } from "node:v8";
 
 setFlagsFromString("--no-lazy-feedback-allocation");
-setFlagsFromString("--interrupt-budget=10000");
+// Later versions have Maglev, a compiler that begins early anyway. They print an error for this flag.
+if (process.versions.node.startsWith("20.")) setFlagsFromString("--interrupt-budget=10000");
