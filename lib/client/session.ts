@@ -1,6 +1,7 @@
 /**
  * Origins of changes: a session id and a sequence number, by which the Managers recognise a repeated request. They
- * remember the newest 64 sequences of a session, and forget a session that was idle for 10 minutes.
+ * remember the newest 64 sequences of a session, and forget a session that was idle for 10 minutes. Only a change that
+ * succeeds shows that they know the session: one that is refused may never have reached the log.
  */
 import { hex } from "../core/hex.js";
 import type { Env } from "../runtime/env.js";
@@ -19,7 +20,9 @@ export class Sessions {
   readonly #env: Pick<Env, "clock" | "entropy">;
   #id = "";
   #sequence = 0;
-  #lastUsedMs = 0;
+  /** Time in ms at which the session, or its latest successful change, began. */
+  #confirmedMs = 0;
+  #isKnown = false;
   /** Sequences under way, ascending. */
   #open = new Set<number>();
 
@@ -31,20 +34,28 @@ export class Sessions {
   async use<Result>(change: (origin: Origin) => Promise<Result>): Promise<Result> {
     const nowMs = this.#env.clock.nowMs();
     const [oldest = this.#sequence + 1] = this.#open;
-    const isFull = this.#sequence + 1 - oldest >= OPEN_MAX;
-    if (this.#id === "" || isFull || nowMs - this.#lastUsedMs > IDLE_MS) this.#begin();
-    this.#lastUsedMs = nowMs;
-    const open = this.#open;
+    const isFull = this.#sequence + 1 - (this.#isKnown ? oldest : 1) >= OPEN_MAX;
+    if (this.#id === "" || isFull || nowMs - this.#confirmedMs > IDLE_MS) this.#begin(nowMs);
+    const [session, open] = [this.#id, this.#open];
     const sequence = ++this.#sequence;
     open.add(sequence);
     try {
-      return await change({ session: this.#id, sequence });
+      const result = await change({ session, sequence });
+      if (session === this.#id) this.#confirm(nowMs);
+      return result;
     } finally {
       open.delete(sequence);
     }
   }
 
-  #begin(): void {
+  #confirm(begunMs: number): void {
+    this.#isKnown = true;
+    this.#confirmedMs = Math.max(this.#confirmedMs, begunMs);
+  }
+
+  #begin(nowMs: number): void {
+    this.#isKnown = false;
+    this.#confirmedMs = nowMs;
     this.#id = hex(this.#env.entropy(16));
     this.#sequence = 0;
     this.#open = new Set();

@@ -1,0 +1,44 @@
+/** The client's sessions against the limits by which the Managers refuse a request as a possible late copy. */
+import { describe, expect, it } from "vitest";
+import { type Origin, Sessions } from "../../lib/client/session.js";
+import type { Clock } from "../../lib/runtime/env.js";
+import { SESSION_IDLE_MS, SESSION_WINDOW } from "../../manager/state/sessions.js";
+
+function client() {
+  let [nowMs, draws] = [0, 0];
+  const clock = { nowMs: () => nowMs } as Clock;
+  const sessions = new Sessions({ clock, entropy: (bytes) => new Uint8Array(bytes).fill(++draws) });
+  return {
+    wait: (ms: number) => void (nowMs += ms),
+    succeed: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin)),
+    fail: () => expect(sessions.use(() => Promise.reject(new Error("invalid")))).rejects.toThrow("invalid"),
+  };
+}
+
+describe("a client's session", () => {
+  it("stays while changes succeed, also between many refusals", async () => {
+    const { succeed, fail, wait } = client();
+    const { session } = await succeed();
+    for (let round = 0; round < 3; round++) {
+      for (let count = 0; count < 100; count++) await fail();
+      wait(SESSION_IDLE_MS / 3);
+      expect((await succeed()).session).toBe(session);
+    }
+  });
+
+  it.each([SESSION_WINDOW, 1_000])("begins within the window after %i refusals that missed the log", async (count) => {
+    const { succeed, fail } = client();
+    for (let refused = 0; refused < count; refused++) await fail();
+    expect((await succeed()).sequence).toBeLessThanOrEqual(SESSION_WINDOW);
+  });
+
+  it("is not kept alive by such refusals", async () => {
+    const { succeed, fail, wait } = client();
+    const { session } = await succeed();
+    for (let minute = 0; minute < SESSION_IDLE_MS / 60_000; minute++) {
+      wait(60_000);
+      await fail();
+    }
+    expect((await succeed()).session).not.toBe(session);
+  });
+});
