@@ -1,21 +1,7 @@
-/**
- * [pure] Computes what applying an object would change: fields, and the DIPs concerned.
- *
- * List items are matched by their identity (a member by its DIP, a rule by its name, a plain value by itself). Removing
- * one from the middle is therefore one change and does not shift the items behind it.
- */
-import type { ApplyObject } from "../../lib/objects/kinds.js";
-import { isEqual } from "../../lib/core/equal.js";
+/** [pure] Computes what applying an object would change: fields, and the DIPs concerned. */
 import type { PoolMember } from "../../lib/objects/backend-pool.js";
-import { isRecord } from "./manifests.js";
-
-export interface FieldChange {
-  /** Path such as "spec.members[10.1.0.4].weight". */
-  readonly path: string;
-  /** Undefined: the field is absent before or after the change. */
-  readonly before: unknown;
-  readonly after: unknown;
-}
+import { type FieldChange, fieldChanges, type Version } from "../../lib/objects/differences.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
 
 export interface MemberChanges {
   readonly enter: readonly string[];
@@ -33,52 +19,13 @@ export interface ObjectChange {
   readonly members: MemberChanges | null;
 }
 
+export const versionOf = ({ labels, object }: ApplyObject): Version => ({ labels, spec: object.spec });
+
 export function objectChange(before: ApplyObject | null, wanted: ApplyObject): ObjectChange {
   const members = memberChanges(before, wanted);
   if (before === null) return { wanted, change: "created", fields: [], members };
-  const fields = [
-    ...differences("metadata.labels", before.labels, wanted.labels),
-    ...differences("spec", before.object.spec, wanted.object.spec),
-  ];
+  const fields = fieldChanges(versionOf(before), versionOf(wanted));
   return { wanted, change: fields.length === 0 ? "unchanged" : "configured", fields, members };
-}
-
-function differences(path: string, before: unknown, after: unknown): readonly FieldChange[] {
-  if (isEqual(before, after)) return [];
-  if (isRecord(before) && isRecord(after)) {
-    // Maps, because a label may be "constructor".
-    const [old, now] = [new Map(Object.entries(before)), new Map(Object.entries(after))];
-    const names = [...new Set([...old.keys(), ...now.keys()])];
-    return names.flatMap((name) => differences(below(path, name), old.get(name), now.get(name)));
-  }
-  if (Array.isArray(before) && Array.isArray(after)) return listDifferences(path, before, after);
-  return [{ path, before: before ?? undefined, after: after ?? undefined }];
-}
-
-/** Label names may contain dots, so they are written in brackets. */
-const below = (path: string, name: string): string =>
-  /^[A-Za-z][A-Za-z0-9]*$/.test(name) ? `${path}.${name}` : `${path}[${JSON.stringify(name)}]`;
-
-function listDifferences(path: string, before: readonly unknown[], after: readonly unknown[]): readonly FieldChange[] {
-  const old = named(before);
-  const now = named(after);
-  const names = [...new Set([...old.keys(), ...now.keys()])];
-  const found = names.flatMap((name) => differences(`${path}[${name}]`, old.get(name), now.get(name)));
-  if (found.length > 0) return found;
-  return [{ path, before: [...old.keys()], after: [...now.keys()] }]; // the same items in another order
-}
-
-function named(items: readonly unknown[]): ReadonlyMap<string, unknown> {
-  return new Map(items.map((item, at) => [nameOf(item) ?? String(at), item]));
-}
-
-function nameOf(item: unknown): string | null {
-  if (typeof item === "string") return item;
-  if (!isRecord(item)) return null;
-  const { dip, name, direction, priority } = item;
-  if (typeof dip === "string") return dip;
-  if (typeof name === "string") return name;
-  return typeof direction === "string" && typeof priority === "number" ? `${direction} ${priority}` : null;
 }
 
 const getsNewFlows = ({ weight, adminState }: PoolMember): boolean => weight > 0 && adminState !== "down";

@@ -105,5 +105,7 @@ const changesIn = (gap: HistoryGap, found: readonly ananta.v1.Change[]): readonl
       name: change.name,
       generation: change.generation,
       reason: change.reason,
+      fields: change.fields.map(({ path, before, after }) => ({ path, before, after })),
+      moreFields: change.moreFields,
     }))
     .filter(({ index }) => index > gap.fromIndex && index <= gap.untilIndex);

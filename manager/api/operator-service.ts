@@ -34,7 +34,7 @@ export async function applyObjects(
 ): Promise<ananta.v1.ApplyResponse.$Properties> {
   const { config, env, state } = replica;
   const messages = checkCount(request.objects, "objects");
-  const given = unique(objectsFromWire(messages));
+  const given = unique(objectsFromWire(messages)).map((object) => (request.create ? asNew(object) : object));
   checkVipPrefixes(given, config.vipPrefixes, state);
   checkMirrorTimes(given, state, env.clock.wallMs());
   await checkLevel(replica, given, call);
@@ -130,10 +130,14 @@ export async function getObject(
 ): Promise<ananta.v1.GetResponse.$Properties> {
   const ref = refOf(request.ref ?? {}, "ref");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
-  const object = replica.state.object(ref);
-  if (object === null)
-    throw new AnantaError("NOT_FOUND", `${ref.kind} "${ref.name}" does not exist in tenant "${ref.tenant}"`);
+  const object = existingObject(replica.state, ref);
   return { object: wireObject(object, replica.state, replica.muxSafeIndex.value), index, ageMs };
+}
+
+export function existingObject(state: ReplicaView["state"], ref: ObjectRef) {
+  const object = state.object(ref);
+  if (object !== null) return object;
+  throw new AnantaError("NOT_FOUND", `${ref.kind} "${ref.name}" does not exist in tenant "${ref.tenant}"`);
 }
 
 export async function listObjects(
@@ -193,6 +197,8 @@ function checkCount<T>(items: readonly T[], where: string): readonly T[] {
     throw new AnantaError("INVALID_ARGUMENT", `${where}: ${items.length} given; use 1 to ${OBJECTS_MAX}`);
   return items;
 }
+
+const asNew = (object: ApplyObject): ApplyObject => ({ ...object, expectedGeneration: object.expectedGeneration ?? 0 });
 
 /** Checks that each object occurs only once in the request. */
 function unique(objects: readonly ApplyObject[]): readonly ApplyObject[] {

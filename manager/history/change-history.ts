@@ -28,7 +28,7 @@ import { type HistoryRecord, putRecord, readRecord, readRecords } from "./record
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
   readonly retentionMs: number;
-  /** Maximum number of changes of about 200 bytes each. */
+  /** Maximum number of changes. Each has about 200 bytes, and up to 1,000 more for its fields. */
   readonly recordsMax: number;
 }
 

@@ -2,6 +2,7 @@
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { Command, SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch, CommandResult, ObjectOutcome } from "../state/commands/results.js";
+import { fieldChanges } from "../../lib/objects/differences.js";
 import { objectKey } from "../../lib/objects/kinds.js";
 import type { StateMachine } from "../state/state-machine.js";
 
@@ -24,7 +25,20 @@ export interface Change {
   readonly generation: number;
   /** Reason that the caller gave, or "". */
   readonly reason: string;
+  /** The first fields that have changed, and the number of the others. Absent: they are not known. */
+  readonly fields?: RecordedField[];
+  readonly moreFields?: number;
 }
+
+interface RecordedField {
+  readonly path: string;
+  /** Values in JSON; "": the field is absent. */
+  readonly before: string;
+  readonly after: string;
+}
+
+/** Maximum length of the fields of one change in JSON, so that the largest page of changes fits into a message. */
+const FIELD_CHARACTERS_MAX = 1_000;
 
 /** Actor of changes that the Managers make of their own, such as a withdrawal for overload. */
 export const MANAGERS = "managers";
@@ -49,7 +63,7 @@ const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
 type Done = Pick<Change, "action" | "kind" | "name"> & Partial<Change>;
 
 /** The state after the entry. */
-export type StateAfter = Pick<StateMachine, "object" | "fence">;
+export type StateAfter = Pick<StateMachine, "object" | "objectVersion" | "fence">;
 
 /** Changes in one applied entry. `commands` are those of the entry, in order. */
 export function changesOf(
@@ -74,7 +88,7 @@ export function changesOf(
     // A stored answer has the index of the entry that executed the command.
     if (result === undefined || !result.ok || result.index !== index) return;
     if (result.value.kind === "host-fenced" && (state.fence(result.value.hostId)?.index ?? index) < index) return;
-    for (const done of doneBy(submitted, result, isNew)) {
+    for (const done of doneBy(submitted, result, isNew, state)) {
       const common = { index, position: changes.length, atMs: wallMs, actor: submitted.actor ?? "" };
       changes.push({ ...common, tenant: "", generation: 0, reason: "", ...done });
     }
@@ -86,9 +100,13 @@ function doneBy(
   { command }: SubmittedCommand,
   { value }: CommandResult & { readonly ok: true },
   isNew: (outcome: ObjectOutcome) => boolean,
+  state: StateAfter,
 ): readonly Done[] {
   if (value.kind === "objects-applied" || value.kind === "objects-deleted")
-    return value.objects.filter(isNew).map(({ ref, change, generation }) => ({ action: change, ...ref, generation }));
+    return value.objects.filter(isNew).map((outcome) => {
+      const { ref, change, generation } = outcome;
+      return { action: change, ...ref, generation, ...(change === "configured" ? fieldsOf(outcome, state) : {}) };
+    });
   if ("changed" in value && !value.changed) return [];
   switch (command.kind) {
     case "withdraw-vip": {
@@ -119,3 +137,20 @@ function doneBy(
       return [];
   }
 }
+
+function fieldsOf({ ref, generation }: ObjectOutcome, state: StateAfter): Pick<Change, "fields" | "moreFields"> {
+  const [old, now] = [state.objectVersion(ref, generation - 1), state.objectVersion(ref, generation)];
+  if (old === null || now === null) return {};
+  const all = fieldChanges(old, now);
+  const fields: RecordedField[] = [];
+  let characters = 0;
+  for (const { path, before, after } of all) {
+    const field = { path, before: jsonOf(before), after: jsonOf(after) };
+    characters += JSON.stringify(field).length;
+    if (characters > FIELD_CHARACTERS_MAX) break;
+    fields.push(field);
+  }
+  return { fields, moreFields: all.length - fields.length };
+}
+
+const jsonOf = (value: unknown): string => (value === undefined ? "" : JSON.stringify(value));

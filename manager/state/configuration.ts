@@ -21,6 +21,7 @@ export function storeObject(state: State, object: AnyStoredObject): void {
 /** Removes an object. VIPs must be removed before the pools that they name. */
 export function removeObject(state: State, object: AnyStoredObject): void {
   const behaviour = behaviourOf(object.ref.kind);
+  state.generations.forget(object);
   if (behaviour.remove === undefined) state.objects.remove(object);
   else behaviour.remove(state, object);
 }

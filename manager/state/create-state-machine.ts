@@ -124,6 +124,14 @@ export function createStateMachine(): InspectableStateMachine {
     hostItems: (host) => whole().projection.hostItems(host),
     hostDigest: (host) => whole().projection.hostDigest(host),
     object: (ref) => state.objects.get(ref),
+    earlierGenerations(ref) {
+      const object = state.objects.get(ref);
+      return object === null ? [] : state.generations.of(object);
+    },
+    objectVersion(ref, generation) {
+      const object = state.objects.get(ref);
+      return object === null ? null : state.generations.version(object, generation);
+    },
     objects: (kind, tenant) => state.objects.list(kind, tenant),
     get vipCount() {
       return state.objects.vipCount;

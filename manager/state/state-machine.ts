@@ -14,6 +14,7 @@ import type { LentPorts } from "./snat/lent-ports.js";
 import type { PortReserveSize } from "./snat/reserves.js";
 import type { PortCeiling } from "./snat/ceiling.js";
 import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
+import type { Version } from "../../lib/objects/differences.js";
 import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
@@ -90,6 +91,10 @@ export interface StateMachine {
   hostDigest(host: HostId): string;
 
   object(ref: ObjectRef): AnyStoredObject | null;
+  /** Numbers of the object's earlier generations that are kept, the newest first. */
+  earlierGenerations(ref: ObjectRef): readonly number[];
+  /** The object in its current or an earlier generation; null: that is not kept. */
+  objectVersion(ref: ObjectRef, generation: number): Version | null;
   /** Objects in order of (tenant, name). `tenant` null: of all tenants. */
   objects(kind: ObjectKind, tenant: string | null): readonly AnyStoredObject[];
   readonly vipCount: number;

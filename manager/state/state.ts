@@ -6,6 +6,7 @@ import { ClusterEpoch } from "./cluster-epoch.js";
 import { ClusterTime } from "./cluster-time.js";
 import { DipTable } from "./dip-table.js";
 import { DrainTable } from "./drain-table.js";
+import { Generations } from "./generations.js";
 import { HealthTable } from "./health-table.js";
 import { HostTable } from "./host-table.js";
 import { MuxPool } from "./mux-pool.js";
@@ -56,6 +57,7 @@ export interface State {
   readonly replicas: Map<NodeId, Replica>;
   readonly sessions: Sessions;
   readonly objects: VipMap;
+  readonly generations: Generations;
   readonly dips: DipTable;
   readonly hosts: HostTable;
   readonly health: HealthTable;
@@ -108,6 +110,7 @@ export function createState(): State {
     epoch: new ClusterEpoch(),
     fences: new Map(),
     replicas: new Map(),
+    generations: new Generations(),
     regions: new EndpointHealthTable(),
     sessions: new Sessions(images),
     ...parts,

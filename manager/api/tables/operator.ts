@@ -15,6 +15,7 @@ import { explainFlow } from "../flows/explain-flow.js";
 import { findFlows } from "../flows/find-flows.js";
 import { hostConnections } from "../flows/host-connections.js";
 import { resetFlows } from "../flows/reset-flows.js";
+import { getGeneration, rollback } from "../generation-service.js";
 import { applyObjects, checkDelete, deleteObjects, getObject, listObjects } from "../operator-service.js";
 import { onceVipIsKnown, onNewestState } from "../read-state.js";
 import { rowsOf } from "./table.js";
@@ -34,11 +35,16 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
   },
   delete: { does: "delete objects", rights: { ...OPERATORS, tenant: "own" }, own: ownDeletion, handle: deleteObjects },
   checkDelete: { does: "check deletions", rights: READERS_AND_TENANTS, own: ownDeletion, handle: checkDelete },
-  get: {
-    does: "read objects",
-    rights: READERS_AND_TENANTS,
-    own: ({ ref }, caller) => checkTenant(caller, ref?.kind === "Tenant" ? ref.name : ref?.tenant, "read objects of"),
-    handle: getObject,
+  get: { does: "read objects", rights: READERS_AND_TENANTS, own: ownReading, handle: getObject },
+  getGeneration: { does: "read objects", rights: READERS_AND_TENANTS, own: ownReading, handle: getGeneration },
+  rollback: {
+    does: "change objects",
+    rights: { ...OPERATORS, viewer: "dry run", tenant: "own" },
+    own: ({ ref }, caller) => {
+      if (isKind(ref?.kind)) checkKind(caller, ref.kind, ref.name);
+      checkTenant(caller, ref?.tenant, "change objects of");
+    },
+    handle: rollback,
   },
   list: { does: "list objects", rights: READERS_AND_TENANTS, own: ofTenant, handle: listObjects },
   watch: {
@@ -113,6 +119,10 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
   drainMux: { does: "drain MUXes", rights: OPERATORS, handle: actions.drainMux },
   undrainMux: { does: "undrain MUXes", rights: OPERATORS, handle: actions.undrainMux },
 });
+
+function ownReading({ ref }: ananta.v1.GetRequest, caller: Caller): void {
+  checkTenant(caller, ref?.kind === "Tenant" ? ref.name : ref?.tenant, "read objects of");
+}
 
 function ownDeletion({ refs }: ananta.v1.DeleteRequest, caller: Caller): void {
   for (const { kind, tenant, name } of refs) {

@@ -78,6 +78,8 @@ export type ObjectFields = readonly [
   versions: readonly [spec: object, active: object | 0 | 1],
   counters: readonly [generation: number, created: LogIndex, updated: LogIndex, active: LogIndex, deleting: 0 | 1],
 ];
+/** From feature level 8 on: the fields of `EarlierGeneration`. */
+type GenerationLine = ["generation", tenant: string, key: string, text: string];
 /** Tenant, GlobalEndpoint, endpoint, then the fields of `EndpointHealth`. */
 export type RegionLine = ["region", string, string, string, 0 | 1, string, number, number, number | null, number];
 export type OwnedRuns = readonly (readonly [range: number, count: number, dip: DipId, granted: LogIndex])[];
@@ -119,6 +121,7 @@ export type Line =
   | BackoffLine
   | DrainLine
   | TablesLine
+  | GenerationLine
   | RegionLine
   | OwnedLine
   | QuarantineLine

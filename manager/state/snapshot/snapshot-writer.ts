@@ -102,6 +102,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     muxLines(state.muxes.all()),
     featureLevel < FORGETTING_LEVEL ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
     ...OBJECT_KINDS.map((kind) => objectLines(kind, [...objects.all(kind)], featureLevel)),
+    state.generations.all().map(({ tenant, key, text }): Line => ["generation", tenant, key, text]),
     [...regionLines(state.regions)],
     healthLines(state.health.all()),
     withdrawalLines(state.withdrawals.all()),

@@ -53,6 +53,7 @@ function entry(history: ChangeHistory, index: number, wallMs: number, actor: str
   const submitted: SubmittedCommand = { origin: null, actor, command: { kind: "apply-objects", objects: [] } };
   history.applied({ index: at(index), results: [result] }, [submitted], wallMs, {
     object: () => null,
+    objectVersion: () => null,
     fence: () => null,
   });
 }

@@ -2,6 +2,7 @@
 import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { Watches } from "../../../manager/api/watch.js";
+import { GENERATIONS_LEVEL } from "../../../manager/state/generations.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -49,6 +50,13 @@ function mirroring({ replica, next, ...made }: Scene, until: string): Promise<un
   return service.apply({ origin: next(), objects: [object] }, CALL);
 }
 
+/** Rolls back a Vip whose label has had each of the values. */
+function rollingBack({ service, site, next }: Scene, values: readonly string[], toGeneration: number) {
+  for (let level = 2; level <= GENERATIONS_LEVEL; level++) site.apply({ kind: "raise-level", level });
+  for (const value of ["a", ...values]) site.applyObjects({ ...vip("web", "198.51.100.1"), labels: { value } });
+  return service.rollback({ origin: next(), ref: { kind: "Vip", name: "web" }, toGeneration }, CALL);
+}
+
 /** 9 VIPs with 1,500 rules each. */
 const manyRules = (): ReturnType<typeof wireApplyObject>[] =>
   Array.from({ length: 9 }, (_, position) => {
@@ -84,6 +92,15 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   "ref.name: missing": ({ service }) => service.get({ ref: { kind: "Vip" } }, CALL),
   'Vip "nope" does not exist in tenant "default"': ({ service }) =>
     service.get({ ref: { kind: "Vip", name: "nope" }, stale: true }, CALL),
+  "VIP default/web is at generation 1, and no earlier one is kept": (scene) => rollingBack(scene, [], 0),
+  "generation 7 of VIP default/web is not kept; use 1 to 2": (scene) => rollingBack(scene, ["b"], 7),
+  "a rollback: needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade": ({
+    service,
+    site,
+  }) => {
+    site.applyObjects(vip("web", "198.51.100.1"));
+    return service.getGeneration({ ref: { kind: "Vip", name: "web" } }, CALL);
+  },
   "reason: 0 characters; say why, in 1 to 256": ({ service, next }) =>
     service.fenceHost({ origin: next(), host: "host-1", reason: " " }, CALL),
   "for_seconds: 10 is out of bounds; use 30 to 86400": ({ service, next }) =>
