@@ -2,6 +2,7 @@
 import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
 import { AnantaError } from "../core/errors.js";
 import type { ObjectKind } from "../objects/kinds.js";
+import { selectorOf } from "../objects/label-selector.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Method } from "../runtime/env.js";
 import { Client, type CallOptions } from "./client.js";
@@ -65,10 +66,15 @@ export class ObjectClient extends Client {
     }
   }
 
-  /** Returns all objects of a kind; of all tenants unless one is given. */
-  async list(kind: ObjectKind, tenant = "", options: CallOptions = {}): Promise<readonly EditableObject[]> {
-    const { pages } = await this.readPages(operator.list, { kind, tenant }, options);
-    return pages.flatMap(({ objects }) => objects);
+  /** Returns all objects of a kind; of all tenants unless one is given. `selector` chooses by labels: "app=web,!old". */
+  async list(
+    kind: ObjectKind,
+    tenant = "",
+    { selector = "", ...options }: CallOptions & { readonly selector?: string } = {},
+  ): Promise<readonly EditableObject[]> {
+    const selects = selectorOf(selector); // older Managers ignore the field
+    const { pages } = await this.readPages(operator.list, { kind, tenant, selector }, options);
+    return pages.flatMap(({ objects }) => objects.filter(({ metadata }) => selects(metadata?.labels ?? {})));
   }
 
   /** Deletes all objects or none. */

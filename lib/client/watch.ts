@@ -14,6 +14,11 @@ export interface WatchRequest {
   readonly kind: string;
   /** Default: all tenants. */
   readonly tenant?: string;
+  /**
+   * Labels that the objects must have, as in "app=web,!old". An object that begins to match is "added", and one that
+   * stops is "deleted". Managers of release 0.2.0 ignore it.
+   */
+  readonly selector?: string;
   /** Log index after which changes are reported. Default 0: the current state comes first. */
   readonly fromIndex?: number;
   /** Ends the watch. */
@@ -82,11 +87,11 @@ export async function watchObjects(
 function follow(
   replicas: WatchedReplicas,
   endpoint: string,
-  { kind, tenant = "", fromIndex = 0, signal }: WatchRequest,
+  { kind, tenant = "", selector = "", fromIndex = 0, signal }: WatchRequest,
   event: (event: ananta.v1.WatchEvent) => void,
 ): Promise<AnantaError | null> {
   return new Promise((resolve, reject) => {
-    const stream = replicas.channel(endpoint).subscribe(operator.watch, { kind, tenant, fromIndex });
+    const stream = replicas.channel(endpoint).subscribe(operator.watch, { kind, tenant, selector, fromIndex });
     const stop = (): void => {
       stream.end(new AnantaError("CANCELLED", "the watch was ended"));
       resolve(null);

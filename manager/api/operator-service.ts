@@ -8,6 +8,7 @@ import { checkOrigin } from "../projection/origin.js";
 import { checkName, tenantOf } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type ApplyObject, isKind, KIND_WORDS, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
+import { selectorOf } from "../../lib/objects/label-selector.js";
 import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../state/commands/commands.js";
 import { unreadable } from "../stages/readable-command.js";
 import { nameProblems } from "./access/own-names.js";
@@ -146,11 +147,15 @@ export async function listObjects(
   call: CallContext,
 ): Promise<ananta.v1.ListResponse.$Properties> {
   const kind = kindOf(request.kind, "kind");
+  const selects = selectorOf(request.selector);
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const tenant = request.tenant === "" ? null : request.tenant;
   const { state, muxSafeIndex } = replica;
-  const { objects, nextPage } = objectPage(state.objects(kind, tenant), request.page, (object) =>
-    wireObject(object, state, muxSafeIndex.value),
+  const { objects, nextPage } = objectPage(
+    state.objects(kind, tenant).filter(({ labels }) => selects(labels)),
+    request.page,
+    (object) => wireObject(object, state, muxSafeIndex.value),
+    request.limit,
   );
   return { objects: [...objects], nextPage, index, ageMs };
 }

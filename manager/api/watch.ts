@@ -20,6 +20,8 @@
  * (docs/decisions/0023) gets it afterwards.
  * (W6) An object has no events after "deleted", although it stays in the state until MUXes and hosts have removed it.
  * Nor is it in the initial state.
+ * (W7) A watcher with a selector gets "added" when an object begins to match, and "deleted" when it stops. The journal
+ * has the labels before and after each change, so this also holds for a watcher that resumes.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -28,6 +30,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import { KINDS, objectKey, type ObjectRef } from "../../lib/objects/kinds.js";
+import { type Labels, selectorOf } from "../../lib/objects/label-selector.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import type { Mux } from "../state/hosts-and-muxes.js";
@@ -69,6 +72,8 @@ export class Watches {
   #resendTimer: Timer | null = null;
   /** (W3) Unsettled objects by key, with the entry that changed them. */
   readonly #unsettled = new Map<string, { readonly ref: ObjectRef; readonly changed: LogIndex }>();
+  /** (W7) Labels of each object by key, as of its latest record. */
+  readonly #labels = new Map<string, Labels>();
 
   constructor(replica: ReplicaView) {
     this.#replica = replica;
@@ -88,7 +93,11 @@ export class Watches {
     this.#unsettled.clear();
     this.#muxesAre = muxesAre(state.muxes());
     this.#resending = null;
-    for (const kind of KINDS) for (const { ref } of state.objects(kind, null)) this.#changed(ref, state.appliedIndex);
+    this.#labels.clear();
+    for (const object of KINDS.flatMap((kind) => state.objects(kind, null))) {
+      this.#changed(object.ref, state.appliedIndex);
+      if (isKept(object)) this.#labels.set(objectKey(object.ref), object.labels);
+    }
     for (const watcher of [...this.#watchers]) watcher.end(gone(this.#after));
   }
 
@@ -138,6 +147,7 @@ export class Watches {
   open(request: ananta.v1.WatchRequest, stream: WatchStream): void {
     const kind = kindOf(request.kind, "kind");
     const tenant = request.tenant === "" ? null : request.tenant;
+    const selects = request.selector === "" ? null : selectorOf(request.selector);
     const from = request.fromIndex as LogIndex;
     if (from !== 0 && from < this.#after) {
       stream.end(gone(this.#after));
@@ -146,6 +156,7 @@ export class Watches {
     const watcher = new Watcher({
       kind,
       tenant,
+      selects,
       sent: from,
       stream,
       replica: this.#replica,
@@ -239,12 +250,24 @@ export class Watches {
   }
 
   #record(change: Change, entry: LogIndex): void {
-    this.#journal.push({ change, entry });
+    const record = { change, entry, ...this.#relabel(change) };
+    this.#journal.push(record);
     if (change.isOwn === true) this.#ownCount++;
     if (this.#ownCount >= CHANGES_KEPT + DROPPED_AT_ONCE || this.#journal.length > RECORDS_MAX) this.#dropOldest();
     // Computed once, and only if a watcher needs it.
     let object: ananta.v1.Object.$Properties | null | undefined;
-    for (const watcher of this.#watchers) watcher.offer(change, entry, () => (object ??= this.#objectOf(change)));
+    for (const watcher of this.#watchers) watcher.offer(record, () => (object ??= this.#objectOf(change)));
+  }
+
+  /** (W7) Notes the labels that the change leaves behind. */
+  #relabel({ type, ref, isOwn }: Change): Pick<JournalRecord, "before" | "after"> {
+    const key = objectKey(ref);
+    const before = this.#labels.get(key) ?? null;
+    if (isOwn !== true) return { before, after: before };
+    const after = type === "deleted" ? null : (this.#replica.state.object(ref)?.labels ?? null);
+    if (after === null) this.#labels.delete(key);
+    else this.#labels.set(key, after);
+    return { before, after };
   }
 
   #dropOldest(): void {

@@ -1,6 +1,6 @@
 /**
  * One watch: sends the initial state and then changes, as fast as its client reads. watch.ts has the rules (W1) to
- * (W6).
+ * (W7).
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -9,6 +9,7 @@ import type { MessageStream, Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { AnyStoredObject } from "../state/objects.js";
 import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import type { Labels, LabelSelector } from "../../lib/objects/label-selector.js";
 import { wireObject } from "./objects/status.js";
 
 type Event = ananta.v1.WatchEvent.$Properties;
@@ -23,9 +24,15 @@ export interface Change {
   readonly isOwn?: true;
 }
 
-export interface JournalRecord {
+interface Waiting {
   readonly change: Change;
   readonly entry: LogIndex;
+}
+
+export interface JournalRecord extends Waiting {
+  /** Labels of the object before and after the change; null: it does not exist then. */
+  readonly before: Labels | null;
+  readonly after: Labels | null;
 }
 
 const PROGRESS_MS = 5_000;
@@ -38,6 +45,8 @@ export const isKept = ({ deleting }: AnyStoredObject): boolean => !deleting;
 export class Watcher {
   readonly #kind: ObjectKind;
   readonly #tenant: string | null;
+  /** Null: all objects. */
+  readonly #selects: LabelSelector | null;
   readonly #stream: WatchStream;
   readonly #replica: ReplicaView;
   readonly #settledIndex: () => LogIndex;
@@ -48,8 +57,8 @@ export class Watcher {
   /** Rest of the initial state, sent as fast as the watcher reads. Changes wait until it is complete. */
   #view: Iterator<AnyStoredObject> | null = null;
   /** Changes that wait, the next one last in `#backlog`. They have the index of their event, and no object yet. */
-  #backlog: JournalRecord[] = [];
-  #arrived: JournalRecord[] = [];
+  #backlog: Waiting[] = [];
+  #arrived: Waiting[] = [];
   /** False: it still needs the initial state (W5). */
   #isListed: boolean;
   #blocked = false;
@@ -60,6 +69,7 @@ export class Watcher {
   constructor(options: {
     readonly kind: ObjectKind;
     readonly tenant: string | null;
+    readonly selects: LabelSelector | null;
     readonly sent: LogIndex;
     readonly stream: WatchStream;
     readonly replica: ReplicaView;
@@ -69,6 +79,7 @@ export class Watcher {
   }) {
     this.#kind = options.kind;
     this.#tenant = options.tenant;
+    this.#selects = options.selects;
     this.#sentIndex = options.sent;
     this.#isListed = options.sent > 0;
     this.#stream = options.stream;
@@ -92,21 +103,31 @@ export class Watcher {
     const { state } = this.#replica;
     this.#sentIndex = this.#upTo(state.appliedIndex); // the watcher also needs the events of (W3) that follow
     this.#isListed = true;
-    this.#view = state.objects(this.#kind, this.#tenant).filter(isKept).values();
+    const objects = state.objects(this.#kind, this.#tenant);
+    this.#view = objects.filter((object) => isKept(object) && (this.#selects?.(object.labels) ?? true)).values();
     this.#drain();
   }
 
   /** Sends the changes that the watcher has missed, as fast as it reads. */
   replay(journal: readonly JournalRecord[]): void {
     const settled = this.#settledIndex();
-    for (const record of journal) if (this.#wants(record)) this.#queue(record, settled);
+    for (const record of journal) {
+      const change = this.#seen(record);
+      if (change !== null) this.#queue({ change, entry: record.entry }, settled);
+    }
     this.#drain();
   }
 
-  offer(change: Change, entry: LogIndex, objectOf: () => ananta.v1.Object.$Properties | null): void {
-    if (!this.#wants({ change, entry })) return;
-    if (this.#isIdle) this.#send({ ...change, index: this.#upTo(change.index) }, objectOf());
-    else this.#queue({ change, entry }, this.#settledIndex());
+  /** `objectOf` returns the object for the record's own type of change. */
+  offer(record: JournalRecord, objectOf: () => ananta.v1.Object.$Properties | null): void {
+    const change = this.#seen(record);
+    if (change === null) return;
+    if (!this.#isIdle) {
+      this.#queue({ change, entry: record.entry }, this.#settledIndex());
+      return;
+    }
+    const object = change.type === record.change.type ? objectOf() : this.#objectOf(change);
+    this.#send({ ...change, index: this.#upTo(change.index) }, object);
   }
 
   /** Ends the watch if it waits for changes that the journal has dropped, so that it does not fill the memory. */
@@ -118,16 +139,23 @@ export class Watcher {
     );
   }
 
-  #wants({ change: { ref }, entry }: JournalRecord): boolean {
-    if (entry <= this.#sentIndex || !this.#isListed) return false; // (W2)
-    return ref.kind === this.#kind && (this.#tenant === null || ref.tenant === this.#tenant);
+  /** Returns the change as this watcher sees it; null: it gets no event. */
+  #seen({ change, entry, before, after }: JournalRecord): Change | null {
+    if (entry <= this.#sentIndex || !this.#isListed) return null; // (W2)
+    const { kind, tenant } = change.ref;
+    if (kind !== this.#kind || (this.#tenant !== null && tenant !== this.#tenant)) return null;
+    if (this.#selects === null) return change;
+    const matched = before !== null && this.#selects(before);
+    const matches = after !== null && this.#selects(after);
+    if (matched === matches) return matches ? change : null;
+    return { ...change, type: matches ? "added" : "deleted" }; // (W7)
   }
 
   get #isIdle(): boolean {
     return !this.#blocked && this.#view === null && this.#backlog.length + this.#arrived.length === 0;
   }
 
-  #queue({ change, entry }: JournalRecord, settled: LogIndex): void {
+  #queue({ change, entry }: Waiting, settled: LogIndex): void {
     this.#arrived.push({ change: { ...change, index: Math.min(change.index, settled) as LogIndex }, entry }); // (W3)
   }
 

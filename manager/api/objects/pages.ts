@@ -23,12 +23,13 @@ export interface ObjectPage {
 
 /**
  * Returns one page. `objects` must be in order of (tenant, name); `page` comes from the caller. Throws INVALID_ARGUMENT
- * for an invalid `page`.
+ * for an invalid `page`. `limit` is the maximum number of objects; 0: none.
  */
 export function objectPage(
   objects: readonly AnyStoredObject[],
   page: string,
   wire: (object: AnyStoredObject) => WireObject,
+  limit = 0,
 ): ObjectPage {
   const after = positionOf(page);
   const following = after === null ? objects : objects.filter(({ ref }) => byPosition(ref, after) > 0);
@@ -38,7 +39,7 @@ export function objectPage(
     const shown = wire(object);
     taken.push(shown);
     bytes += ananta.v1.Object.encode(shown).pos;
-    if (bytes >= PAGE_BYTES && taken.length < following.length)
+    if ((bytes >= PAGE_BYTES || taken.length === limit) && taken.length < following.length)
       return { objects: taken, nextPage: `${object.ref.tenant}/${object.ref.name}` };
   }
   return { objects: taken, nextPage: "" };

@@ -125,6 +125,10 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
     },
   'page: "x" is none; use next_page of the answer before': ({ service }) =>
     service.list({ kind: "Vip", page: "x", stale: true }, CALL),
+  'selector: "app!" is not a requirement; write app=web, app!=web, app, !app, "app in (web,api)" or "app notin (web,api)"':
+    ({ service }) => service.list({ kind: "Vip", selector: "app!", stale: true }, CALL),
+  "selector: 2000 characters; use at most 1024": ({ service }) =>
+    service.list({ kind: "Vip", selector: "a".repeat(2_000), stale: true }, CALL),
   'origin.session: "mine" is not 32 hex digits; choose 128 random bits once per client': ({ service }) =>
     service.apply({ origin: { session: "mine", sequence: 1 }, objects: [web] }, CALL),
   "origin.sequence: 0 is not a count from 1": ({ service, next }) =>
