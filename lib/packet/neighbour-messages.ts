@@ -15,7 +15,7 @@ import { PROTOCOL_ICMPV6 } from "./ipv4.js";
 export const ETHERTYPE_ARP = 0x0806;
 export const ETHERTYPE_IPV6 = 0x86dd;
 export const NEIGHBOUR_SOLICITATION = 135;
-const NEIGHBOUR_ADVERTISEMENT = 136;
+export const NEIGHBOUR_ADVERTISEMENT = 136;
 
 const MAC_BYTES = 6;
 const ETHERNET_BYTES = 14;
@@ -28,7 +28,7 @@ export const NEXT_HEADER_AT = ETHERNET_BYTES + 6;
 export const ICMPV6_TYPE_AT = ETHERNET_BYTES + 40;
 const HOP_LIMIT_AT = ETHERNET_BYTES + 7;
 const TARGET_AT = ICMPV6_TYPE_AT + 8;
-const SOLICITATION_BYTES = TARGET_AT + 16;
+const DISCOVERY_BYTES = TARGET_AT + 16;
 /** Neighbour discovery requires the highest value, which shows that no router has forwarded the packet. */
 const HOP_LIMIT = 255;
 
@@ -58,9 +58,21 @@ export function readNeighbourQuestion(frame: Uint8Array): NeighbourQuestion | nu
   return type === ETHERTYPE_IPV6 ? readSolicitation(frame, view) : null;
 }
 
+/** True for this operation with Ethernet addresses of 6 bytes, and IPv4 addresses of 4 bytes. */
+const isArp = (view: DataView, operation: number): boolean =>
+  view.getUint32(14) === 0x0001_0800 && view.getUint32(18) === (0x0604_0000 | operation);
+
+const isDiscovery = (frame: Uint8Array, type: number): boolean =>
+  frame.length >= DISCOVERY_BYTES &&
+  frame[NEXT_HEADER_AT] === PROTOCOL_ICMPV6 &&
+  frame[HOP_LIMIT_AT] === HOP_LIMIT &&
+  frame[ICMPV6_TYPE_AT] === type;
+
+const ipv6At = (view: DataView, at: number): IpAddress =>
+  formatWords(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12));
+
 function readArpRequest(frame: Uint8Array, view: DataView): NeighbourQuestion | null {
-  // Ethernet addresses of 6 bytes, and IPv4 addresses of 4 bytes
-  if (view.getUint32(14) !== 0x0001_0800 || view.getUint32(18) !== (0x0604_0000 | ARP_REQUEST)) return null;
+  if (!isArp(view, ARP_REQUEST)) return null;
   const [asker, target] = [view.getUint32(28), view.getUint32(38)];
   if (asker === target) return null; // an announcement
   return {
@@ -71,13 +83,10 @@ function readArpRequest(frame: Uint8Array, view: DataView): NeighbourQuestion | 
 }
 
 function readSolicitation(frame: Uint8Array, view: DataView): NeighbourQuestion | null {
-  if (frame.length < SOLICITATION_BYTES || frame[NEXT_HEADER_AT] !== PROTOCOL_ICMPV6) return null;
-  if (frame[HOP_LIMIT_AT] !== HOP_LIMIT || frame[ICMPV6_TYPE_AT] !== NEIGHBOUR_SOLICITATION) return null;
-  const addressAt = (at: number): IpAddress =>
-    formatWords(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12));
-  const asker = addressAt(ETHERNET_BYTES + 8);
+  if (!isDiscovery(frame, NEIGHBOUR_SOLICITATION)) return null;
+  const asker = ipv6At(view, ETHERNET_BYTES + 8);
   return {
-    target: addressAt(TARGET_AT),
+    target: ipv6At(view, TARGET_AT),
     askerMac: frame.slice(MAC_BYTES, 2 * MAC_BYTES),
     asker: asker === "::" ? null : asker,
   };
@@ -109,6 +118,42 @@ export function neighbourAnnouncement(address: IpAddress, mac: Uint8Array): Uint
     targetMac: new Uint8Array(MAC_BYTES),
     target: word,
   });
+}
+
+/**
+ * Returns a frame that asks whether any machine has `address` (RFC 5227 §2.1.1, RFC 4862 §5.4.2). It names no asker, so
+ * it changes nothing that other machines remember.
+ */
+export function neighbourProbe(address: IpAddress, mac: Uint8Array): Uint8Array {
+  const words = addressWords(address)!; // an IpAddress always parses, as below
+  if (isIpv4Words(words[0]!, words[1]!, words[2]!)) {
+    const targetMac = new Uint8Array(MAC_BYTES);
+    return arp({ operation: ARP_REQUEST, to: BROADCAST, mac, address: 0, targetMac, target: words[3]! });
+  }
+  const group = addressWords(solicitedNodeGroup(address))!;
+  const toMac = Uint8Array.of(0x33, 0x33, 0xff, words[3]! >>> 16, words[3]! >>> 8, words[3]!);
+  const body = discoveryBody(NEIGHBOUR_SOLICITATION, words, 0);
+  return discoveryFrame(body, { from: new Int32Array(4), mac, to: group, toMac });
+}
+
+/** A machine's statement that it has `address`. */
+export interface NeighbourClaim {
+  readonly address: IpAddress;
+  /** As text, "02:00:00:00:00:01". */
+  readonly mac: string;
+}
+
+/** Returns the claim in an ARP reply or a neighbour advertisement, or null for any other frame. */
+export function readNeighbourClaim(frame: Uint8Array): NeighbourClaim | null {
+  if (frame.length < ARP_BYTES) return null;
+  const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
+  const type = view.getUint16(12);
+  const macAt = (at: number): string =>
+    Array.from(frame.subarray(at, at + MAC_BYTES), (byte) => byte.toString(16).padStart(2, "0")).join(":");
+  if (type === ETHERTYPE_ARP && isArp(view, ARP_REPLY))
+    return { address: formatIpv4(view.getUint32(28) as Ipv4), mac: macAt(22) };
+  if (type !== ETHERTYPE_IPV6 || !isDiscovery(frame, NEIGHBOUR_ADVERTISEMENT)) return null;
+  return { address: ipv6At(view, TARGET_AT), mac: macAt(MAC_BYTES) };
 }
 
 /** Returns the multicast group in which the owner of an IPv6 address is asked for it (RFC 4291 §2.7.1). */
@@ -151,16 +196,28 @@ interface AdvertisementFields {
 }
 
 function advertisement({ target, mac, to, toMac, flags }: AdvertisementFields): Uint8Array {
-  const body = new Uint8Array(24 + 2 + MAC_BYTES);
-  const view = new DataView(body.buffer);
-  body[0] = NEIGHBOUR_ADVERTISEMENT;
+  const body = discoveryBody(NEIGHBOUR_ADVERTISEMENT, target, 2 + MAC_BYTES);
   body[4] = flags;
-  target.forEach((word, index) => view.setInt32(8 + index * 4, word));
   body[24] = TARGET_LINK_ADDRESS;
   body[25] = 1; // length in units of 8 bytes
   body.set(mac, 26);
+  return discoveryFrame(body, { from: target, mac, to, toMac });
+}
+
+function discoveryBody(type: number, target: Int32Array, optionBytes: number): Uint8Array {
+  const body = new Uint8Array(24 + optionBytes);
+  const view = new DataView(body.buffer);
+  body[0] = type;
+  target.forEach((word, index) => view.setInt32(8 + index * 4, word));
+  return body;
+}
+
+function discoveryFrame(
+  body: Uint8Array,
+  { from, mac, to, toMac }: Pick<AdvertisementFields, "mac" | "to" | "toMac"> & { readonly from: Int32Array },
+): Uint8Array {
   const packet = buildIpv6Packet({
-    source: target,
+    source: from,
     destination: to,
     protocol: PROTOCOL_ICMPV6,
     body,

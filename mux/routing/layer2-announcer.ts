@@ -7,10 +7,12 @@
  *     mux-3   answers for E, F      likewise B
  *
  * All MUXes forward packets to any VIP, and select the same DIPs. So it does no harm if two of them answer for a VIP
- * for a moment, and open connections go on.
+ * for a moment, and open connections go on. But a machine may then remember the MUX that is not the owner, and would
+ * lose the VIP with it. Each MUX therefore tells the network all its VIPs whenever another MUX comes or goes.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
+import { AddressConflicts } from "./address-conflicts.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 import { vipsOf } from "./vip-owners.js";
 
@@ -28,6 +30,7 @@ const RETRY_MS = 1_000;
 export interface NeighbourResponder {
   answerFor(addresses: readonly IpAddress[]): void;
   announce(addresses: readonly IpAddress[]): void;
+  othersWith(addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>>;
   close(): void;
 }
 
@@ -50,6 +53,7 @@ export class Layer2Announcer implements RouteAnnouncer {
   readonly sessions: readonly RouterSessionStatus[] = [];
   readonly #options: Layer2AnnouncerOptions;
   #responder: NeighbourResponder | null = null;
+  #conflicts: AddressConflicts | null = null;
   #retry: Timer | null = null;
   /** Time in ms from which this MUX answers for VIPs; null: it does not announce. */
   #readyAtMs: number | null = null;
@@ -65,10 +69,16 @@ export class Layer2Announcer implements RouteAnnouncer {
     this.#options = options;
   }
 
+  get warnings(): readonly string[] {
+    return this.#conflicts?.warnings ?? [];
+  }
+
   start(): void {
     const { clock, log, openResponder } = this.#options;
     try {
-      this.#responder = openResponder();
+      const responder = openResponder();
+      this.#responder = responder;
+      this.#conflicts = new AddressConflicts({ clock, log, othersWith: (vips) => responder.othersWith(vips) });
       this.problem = null;
     } catch (caught) {
       const problem = caught instanceof Error ? caught.message : String(caught);
@@ -94,8 +104,9 @@ export class Layer2Announcer implements RouteAnnouncer {
     const known = [...muxes].sort().join();
     if (known !== this.#from.others || !isSameList(vips, this.#from.vips)) {
       willAnnounce(vips);
+      const gained = this.#own(vipsOf(name, vips, [name, ...muxes]), new Set(vips), nowMs);
+      this.#tell(known === this.#from.others ? gained : this.announced);
       this.#from = { vips: [...vips], others: known };
-      this.#own(vipsOf(name, vips, [name, ...muxes]), new Set(vips), nowMs);
     } else if (this.#leaving.size > 0) this.#forgetLeft(nowMs);
   }
 
@@ -106,6 +117,7 @@ export class Layer2Announcer implements RouteAnnouncer {
     this.#leaving.clear();
     this.announced = [];
     this.#responder?.answerFor([]);
+    this.#conflicts?.watch([]);
     this.#stopTelling();
   }
 
@@ -120,7 +132,8 @@ export class Layer2Announcer implements RouteAnnouncer {
     this.#responder = null;
   }
 
-  #own(vips: readonly IpAddress[], existing: ReadonlySet<IpAddress>, nowMs: number): void {
+  /** Returns the VIPs that this MUX did not have before. */
+  #own(vips: readonly IpAddress[], existing: ReadonlySet<IpAddress>, nowMs: number): readonly IpAddress[] {
     const before = new Set(this.announced);
     const now = new Set(vips);
     for (const vip of this.announced)
@@ -129,10 +142,9 @@ export class Layer2Announcer implements RouteAnnouncer {
     this.announced = vips;
     this.#responder?.answerFor([...vips, ...this.#leaving.keys()]);
     const gained = vips.filter((vip) => !before.has(vip));
-    if (gained.length > 0) {
-      this.#options.log.info("answering for VIPs", { gained: gained.length, all: vips.length });
-      this.#tell(gained);
-    }
+    if (gained.length > 0) this.#options.log.info("answering for VIPs", { gained: gained.length, all: vips.length });
+    this.#conflicts?.watch(vips);
+    return gained;
   }
 
   #forgetLeft(nowMs: number): void {
@@ -142,7 +154,7 @@ export class Layer2Announcer implements RouteAnnouncer {
   }
 
   #tell(vips: readonly IpAddress[]): void {
-    for (const delayMs of TELL_AT_MS) {
+    for (const delayMs of vips.length > 0 ? TELL_AT_MS : []) {
       const timer = this.#options.clock.setTimer(delayMs, () => {
         this.#telling.delete(timer);
         const own = new Set(this.announced);

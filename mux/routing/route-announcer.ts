@@ -23,6 +23,8 @@ export interface RouteAnnouncer {
    * tell.
    */
   readonly problem: string | null;
+  /** Faults that do not keep the VIPs from being announced, each with a remedy. */
+  readonly warnings?: readonly string[];
   /** BGP sessions of this process. */
   readonly sessions: readonly RouterSessionStatus[];
 }

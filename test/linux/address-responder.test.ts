@@ -33,7 +33,7 @@ describe.skipIf(!isRoot)(`the responder for addresses (${needsRoot})`, () => {
     return null;
   }
 
-  it("answers the kernel's ARP and neighbour discovery for its addresses only, and corrects neighbours", async () => {
+  it("answers the kernel's ARP and neighbour discovery for its addresses only, corrects neighbours, and finds theirs", async () => {
     enterNetwork();
     showNetworkInSys();
     asker = Network.create();
@@ -58,6 +58,10 @@ describe.skipIf(!isRoot)(`the responder for addresses (${needsRoot})`, () => {
     for (let attempt = 0; attempt < 100 && VIPS.some((vip) => known(vip).includes(wrong)); attempt++)
       await new Promise((wake) => setTimeout(wake, 20));
     expect(VIPS.map((vip) => known(vip).includes(String(mac)))).toEqual([true, true]);
+
+    const own = asker.run(() => /ether (\S+)/.exec(execFileSync("ip", ["link", "show", "near"]).toString())?.[1]);
+    const taken = ["10.9.0.1", "fd00:9::1"] as IpAddress[];
+    expect([...(await responder.othersWith([...VIPS, ...taken]))]).toEqual(taken.map((address) => [address, own]));
 
     responder.answerFor([]);
     expect(await asked(VIPS[0]!)).toBeNull();

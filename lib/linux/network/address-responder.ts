@@ -4,16 +4,20 @@
  * address or is made again, all machines are told.
  */
 import { createSocket, type Socket } from "node:dgram";
+import { setTimeout as sleep } from "node:timers/promises";
 import { familyOf } from "../../core/address.js";
 import type { IpAddress } from "../../core/brands.js";
 import {
   ETHERTYPE_ARP,
   ETHERTYPE_IPV6,
   ICMPV6_TYPE_AT,
+  NEIGHBOUR_ADVERTISEMENT,
   NEIGHBOUR_SOLICITATION,
   neighbourAnnouncement,
   neighbourAnswer,
+  neighbourProbe,
   NEXT_HEADER_AT,
+  readNeighbourClaim,
   readNeighbourQuestion,
   solicitedNodeGroup,
 } from "../../packet/neighbour-messages.js";
@@ -35,6 +39,11 @@ const FRAME_BYTES = 1_514;
 const GROUPS_PER_SOCKET = 200;
 /** Times in ms after a change of the interface at which all machines are told, because a message can be lost. */
 const TELL_AT_MS = [0, 250, 1_000] as const;
+/** A probe is sent so often, and each one gets this time in ms for its answer. */
+const PROBES = 2;
+const PROBE_MS = 300;
+/** Number of probes that are sent at once. The socket's buffer holds their answers. */
+const PROBES_AT_ONCE = 64;
 
 export class AddressResponder {
   readonly #unwatch: () => void;
@@ -46,6 +55,8 @@ export class AddressResponder {
   #telling: readonly NodeJS.Timeout[] = [];
   readonly #buffer = new Uint8Array(FRAME_BYTES);
   #addresses: ReadonlySet<IpAddress> = new Set();
+  /** Answers so far of each call of `othersWith`. */
+  readonly #claims = new Set<Map<IpAddress, string | null>>();
   /** Sockets that are members of the groups in which neighbours ask for IPv6 addresses. */
   #members: readonly Socket[] = [];
   /** The groups of `#members` as one text; null: they must be joined again. */
@@ -72,6 +83,21 @@ export class AddressResponder {
     for (const address of addresses) this.#send(neighbourAnnouncement(address, this.#mac));
   }
 
+  /** Asks the network for these addresses. Resolves with those that other machines have, and their hardware address. */
+  async othersWith(addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>> {
+    const claims = new Map<IpAddress, string | null>(addresses.map((address) => [address, null]));
+    this.#claims.add(claims);
+    for (let round = 0; round < PROBES; round++) {
+      for (const [at, address] of addresses.entries()) {
+        this.#send(neighbourProbe(address, this.#mac));
+        if ((at + 1) % PROBES_AT_ONCE === 0) await sleep(1);
+      }
+      await sleep(PROBE_MS);
+    }
+    this.#claims.delete(claims);
+    return new Map([...claims].flatMap(([address, mac]) => (mac === null ? [] : [[address, mac]])));
+  }
+
   close(): void {
     this.#unwatch();
     for (const timer of this.#telling) clearTimeout(timer);
@@ -84,11 +110,13 @@ export class AddressResponder {
     const { index } = this.#link;
     this.#sockets = [openSocket(index, ETHERTYPE_ARP)];
     try {
-      const isSolicitation = [
-        { at: NEXT_HEADER_AT, value: PROTOCOL_ICMPV6 },
-        { at: ICMPV6_TYPE_AT, value: NEIGHBOUR_SOLICITATION },
-      ];
-      this.#sockets = [...this.#sockets, openSocket(index, ETHERTYPE_IPV6, (fd) => acceptOnly(fd, isSolicitation))];
+      for (const type of [NEIGHBOUR_SOLICITATION, NEIGHBOUR_ADVERTISEMENT]) {
+        const isOfType = [
+          { at: NEXT_HEADER_AT, value: PROTOCOL_ICMPV6 },
+          { at: ICMPV6_TYPE_AT, value: type },
+        ];
+        this.#sockets = [...this.#sockets, openSocket(index, ETHERTYPE_IPV6, (fd) => acceptOnly(fd, isOfType))];
+      }
     } catch (caught) {
       this.#closeSockets();
       throw caught;
@@ -125,7 +153,10 @@ export class AddressResponder {
     for (;;) {
       const length = recvfrom(fd, this.#buffer, FRAME_BYTES, MSG_DONTWAIT, null, null);
       if (length <= 0) return;
-      const question = readNeighbourQuestion(this.#buffer.subarray(0, length));
+      const frame = this.#buffer.subarray(0, length);
+      const claim = this.#claims.size > 0 ? readNeighbourClaim(frame) : null;
+      for (const claims of this.#claims) if (claim !== null && claims.has(claim.address)) claims.set(claim.address, claim.mac);
+      const question = readNeighbourQuestion(frame);
       if (question !== null && this.#addresses.has(question.target)) this.#send(neighbourAnswer(question, this.#mac));
     }
   }

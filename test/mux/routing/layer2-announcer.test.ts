@@ -17,6 +17,15 @@ function network(names: readonly string[]) {
   const remembered = new Map<IpAddress, string>();
   const answering = new Map<string, ReadonlySet<IpAddress>>();
   const announcers = new Map<string, Layer2Announcer>();
+  /** Machines that are no MUXes, by their addresses. */
+  const strangers = new Map<IpAddress, string>();
+  const othersWith = (own: string, vips: readonly IpAddress[]): ReadonlyMap<IpAddress, string> =>
+    new Map(
+      vips.flatMap((vip) => {
+        const other = strangers.get(vip) ?? [...answering].find(([name, its]) => name !== own && its.has(vip))?.[0];
+        return other === undefined ? [] : [[vip, other]];
+      }),
+    );
   const start = (name: string): void => {
     const announcer = new Layer2Announcer({
       clock,
@@ -25,6 +34,7 @@ function network(names: readonly string[]) {
       openResponder: () => ({
         answerFor: (vips) => void answering.set(name, new Set(vips)),
         announce: (vips) => vips.forEach((vip) => remembered.set(vip, name)),
+        othersWith: (vips) => Promise.resolve(othersWith(name, vips)),
         close: () => undefined,
       }),
       others: () =>
@@ -50,7 +60,9 @@ function network(names: readonly string[]) {
     time,
     start,
     remembered,
+    strangers,
     announcers,
+    warnings: () => [...announcers.values()].flatMap(({ warnings }) => warnings),
     kill(name: string): void {
       announcers.delete(name);
       answering.delete(name);
@@ -90,6 +102,40 @@ describe("MUXes on a local network", () => {
     await time.advance(2 * STEP_MS);
     expect(VIPS.map(answering)).toEqual(VIPS.map(() => ["mux-2"]));
     expect(new Set(remembered.values())).toEqual(new Set(["mux-2"]));
+  });
+
+  it.each(["kill", "drain"] as const)("correct a machine that remembers the wrong MUX, at its %s", async (end) => {
+    const site = network(["mux-1", "mux-2"]);
+    await site.time.advance(10_000);
+    for (const vip of VIPS) site.remembered.set(vip, "mux-2"); // it heard no other MUX for a moment
+    site[end]("mux-2");
+    await site.time.advance(1_500);
+    expect(new Set(site.remembered.values())).toEqual(new Set(["mux-1"]));
+  });
+
+  it("report a VIP that another machine answers for, go on serving it, and notice the end of that", async () => {
+    const { time, strangers, warnings, answering } = network(["mux-1", "mux-2"]);
+    strangers.set(VIPS[0]!, "02:00:00:00:00:99");
+    await time.advance(8_000);
+    expect(warnings()).toEqual([
+      "the machine 02:00:00:00:00:99 answers for the VIP 203.0.113.1, too; give one of them another address",
+    ]);
+    expect(answering(VIPS[0]!)).toHaveLength(1);
+    strangers.clear();
+    await time.advance(4_000);
+    expect(warnings()).toEqual([]);
+    strangers.set(VIPS[5]!, "02:00:00:00:00:98");
+    await time.advance(65_000);
+    expect(warnings()).toEqual([expect.stringContaining("203.0.113.6")]);
+  });
+
+  it("do not report each other while they hand VIPs over", async () => {
+    const { time, start, warnings } = network(["mux-1"]);
+    for (let step = 1; step <= 200; step++) {
+      if (step % 30 === 0) start(`mux-${step}`);
+      await time.advance(2 * STEP_MS);
+      expect(warnings()).toEqual([]);
+    }
   });
 
   it("leave no VIP without an answer when a MUX joins", async () => {

@@ -1,0 +1,81 @@
+/**
+ * Finds VIPs for which another machine of the local network answers, too. The MUX only reports them: if it gave way,
+ * any machine could switch a VIP off.
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
+
+/** Time in ms until a new or disputed VIP is asked for. It is longer than two MUXes answer during a hand-over. */
+const SOON_MS = 3_000;
+const ROUND_MS = 60_000;
+/** Maximum number of VIPs in a round. Each costs two broadcasts. */
+const ROUND_VIPS_MAX = 256;
+const WARNINGS_MAX = 5;
+
+export interface AddressConflictsOptions {
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Resolves with those of the addresses that other machines answer for, and their hardware addresses. */
+  readonly othersWith: (addresses: readonly IpAddress[]) => Promise<ReadonlyMap<IpAddress, string>>;
+}
+
+export class AddressConflicts {
+  readonly #options: AddressConflictsOptions;
+  /** The VIPs of this MUX, in the order in which they are asked for. */
+  #queue: readonly IpAddress[] = [];
+  /** Answers in the last round. */
+  #suspected: ReadonlyMap<IpAddress, string> = new Map();
+  /** Answers in both of the last two rounds. */
+  #confirmed: ReadonlyMap<IpAddress, string> = new Map();
+  #next: { readonly timer: Timer; readonly atMs: number } | null = null;
+
+  constructor(options: AddressConflictsOptions) {
+    this.#options = options;
+  }
+
+  get warnings(): readonly string[] {
+    return [...this.#confirmed]
+      .slice(0, WARNINGS_MAX)
+      .map(([vip, mac]) => `the machine ${mac} answers for the VIP ${vip}, too; give one of them another address`);
+  }
+
+  /** Watches exactly these VIPs from now on. Without any, no timer remains. */
+  watch(vips: readonly IpAddress[]): void {
+    const [before, now] = [new Set(this.#queue), new Set(vips)];
+    const gained = vips.filter((vip) => !before.has(vip));
+    this.#queue = [...gained, ...this.#queue.filter((vip) => now.has(vip))];
+    this.#suspected = new Map([...this.#suspected].filter(([vip]) => now.has(vip)));
+    this.#confirmed = new Map([...this.#confirmed].filter(([vip]) => now.has(vip)));
+    if (vips.length === 0) this.#cancel();
+    else if (gained.length > 0) this.#askWithin(SOON_MS);
+  }
+
+  #cancel(): void {
+    this.#next?.timer.cancel();
+    this.#next = null;
+  }
+
+  #askWithin(delayMs: number): void {
+    const { clock } = this.#options;
+    const atMs = clock.nowMs() + delayMs;
+    if (this.#next !== null && this.#next.atMs <= atMs) return;
+    this.#cancel();
+    this.#next = { atMs, timer: clock.setTimer(delayMs, () => void this.#ask()) };
+  }
+
+  async #ask(): Promise<void> {
+    const { log, othersWith } = this.#options;
+    this.#next = null;
+    const asked = new Set([...this.#suspected.keys(), ...this.#queue].slice(0, ROUND_VIPS_MAX));
+    this.#queue = [...this.#queue.filter((vip) => !asked.has(vip)), ...asked];
+    const answers = await othersWith([...asked]);
+    const own = new Set(this.#queue);
+    const found = [...answers].filter(([vip]) => own.has(vip));
+    const confirmed = found.filter(([vip, mac]) => this.#suspected.get(vip) === mac);
+    for (const [vip, mac] of confirmed)
+      if (!this.#confirmed.has(vip)) log.warn("another machine answers for a VIP", { vip, mac });
+    this.#suspected = new Map(found);
+    this.#confirmed = new Map(confirmed);
+    if (own.size > 0) this.#askWithin(found.length > 0 ? SOON_MS : ROUND_MS);
+  }
+}
