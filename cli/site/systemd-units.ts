@@ -57,7 +57,13 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     title: "Host Agent",
     capabilities: AGENT_CAPABILITIES,
     families: [...SERVICE_FAMILIES, "AF_PACKET"],
-    lines: ["ExecReload=/bin/kill -HUP $MAINPID", ...NETWORK_LINES],
+    lines: [
+      "ExecReload=/bin/kill -HUP $MAINPID",
+      // After SIGTERM the MUXes wait 10 s for the next agent. When the server shuts down, none comes.
+      "KillSignal=SIGINT",
+      "RestartKillSignal=SIGTERM",
+      ...NETWORK_LINES,
+    ],
   },
 };
 

@@ -21,13 +21,18 @@ import { type Check, OpsServer } from "./ops-http.js";
 import { mapStacksOnDemand, stackOf } from "./stacks.js";
 import { supervisorOf } from "./supervisor.js";
 
+export interface Ending {
+  /** False after SIGINT. SIGTERM also precedes a restart, so others may wait for the next process. */
+  readonly mayRestart: boolean;
+}
+
 export interface Component {
   start(): Promise<void>;
-  stop(): Promise<void>;
+  stop(ending?: Ending): Promise<void>;
 }
 
 export interface Running {
-  stop(): Promise<void>;
+  stop(ending?: Ending): Promise<void>;
   /** Whether the process can do its work. The service manager shows it. */
   readonly ready: () => readonly Check[];
   /** Reads the settings again. If present, SIGHUP calls it instead of stopping the process. */
@@ -98,9 +103,9 @@ export async function startWithOperations(component: Component, operations: Oper
   if (address !== null) await server.listen(address, { insecure });
   return {
     ready,
-    stop: async () => {
+    stop: async (ending) => {
       await server.stop();
-      await component.stop();
+      await component.stop(ending);
     },
   };
 }
@@ -118,10 +123,10 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
   process.on("uncaughtException", fail);
   process.on("unhandledRejection", fail);
   let running: Running | null = null;
-  const asked = new Promise<void>((resolve) => {
+  const asked = new Promise<Ending>((resolve) => {
     let count = 0;
-    const stop = (): void => {
-      resolve();
+    const stop = (signal: NodeJS.Signals): void => {
+      resolve({ mayRestart: signal !== "SIGINT" });
       if (++count === 1) return;
       limitExit();
       process.exit(EXIT_FAILED);
@@ -130,7 +135,7 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
     process.on("SIGINT", stop);
     process.on("SIGHUP", () => {
       if (running?.reload !== undefined) running.reload();
-      else if ([0, 1, 2].some(isatty)) stop();
+      else if ([0, 1, 2].some(isatty)) stop("SIGHUP");
     });
   });
   const supervisor = await supervisorOf(process.env).catch(fail);
@@ -140,10 +145,10 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
     fail(caught);
   }
   supervisor?.started(running.ready);
-  await asked;
+  const ending = await asked;
   supervisor?.stopping();
   setTimeout(() => fail(new Error(`the stop took longer than ${STOP_MAX_MS} ms`)), STOP_MAX_MS).unref();
-  await running.stop().catch(fail);
+  await running.stop(ending).catch(fail);
   await exitInOrder();
 }
 

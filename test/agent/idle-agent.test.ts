@@ -1,5 +1,5 @@
 /** An idle agent wakes up less often, but not while there is work. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type Agent, createAgent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
 import type { PacketTap } from "../../agent/dataplane/mirrors/mirrors.js";
@@ -94,4 +94,12 @@ test("a change of the tables is handled at the usual pace", async () => {
   await world.advance(1_000);
   expect(await ticksIn(1_000)).toBeLessThanOrEqual(10);
   await world.run(agent.stop());
+});
+
+test.each([true, false])("an agent that stops with mayRestart: %s says farewell accordingly", async (mayRestart) => {
+  const world = new VirtualWorld({ seed: testSeed("farewell") });
+  const agent = await idleAgent(world, {});
+  const farewell = vi.spyOn(agent.dataplane, "farewell");
+  await world.run(agent.stop({ mayRestart }));
+  expect(farewell.mock.calls.map(([, out]) => out !== null)).toEqual([mayRestart]);
 });
