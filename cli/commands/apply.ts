@@ -3,7 +3,9 @@ import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { wireApplyObject } from "../../lib/documents/wire.js";
-import type { ObjectRef } from "../../lib/objects/kinds.js";
+import { lacksAddress } from "../../lib/objects/chosen-address.js";
+import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
+import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import {
@@ -62,10 +64,12 @@ async function apply(context: Context, command: Command) {
     printWarnings(context, response.warnings);
     if (dryRun) {
       for (const { ref } of objects) context.print(`${shortName(ref)} would be accepted (dry run)\n`);
+      printChosenAddresses(context, objects, response.addresses, "would have");
       if (steps.length > 1) context.notify("later steps need the first one, so only their text was checked");
       return EXIT.ok;
     }
     const changed = printOutcomes(context, response.outcomes);
+    printChosenAddresses(context, objects, response.addresses, "has");
     if (!response.inForce) awaited.push(...changed);
     index = response.index;
   }
@@ -75,6 +79,20 @@ async function apply(context: Context, command: Command) {
     waiting: (count) => context.progress.show(`waiting for the MUXes to use ${count} objects`),
   });
   return reportNotInForce(context, left, index, client.timeoutMs);
+}
+
+/** Prints the addresses of the Vips that state none. */
+function printChosenAddresses(
+  context: Context,
+  objects: readonly ApplyObject[],
+  addresses: readonly ananta.v1.VipAddress[],
+  verb: string,
+): void {
+  objects
+    .filter(({ ref }) => ref.kind === "Vip")
+    .forEach((vip, at) => {
+      if (lacksAddress(vip)) context.print(`${shortName(vip.ref)} ${verb} the address ${addresses[at]?.address}\n`);
+    });
 }
 
 /** Names the option that helps with a request that is too long. */

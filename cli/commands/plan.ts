@@ -8,6 +8,7 @@
 import { stringify } from "yaml";
 import { Command } from "commander";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
 import { documentFromWire, wireApplyObject } from "../../lib/documents/wire.js";
@@ -84,7 +85,10 @@ async function changesOf(context: Context, command: Command) {
   const stored = await storedObjects(client, files.objects);
   const byKey = new Map(stored.map((object) => [objectKey(object.ref), object]));
   const objects = await withDefaultLimits(context, command, files.objects);
-  const changes = objects.map((wanted) => objectChange(byKey.get(objectKey(wanted.ref)) ?? null, wanted));
+  const changes = objects.map((wanted) => {
+    const before = byKey.get(objectKey(wanted.ref)) ?? null;
+    return objectChange(before, withAddress(wanted, before && addressOf(before)));
+  });
   const check = async (): Promise<void> => {
     const request = { objects: files.objects.map(wireApplyObject), dryRun: true, featureLevel: FEATURE_LEVEL_MAX };
     const { response } = await client.change(operator.apply, request).catch((caught: unknown) => files.refuse(caught));

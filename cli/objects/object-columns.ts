@@ -57,10 +57,11 @@ export function ownCells(
   });
 }
 
-const shownStatus = ({ snat, members, endpoints }: ananta.v1.ObjectStatus): ShownStatus => ({
+const shownStatus = ({ snat, members, endpoints, addresses }: ananta.v1.ObjectStatus): ShownStatus => ({
   snat: snat.map(({ protocol, ownedRanges }) => ({ protocol: protocolText(protocol), ownedRanges })),
   members,
   endpoints,
+  addresses,
 });
 
 /** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost". */

@@ -35,6 +35,11 @@ export interface Applied {
   readonly warnings: readonly string[];
 }
 
+interface Addresses {
+  /** Addresses of the Vips among the objects, also those that the Managers have chosen. */
+  readonly addresses: readonly ananta.v1.VipAddress[];
+}
+
 type WithObject<Message> = Omit<Message, "object"> & { object?: EditableObject | null };
 
 export type WatchListener = Listener<WithObject<ananta.v1.WatchEvent>>;
@@ -51,7 +56,7 @@ export interface ObjectMethods extends Omit<typeof operator, "get" | "list" | "w
 
 export class ObjectClient extends Client {
   /** Writes all objects or none. Unchanged objects keep their generation. */
-  async apply(objects: readonly ApiObject[], options: CallOptions = {}): Promise<Applied> {
+  async apply(objects: readonly ApiObject[], options: CallOptions = {}): Promise<Applied & Addresses> {
     const request = { objects: [...objects], featureLevel: FEATURE_LEVEL_MAX };
     return (await this.change(operator.apply, request, options)).response;
   }

@@ -154,6 +154,8 @@ function statusDocument(status: ananta.v1.ObjectStatus.$Properties, kind: Object
     answered: endpoint.answered ?? false,
     ...(endpoint.roundTripMs ? { roundTripMs: endpoint.roundTripMs } : {}),
   }));
+  const addresses = (status.addresses ?? []).map(({ family, total, used, resting, free }) => ({
+ family, total, used: used ?? 0, resting: resting ?? 0, free }));
   const natPorts = (status.natPorts ?? []).map(({ rule, dip, port }) => ({ rule, dip, port }));
   return {
     phase: status.phase ?? "",
@@ -163,6 +165,7 @@ function statusDocument(status: ananta.v1.ObjectStatus.$Properties, kind: Object
     ...(natPorts.length > 0 ? { natPorts } : {}),
     ...(kind === "BackendPool" ? { members } : {}),
     ...(kind === "GlobalEndpoint" ? { endpoints } : {}),
+    ...(kind === "AddressPool" ? { addresses } : {}),
   };
 }
 

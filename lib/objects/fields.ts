@@ -19,6 +19,8 @@ interface Options<Default> {
   readonly default?: Default;
   /** Stored value of a field that a document leaves out, if a document cannot write that value. */
   readonly absent?: 0 | "" | null;
+  /** First feature level at which the field may be left out, if it was required before. */
+  readonly absentSince?: number;
   /** Name of an earlier field, whose value is stored if a document leaves this one out. */
   readonly sameAs?: string;
   /** Further rule. It also runs when parts of the value are invalid, so it must accept any content. */

@@ -2,6 +2,7 @@
  * The kinds of objects that operators write. Objects are declarative, applied as a whole and checked against a
  * generation. Names are unique per kind and tenant. The Managers' side of each kind is in manager/state/kinds.
  */
+import { ADDRESS_POOL } from "./address-pool.js";
 import { BACKEND_POOL } from "./backend-pool.js";
 import type { Definition } from "./definition.js";
 import type { ValueOf } from "./fields.js";
@@ -22,6 +23,7 @@ const DEFINITIONS = {
   SecurityGroup: SECURITY_GROUP,
   GlobalEndpoint: GLOBAL_ENDPOINT,
   MirrorSession: MIRROR_SESSION,
+  AddressPool: ADDRESS_POOL,
 };
 
 export type ObjectKind = keyof typeof DEFINITIONS;
@@ -32,12 +34,12 @@ export type ObjectSpec = { [Kind in ObjectKind]: { readonly kind: Kind; readonly
 export const KINDS = Object.keys(DEFINITIONS) as readonly ObjectKind[];
 
 /** Kinds whose objects are named by others, each before the kinds that name it. */
-const REFERENCED: readonly ObjectKind[] = ["Tenant", "SecurityGroup", "BackendPool"];
+const REFERENCED: readonly ObjectKind[] = ["Tenant", "AddressPool", "SecurityGroup", "BackendPool"];
 
 /** Kinds in the order in which objects are stored. Snapshots have it, so it must not change among existing kinds. */
 export const OBJECT_KINDS: readonly ObjectKind[] = [...new Set([...REFERENCED, ...KINDS])];
 
-/** Text for messages: "Vip, BackendPool, ... or MirrorSession". */
+/** Text for messages: "Vip, BackendPool, ... or AddressPool". */
 export const KIND_WORDS = alternatives(KINDS);
 
 export const isKind = (word: unknown): word is ObjectKind => KINDS.some((kind) => kind === word);

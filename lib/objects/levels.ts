@@ -8,6 +8,8 @@ export interface LaterPart {
   /** Such as "kind MirrorSession" or "spec.reach". */
   readonly path: string;
   readonly level: number;
+  /** True: it needs the level because it is left out. */
+  readonly isAbsent?: boolean;
 }
 
 /** Returns the first part of the object that needs a level above `level`; null: none does. */
@@ -19,6 +21,7 @@ export function laterPart({ kind, spec }: ObjectSpec, level: number): LaterPart 
 
 /** Level that this value of the field needs, without the fields inside it. */
 export function levelOf(field: Field, value: unknown): number {
+  if (field.absentSince !== undefined && value === field.absent) return field.absentSince;
   const word = field.type === "choice" ? field.words.find((known) => known === value) : undefined;
   const ofWord = field.type === "choice" && word !== undefined ? field.levels?.[word] : undefined;
   return Math.max(field.level ?? FEATURE_LEVEL_FIRST, ofWord ?? FEATURE_LEVEL_FIRST);
@@ -26,7 +29,7 @@ export function levelOf(field: Field, value: unknown): number {
 
 function laterField(field: Field, value: unknown, path: string, level: number): LaterPart | null {
   if (value === undefined) return null;
-  if (level < levelOf(field, value)) return { path, level: levelOf(field, value) };
+  if (level < levelOf(field, value)) return { path, level: levelOf(field, value), ...(value === field.absent && { isAbsent: true }) };
   let found: LaterPart | null = null;
   if (field.type === "list" && Array.isArray(value))
     for (const item of value) found ??= laterField(field.item, item, path, level);

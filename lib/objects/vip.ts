@@ -1,5 +1,7 @@
 /** Vip: a virtual address with its rules, its inbound NAT, and the pools that use it for outbound flows. */
+import type { IpAddress } from "../core/brands.js";
 import { PORT_RESERVE_LEVEL, PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
+import { ADDRESS_POOL_LEVEL } from "./address-pool.js";
 import type { Definition } from "./definition.js";
 import {
   address,
@@ -23,6 +25,9 @@ import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping, isNamed } from "./unchecked.js";
 
 const RULES_MAX = 1_500;
+
+/** Value of `address` in a request that leaves it to the Managers; see `chosen-address.ts`. */
+export const NO_ADDRESS = "" as IpAddress;
 
 /** Default of `outbound.maxPorts` below `PORT_RESERVE_LEVEL`; see `port-limit.ts`. */
 export const MAX_PORTS_DEFAULT = 1_024;
@@ -173,6 +178,18 @@ const overload = record(
 
 /** Fields that `ananta describe` shows when they differ from their defaults. */
 export const VIP_FIELDS = {
+  addressPool: since(
+    ADDRESS_POOL_LEVEL,
+    name("name an AddressPool", {
+      description: "AddressPool that the address comes from. Left out: any automatic one that the tenant may use.",
+    }),
+  ),
+  family: since(
+    ADDRESS_POOL_LEVEL,
+    choice("an address family", ["ipv4", "ipv6"], {
+      description: "Family of the address that is chosen. Left out: that of the DIPs; without any, IPv4 if a pool has it.",
+    }),
+  ),
   scope: choice("a scope", ["public", "internal"], {
     default: "public",
     description: "internal: DIPs reach the Vip with their own address, without source NAT.",
@@ -200,7 +217,11 @@ const reach = choice("a reach", ["global", "region"], {
 });
 
 const spec = record("a mapping with address, rules and outbound", {
-  address: address("203.0.113.10", { description: "IPv4 or IPv6 address, unique in the site. Fixed at creation." }),
+  address: address("203.0.113.10", {
+    absent: "",
+    absentSince: ADDRESS_POOL_LEVEL,
+    description: `IPv4 or IPv6 address, unique in the site. Fixed at creation. Left out: one of an AddressPool, which needs feature level ${ADDRESS_POOL_LEVEL} of the cluster.`,
+  }),
   ...VIP_FIELDS,
   reach: since(4, reach) as Field<"region" | undefined>, // the default is not stored
   securityGroups: groupNames("judge flows through the Vip"),

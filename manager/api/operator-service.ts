@@ -7,9 +7,11 @@ import type { CallContext } from "../../lib/runtime/env.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkName, tenantOf } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
+import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, isKind, KIND_WORDS, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import { selectorOf } from "../../lib/objects/label-selector.js";
 import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../state/commands/commands.js";
+import type { ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
 import { nameProblems } from "./access/own-names.js";
 import { budget, commit, throwIfRefused } from "./commit.js";
@@ -73,17 +75,26 @@ async function write(
     const problem = unreadable({ origin: null, command }, state.featureLevel);
     if (problem !== null) throw problem;
     throwIfRefused(state.check(command));
+    const completed = state.withAddresses(wanted);
     return {
       outcomes: [],
       index,
       inForce: false,
-      warnings: [...endedConnections(wanted, state), ...warningsOf(wanted, state)],
+      warnings: [...endedConnections(wanted, state), ...warningsOf(completed, state)],
+      addresses: addressesOf(completed),
     };
   }
   const ended = endedConnections(wanted, replica.state); // before the change
-  const answer = await change(replica, request, call, command);
-  return { ...answer, warnings: [...ended, ...warningsOf(wanted, replica.state)] };
+  const { results, ...answer } = await change(replica, request, call, command);
+  const completed = wanted.map((object, at) => withAddress(object, results[at]?.address));
+  return { ...answer, warnings: [...ended, ...warningsOf(completed, replica.state)], addresses: addressesOf(completed) };
 }
+
+const addressesOf = (objects: readonly ApplyObject[]): ananta.v1.VipAddress.$Properties[] =>
+  objects.flatMap((object) => {
+    const address = addressOf(object);
+    return address === null ? [] : { tenant: object.ref.tenant, name: object.ref.name, address };
+  });
 
 /**
  * Refuses fields that the cluster's feature level does not include. The state here may be outdated, so the current
@@ -109,7 +120,8 @@ export async function deleteObjects(
     tenantShares.useSession(tenant, checkOrigin(request.origin).session);
   }
   const warnings = endedByDeletion(command.objects, replica.state); // before the change
-  return { ...(await change(replica, request, call, command)), warnings: [...warnings] };
+  const { outcomes, index, inForce } = await change(replica, request, call, command);
+  return { outcomes, index, inForce, warnings: [...warnings] };
 }
 
 export async function checkDelete(
@@ -165,12 +177,13 @@ async function change(
   request: Pick<ananta.v1.ApplyRequest.$Properties, "origin">,
   call: CallContext,
   command: ApplyObjectsCommand | DeleteObjectsCommand,
-): Promise<{ outcomes: ananta.v1.Outcome.$Properties[]; index: number; inForce: boolean }> {
+): Promise<{ results: readonly ObjectOutcome[]; outcomes: ananta.v1.Outcome.$Properties[]; index: number; inForce: boolean }> {
   const expected = command.kind === "apply-objects" ? "objects-applied" : "objects-deleted";
   const { index, value, leftMs } = await commit(replica, request, call, command, expected);
   await replica.whenApplied(index, leftMs()).catch(() => undefined); // only in_force depends on it
   const changed = value.objects.filter((outcome) => outcome.change !== "unchanged");
   return {
+    results: value.objects,
     outcomes: value.objects.map(({ ref, change: what, generation }) => ({ ...ref, change: what, generation })),
     index,
     inForce: await whenInForce(replica, changed, leftMs()),

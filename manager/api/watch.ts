@@ -67,6 +67,8 @@ export class Watches {
   readonly #unlisted = new Set<Watcher>();
   /** State of the MUXes as a whole, which affects the status of every object (W4). */
   #muxesAre: string;
+  /** `addressRevision` of the state after the last entry. */
+  #addressRevision: number;
   /** (W4) Objects whose events are still to be sent, and the entry that caused them. */
   #resending: { readonly refs: Iterator<ObjectRef>; readonly changed: LogIndex } | null = null;
   #resendTimer: Timer | null = null;
@@ -80,6 +82,7 @@ export class Watches {
     this.#after = replica.state.appliedIndex;
     this.#applied = this.#after;
     this.#muxesAre = muxesAre(replica.state.muxes());
+    this.#addressRevision = replica.state.addressRevision;
     replica.muxSafeIndex.onAdvance(() => this.#settle());
   }
 
@@ -92,6 +95,7 @@ export class Watches {
     this.#applied = this.#after;
     this.#unsettled.clear();
     this.#muxesAre = muxesAre(state.muxes());
+    this.#addressRevision = state.addressRevision;
     this.#resending = null;
     this.#labels.clear();
     for (const object of KINDS.flatMap((kind) => state.objects(kind, null))) {
@@ -129,6 +133,7 @@ export class Watches {
     for (const ref of [
       ...this.#replica.state.objectsOfMuxKeys([...keys, ...probedPools(commands)]),
       ...checkedEndpoints(commands),
+      ...this.#changedAddressPools(),
     ])
       if (!added.has(objectKey(ref))) add("modified", ref);
     changes.forEach((change, position) => {
@@ -184,6 +189,14 @@ export class Watches {
       .readIndex(READ_INDEX_MS)
       .catch(() => null);
     if (newest !== null && from > newest && this.#watchers.has(watcher)) watcher.end(notReached(from, newest));
+  }
+
+  /** All AddressPools, if an address was taken or freed since the last call. */
+  #changedAddressPools(): readonly ObjectRef[] {
+    const { state } = this.#replica;
+    if (state.addressRevision === this.#addressRevision) return [];
+    this.#addressRevision = state.addressRevision;
+    return state.objects("AddressPool", null).map(({ ref }) => ref);
   }
 
   #list(watcher: Watcher): void {

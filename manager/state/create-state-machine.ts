@@ -4,6 +4,9 @@
  */
 import { assert } from "../../lib/core/assert.js";
 import type { LogIndex, PoolId, VipId } from "../../lib/core/brands.js";
+import { chooseAddresses } from "./addresses/choice.js";
+import { addressUsage } from "./addresses/pools.js";
+import { Problems } from "./apply/problems.js";
 import { type ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
 import { endDrains } from "./apply/drains.js";
@@ -138,6 +141,12 @@ export function createStateMachine(): InspectableStateMachine {
     },
     vip: (id) => state.objects.vipById(id),
     vipAt: (address) => state.objects.vipAt(address),
+    withAddresses: (objects) => chooseAddresses(state, objects, new Problems()),
+    addressUsage: (pool) => addressUsage(state, pool),
+    restingAddresses: () => state.addresses.rests,
+    get addressRevision() {
+ return state.addresses.revision;
+ },
     globalEndpoints: () => state.objects.all("GlobalEndpoint"),
     globalEndpointNamed: (dnsName) => state.objects.globalEndpointNamed(dnsName),
     get regionRevision() {
@@ -237,6 +246,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     quarantineEnded(state, quarantine);
   endWithdrawals(state, nowMs);
   state.backoffs.forget(nowMs);
+  state.addresses.endRests(nowMs);
   endDrains(state, nowMs);
   endClaims(state, nowMs);
   const context: ApplyContext = { state, index, nowMs, wallMs: batch.wallMs };
@@ -309,6 +319,7 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
     state.sessions.nextExpiryMs() ?? Infinity,
     state.withdrawals.nextEndMs() ?? Infinity,
     state.backoffs.nextMs() ?? Infinity,
+    state.addresses.nextEndMs() ?? Infinity,
     state.drains.nextDueMs() ?? Infinity,
     state.snat.nextClaimEndMs() ?? Infinity,
   );

@@ -20,7 +20,8 @@ function readerOf(field: Field): Reader {
     // An unused field of a later level is left out, and needs no level.
     if (field.level !== undefined && (value === undefined || (value === "" && field.type === "text"))) return undefined;
     const needed = levelOf(field, value);
-    return level < needed ? needsLevel(name, needed, level) : read(value, name, level);
+    if (level < needed) needsLevel(name, needed, level);
+    return field.absentSince !== undefined && value === field.absent ? value : read(value, name, level);
   };
 }
 

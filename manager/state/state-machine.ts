@@ -15,7 +15,10 @@ import type { PortReserveSize } from "./snat/reserves.js";
 import type { PortCeiling } from "./snat/ceiling.js";
 import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
 import type { Version } from "../../lib/objects/differences.js";
-import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import type { AddressPoolSpec } from "../../lib/objects/address-pool.js";
+import type { ApplyObject, ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import type { AddressUsage } from "./addresses/pools.js";
+import type { Rest } from "./addresses/taken-addresses.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import type { SessionVerdict } from "./sessions.js";
@@ -100,6 +103,12 @@ export interface StateMachine {
   readonly vipCount: number;
   vip(id: VipId): VipObject | null;
   vipAt(address: IpAddress): VipObject | null;
+  /** Returns the objects with the addresses that their Vips would get now. A Vip that would get none stays as it is. */
+  withAddresses(objects: readonly ApplyObject[]): readonly ApplyObject[];
+  addressUsage(pool: AddressPoolSpec): readonly AddressUsage[];
+  restingAddresses(): readonly Rest[];
+  /** Number that changes when an address is taken, begins to rest or becomes free. */
+  readonly addressRevision: number;
   globalEndpoints(): Iterable<Stored<"GlobalEndpoint">>;
   /** `dnsName` as in the spec: in lower case, without the last dot. */
   globalEndpointNamed(dnsName: string): Stored<"GlobalEndpoint"> | null;

@@ -1,6 +1,7 @@
 /** The whole replicated state, with one part per concept. `apply/` changes it; `snapshot` writes and reads it. */
 import type { HostId, LogIndex, NodeId } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { TakenAddresses } from "./addresses/taken-addresses.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { ClusterEpoch } from "./cluster-epoch.js";
 import { ClusterTime } from "./cluster-time.js";
@@ -58,6 +59,7 @@ export interface State {
   readonly sessions: Sessions;
   readonly objects: VipMap;
   readonly generations: Generations;
+  readonly addresses: TakenAddresses;
   readonly dips: DipTable;
   readonly hosts: HostTable;
   readonly health: HealthTable;
@@ -113,6 +115,7 @@ export function createState(): State {
     generations: new Generations(),
     regions: new EndpointHealthTable(),
     sessions: new Sessions(images),
+    addresses: new TakenAddresses(),
     ...parts,
     outbound,
     projection: new Projection({

@@ -15,9 +15,10 @@ import { behaviourOf } from "../../state/kinds/index.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import { SESSION_IDLE_MS } from "../../state/sessions.js";
 import type { StateMachine } from "../../state/state-machine.js";
+import { type AddressFacts, addressStocks } from "./address-shares.js";
 import { configurationAfter, MEMBER_RESOURCES, usageOf } from "./member-shares.js";
 
-type Facts = Pick<
+type Facts = AddressFacts & Pick<
   StateMachine,
   "dipAt" | "drainsOf" | "hasSession" | "host" | "muxes" | "object" | "objects" | "tenantWeight"
 >;
@@ -54,7 +55,7 @@ export class TenantShares {
 
   /** Returns a problem for each share that the request would exceed, together with the requests in progress. */
   problems(claim: Claim): RequestProblem[] {
-    return [...RESOURCES.flatMap((shared) => this.#objectProblems(shared, claim)), ...this.#memberProblems(claim)];
+    return [...RESOURCES.flatMap((shared) => this.#objectProblems(shared, claim)), ...this.#memberProblems(claim), ...this.#addressProblems(claim)];
   }
 
   /** Counts the request until `work` is done. */
@@ -131,6 +132,15 @@ export class TenantShares {
         return [exceeded(last, tenant, `${amount} ${resource.noun}`, where, share)];
       }
       return [];
+    });
+  }
+
+  /** A tenant may always have one address, so that the last one of a pool is of use. */
+  #addressProblems({ tenant, objects }: Claim): RequestProblem[] {
+    const open = [...this.#claims].flatMap((claim) => claim.objects);
+    return addressStocks(tenant, objects, open, this.#state).flatMap(({ object, where, size, own, others }) => {
+      const share = Math.max(1, this.#shareOf(tenant, size, others));
+      return own <= share ? [] : exceeded(object, tenant, `${own} used or resting addresses`, where, share);
     });
   }
 

@@ -46,6 +46,14 @@ const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state
     return { conditions: [answerable(endpoints)], endpoints };
   },
   MirrorSession: (session, state) => ({ conditions: [mirrorable(session, state)] }),
+  AddressPool: ({ spec }, state) => {
+    const usage = state.addressUsage(spec);
+    const full = usage.find(({ free }) => free === 0n);
+    return {
+      conditions: [full ? fails("Available", "Full", `no address of family ${full.family} is free`) : holds("Available")],
+      addresses: usage.map((one) => ({ ...one, total: String(one.total), free: String(one.free) })),
+    };
+  },
 };
 
 /** Returns a stored object with its status. O(its members, or the pools that its rules name). */

@@ -12,8 +12,10 @@
  * (R7) A tenant keeps to its limits.
  * (R8) A DNS name belongs to one GlobalEndpoint.
  * (R9) A mirror session stays inside its tenant, and no machine is both mirrored and a target.
+ * (R10) An address is in one AddressPool at most. A new VIP has none of a pool that is closed to its tenant.
  */
 import { type ApplyObject, KINDS } from "../../../lib/objects/kinds.js";
+import { chooseAddresses } from "../addresses/choice.js";
 import { behaviourOf } from "../kinds/index.js";
 import type { State } from "../state.js";
 import { isVip, ruleRows, versionsOf } from "../vip-map.js";
@@ -23,13 +25,15 @@ import { checkPromises, checkReserved } from "./outbound-checks.js";
 import type { Problems } from "./problems.js";
 import { checkTenantLimits } from "./tenant-checks.js";
 
-/** Finds all problems of a request. Without any, the result has the objects to store. */
+/** Finds all problems of a request. Without any, the result has the objects to store, all VIPs with addresses. */
 export function checkObjects(
   state: State,
   objects: readonly ApplyObject[],
   problems: Problems,
 ): readonly CheckedObject[] {
-  const request = new ObjectRequest(state, objects, problems);
+  const completed = chooseAddresses(state, objects, problems);
+  if (problems.any) return []; // the other checks need the addresses
+  const request = new ObjectRequest(state, completed, problems);
   for (const object of request.checked) {
     checkStored(request, object);
     const { ref, object: wanted } = object.request;

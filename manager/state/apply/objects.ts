@@ -1,5 +1,6 @@
 /** Stores operators' objects, all or none. MUXes use them after `activate`. */
 import type { LogIndex } from "../../../lib/core/brands.js";
+import { addressOf, lacksAddress } from "../../../lib/objects/chosen-address.js";
 import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../../lib/objects/kinds.js";
 import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
 import { storeObject } from "../configuration.js";
@@ -41,12 +42,14 @@ export function applyObjects(context: ApplyContext, command: ApplyObjectsCommand
     ({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || [],
   );
   grantFirstPortsOf(context, changed);
-  const objects = checked.map(({ request, before, isChanged }): ObjectOutcome => {
+  const objects = checked.map(({ at, request, before, isChanged }): ObjectOutcome => {
     const generation = context.state.objects.get(request.ref)?.generation ?? 0;
+    const address = lacksAddress(command.objects[at] ?? request) ? addressOf(request) : null;
     return {
       ref: request.ref,
       change: !isChanged ? "unchanged" : before === null ? "created" : "configured",
       generation,
+      ...(address !== null && { address }),
     };
   });
   return succeed(context, { kind: "objects-applied", objects });

@@ -59,7 +59,8 @@ function tenantOf(request: ObjectRequest, name: string): TenantSpec {
 
 /** Checks the tenants' limits. Runs after each object was checked by itself. */
 export function checkTenantLimits(request: ObjectRequest): void {
-  const created = new Map<string, number>();
+  /** Numbers of the VIPs of tenants with a limit: the stored ones, and the new ones so far. */
+  const counts = new Map<string, { readonly stored: number; fresh: number }>();
   for (const object of request.requested.values()) {
     const { ref, object: wanted } = object.request;
     if (wanted.kind === "BackendPool") {
@@ -78,11 +79,10 @@ export function checkTenantLimits(request: ObjectRequest): void {
       request.add(object, "FAILED_PRECONDITION", "spec.rules", what);
     }
     if (object.before !== null || tenant.maxVips === 0) continue;
-    const fresh = (created.get(ref.tenant) ?? 0) + 1;
-    created.set(ref.tenant, fresh);
-    const stored = request.state.objects.list("Vip", ref.tenant).length;
-    if (stored + fresh <= tenant.maxVips) continue;
-    const what = `tenant ${ref.tenant} has a limit of ${tenant.maxVips} VIPs and has ${stored}`;
+    const count = counts.get(ref.tenant) ?? { stored: request.state.objects.list("Vip", ref.tenant).length, fresh: 0 };
+    counts.set(ref.tenant, count);
+    if (count.stored + ++count.fresh <= tenant.maxVips) continue;
+    const what = `tenant ${ref.tenant} has a limit of ${tenant.maxVips} VIPs and has ${count.stored}`;
     request.add(object, "FAILED_PRECONDITION", "metadata.name", what);
   }
 }

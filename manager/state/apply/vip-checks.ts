@@ -1,6 +1,6 @@
 /** Validates a VIP; see `object-checks`. */
 import { familyOf } from "../../../lib/core/address.js";
-import type { DipRecord } from "../dip-table.js";
+import { isDipInUse } from "../addresses/pools.js";
 import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE } from "../snat/port-ranges.js";
@@ -114,17 +114,13 @@ function checkAddress(request: ObjectRequest, object: CheckedObject, spec: VipSp
     );
   }
   const dip =
-    request.state.dips.withAddress(spec.address).find((candidate) => isInUse(request, candidate)) ??
+    request.state.dips.withAddress(spec.address).find((candidate) => isDipInUse(request.state, candidate)) ??
     request.state.dips.atLocator(spec.address);
   if (dip !== null)
     request.add(object, "FAILED_PRECONDITION", path, `${spec.address} belongs to DIP ${dip.tenant}/${dip.address}`);
   const mux = request.state.muxes.liveAt(spec.address);
   if (mux !== null)
     request.add(object, "FAILED_PRECONDITION", path, `${spec.address} is the outer address of MUX ${mux.name}`);
-}
-
-function isInUse(request: ObjectRequest, dip: DipRecord): boolean {
-  return dip.hostId !== null || dip.pools.size > 0 || request.state.snat.ownsRanges(dip.dipId);
 }
 
 function checkOutbound(request: ObjectRequest, object: CheckedObject, { outbound, ...rest }: VipSpec): void {

@@ -54,6 +54,8 @@ export interface ObjectOutcome {
   readonly ref: ObjectRef;
   readonly change: "created" | "configured" | "unchanged" | "deleted";
   readonly generation: number;
+  /** Address of a Vip whose request stated none. */
+  readonly address?: IpAddress;
 }
 
 /** All results of one log entry. */

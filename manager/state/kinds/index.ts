@@ -2,6 +2,7 @@
 import { objectKey, type ObjectKind } from "../../../lib/objects/kinds.js";
 import type { AnyStoredObject, Stored } from "../objects.js";
 import { byText } from "../order.js";
+import { addressPool } from "./address-pool.js";
 import { backendPool } from "./backend-pool.js";
 import type { Behaviour } from "./behaviour.js";
 import { globalEndpoint } from "./global-endpoint.js";
@@ -17,6 +18,7 @@ const BEHAVIOURS: { readonly [Kind in ObjectKind]: Behaviour<Stored<Kind>> } = {
   SecurityGroup: securityGroup,
   GlobalEndpoint: globalEndpoint,
   MirrorSession: mirrorSession,
+  AddressPool: addressPool,
 };
 
 /** The caller passes only objects of this kind to it. */

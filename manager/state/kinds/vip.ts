@@ -1,5 +1,6 @@
 /** Vip in the state: the ranges that its rules hold, its ports of inbound NAT, and the DIPs that may get SNAT ports. */
 import type { IpAddress, Port, VipId } from "../../../lib/core/brands.js";
+import { poolsAfter, poolWith } from "../addresses/pools.js";
 import { INTERNAL_VIPS_MAX, VIPS_MAX } from "../apply/limits.js";
 import { checkVip } from "../apply/vip-checks.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -56,7 +57,8 @@ function rulesMax(muxes: readonly Mux[]): number {
 
 function store(state: State, object: VipObject, before: VipObject | null): void {
   const { address, outbound } = object.spec;
-  if (before !== null) vipChanged(state, before);
+  if (before === null) state.addresses.take(address);
+  else vipChanged(state, before);
   state.objects.put({ ...object, natPorts: assignNatPorts(state.objects, object) });
   state.snat.rulesChanged(address, state.time.nowMs);
   if (isSpecNew(object, before)) state.snat.lendingChanged(address);
@@ -74,6 +76,14 @@ function remove(state: State, object: VipObject): void {
   state.snat.lendingChanged(address);
   state.snat.dropClaims(address, state.time.nowMs);
   state.snat.closeIfEmpty(address);
+  releaseAddress(state, object);
+}
+
+/** An address of a pool rests, because clients and their caches of DNS still send to it. */
+function releaseAddress(state: State, { ref: { tenant, name }, spec: { address } }: VipObject): void {
+  state.addresses.free(address);
+  const restMs = (poolWith(poolsAfter(state, []), address)?.spec.restSeconds ?? 0) * 1_000;
+  if (restMs > 0) state.addresses.rest({ address, tenant, name, untilMs: state.time.nowMs + restMs });
 }
 
 function vipChanged(state: State, object: VipObject): void {

@@ -48,6 +48,8 @@ export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
 export type TableTuple = readonly [revision: number, members: readonly (readonly [DipId, number])[]];
 /** Start, end, whether it has ended, and the port of a former member, or -1. */
 export type DrainLine = ["drain", PoolId, DipId, number, number, 0 | 1, number];
+/** From feature level 8 on: address, tenant and name of a deleted Vip, and the end of the rest. */
+export type RestLine = ["rest", IpAddress, string, string, number];
 export type WithdrawnLine = ["withdrawn", VipId, string, number, number];
 /** Number of recent withdrawals, duration of the last one, and time since which there was no overload. */
 export type BackoffLine = ["backoff", VipId, number, number, number];
@@ -117,6 +119,7 @@ export type Line =
   | MuxLine
   | NextIdsLine
   | DownLine
+  | RestLine
   | WithdrawnLine
   | BackoffLine
   | DrainLine

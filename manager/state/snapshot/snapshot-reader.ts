@@ -158,6 +158,9 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       state.health.put({ poolId, dipId, reason, sinceMs, index });
       return;
     }
+    case "rest":
+      state.addresses.rest({ address: line[1], tenant: line[2], name: line[3], untilMs: line[4] });
+      return;
     case "withdrawn": {
       const [, vipId, reason, sinceMs, untilMs] = line;
       state.withdrawals.put({ vipId, reason, sinceMs, untilMs });

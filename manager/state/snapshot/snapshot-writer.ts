@@ -105,6 +105,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     state.generations.all().map(({ tenant, key, text }): Line => ["generation", tenant, key, text]),
     [...regionLines(state.regions)],
     healthLines(state.health.all()),
+    state.addresses.rests.map(({ address, tenant, name, untilMs }): Line => ["rest", address, tenant, name, untilMs]),
     withdrawalLines(state.withdrawals.all()),
     backoffLines(state.backoffs.all()),
     drainLines(state.drains.all()),

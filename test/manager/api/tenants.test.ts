@@ -88,6 +88,35 @@ beforeEach(async () => {
     await as(`host/${host}`, methods.SNAT_REGISTER, { origin: origin(), host, bootId: "c".repeat(32), dips: [dip] });
 });
 
+describe("addresses of pools", () => {
+  const addresses = (tenants: string[]) => ({
+    metadata: { name: "default" },
+    addressPool: { addresses: ["203.0.113.50-203.0.113.53"], tenants },
+  });
+  const vips = (...names: string[]) => names.map((name) => ({ metadata: { name, tenant: "shop" }, vip: {} }));
+
+  test("are named in the answer, also of a dry run, and in the stored spec", async () => {
+    expect(await said(apply(ANNA, addresses([])))).toMatch(/may not/);
+    await apply(OLGA, addresses(["shop"]));
+    const objects = vips("a", "b", "c", "d");
+    const dryRun = await as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true });
+    expect(dryRun.addresses.at(-1)).toMatchObject({ tenant: "shop", name: "d", address: "203.0.113.53" });
+    expect((await apply(ANNA, ...objects)).addresses).toEqual(dryRun.addresses);
+    const { object } = await as(ANNA, methods.OPERATOR_GET, { ref: { kind: "Vip", tenant: "shop", name: "b" } });
+    expect(object?.vip?.address).toBe("203.0.113.51");
+  });
+
+  test("of a shared pool count towards the tenant's share, also while they rest", async () => {
+    await apply(OLGA, addresses([]));
+    await apply(ANNA, ...vips("a", "b"));
+    await as(ANNA, methods.OPERATOR_DELETE, { origin: origin(), refs: [{ kind: "Vip", tenant: "shop", name: "a" }] });
+    const beyond = /would have 3 used or resting addresses, and its share of AddressPool default is 2/;
+    expect(await said(apply(ANNA, ...vips("c")))).toMatch(beyond);
+    expect(await said(apply(ANNA, vipObject("c", "203.0.113.53", {}, "shop")))).toMatch(beyond);
+    expect(await said(apply(OLGA, ...vips("c")))).toMatch(/^accepted/);
+  });
+});
+
 describe("calls", () => {
   const DENIED = /may not/;
   const flow = { protocol: 6, source: "198.51.100.1", sourcePort: 1_024, destinationPort: 80 };

@@ -1,6 +1,8 @@
 /** Addresses that VIPs may have: a setting of the Managers, checked for each request. */
 import { expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { NO_ADDRESS } from "../../../lib/objects/vip.js";
 import { checkVipPrefixes } from "../../../manager/api/objects/vip-prefixes.js";
 import { smallSite, pool, vip } from "../state/fixture.js";
 
@@ -27,6 +29,20 @@ test("all other addresses are reported together, each with its object, and nothi
     [1, "spec.address"],
     [2, "spec.address"],
   ]);
+});
+
+test("each range of an AddressPool lies in one prefix, and so does an address that is chosen", () => {
+  const addresses = (...ranges: readonly string[]): ApplyObject => ({
+    ...pool("default", []),
+    ref: { kind: "AddressPool", tenant: "default", name: "default" },
+    object: { kind: "AddressPool", spec: { addresses: ranges, tenants: [], automatic: true, restSeconds: 0 } },
+  });
+  const chosen = vip("a", "203.0.113.9", { spec: { address: NO_ADDRESS } });
+  const allowed = ["203.0.113.0/24"];
+  expect(refusal(allowed, addresses("203.0.113.0/24"), chosen)).toBeNull();
+  expect(refusal(allowed, addresses("203.0.112.9-203.0.113.9"), chosen)?.message).toMatch(
+    /^objects\[0\] spec.addresses\[0\]: .*; objects\[1\] spec.address: 203.0.112.9 is in none/,
+  );
 });
 
 test("a stored VIP may keep its address when it changes, but another one may not use it", () => {

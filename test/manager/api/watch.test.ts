@@ -194,6 +194,26 @@ describe("a watch", () => {
     }
   });
 
+  test("sends an AddressPool when one of its addresses is taken, rests, and is free again", () => {
+    const { site, watch, told } = scene();
+    site.apply({ kind: "raise-level", level: FEATURE_LEVEL_MAX });
+    site.applyObjects(document("AddressPool", { addresses: ["203.0.113.50"] }));
+    const stream = watch(told(), true, "AddressPool");
+    const vip = document("Vip", {});
+    const steps = [
+      () => site.applyObjects(vip),
+      () => site.delete(vip.ref),
+      () => site.activate(),
+      () => site.elapse(300_000),
+    ];
+    const seen = steps.flatMap((step) => {
+      step();
+      told();
+      return stream.take().flatMap(({ object }) => object?.status?.addresses ?? []);
+    });
+    expect(seen).toMatchObject([{ used: 1, free: "0" }, { resting: 1, free: "0" }, { free: "1" }]);
+  });
+
   test("sends the status of objects that MUXes do not use: checked endpoints, and mirrored machines", () => {
     const { site, watch, told } = scene();
     site.apply({ kind: "raise-level", level: FEATURE_LEVEL_MAX });

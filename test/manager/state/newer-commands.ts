@@ -1,5 +1,6 @@
 /**
- * Random commands that need the newest feature level, for random logs: mirror sessions, global endpoints, host drains.
+ * Random commands that need the newest feature level, for random logs: mirror sessions, global endpoints, host drains,
+ * chosen addresses.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
@@ -8,6 +9,8 @@ import type { ApplyObject, ObjectRef, ObjectSpec } from "../../../lib/objects/ki
 import type { Command } from "../../../manager/state/commands/commands.js";
 import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";
+import { NO_ADDRESS } from "../../../lib/objects/vip.js";
+import { vipSpec } from "./specs.js";
 
 const SESSIONS = ["s1", "s2", "s3"];
 const ENDPOINTS = ["e1", "e2"];
@@ -18,6 +21,7 @@ export function newerCommand(random: Random, machine: StateMachine): Command {
   if (machine.featureLevel < FEATURE_LEVEL_MAX) return { kind: "raise-level", level: FEATURE_LEVEL_MAX };
   const pick = <Item>(items: readonly Item[]): Item => items[random.below(items.length)] as Item;
   const tenant = "default";
+  if (random.below(4) === 0) return addressCommand(pick);
   const ref: ObjectRef =
     random.below(3) > 0
       ? { kind: "MirrorSession", tenant, name: pick(SESSIONS) }
@@ -50,6 +54,24 @@ export function newerCommand(random: Random, machine: StateMachine): Command {
 }
 
 type Pick = <Item>(items: readonly Item[]) => Item;
+
+/** Three Vips compete for two or three addresses. */
+function addressCommand(pick: Pick): Command {
+  const ref = { kind: "Vip", tenant: "default", name: pick(["chosen-1", "chosen-2", "chosen-3"]) } as const;
+  if (pick([true, false, false])) return { kind: "delete-objects", objects: [{ ref, expectedGeneration: null }] };
+  const addresses = [pick(["198.18.0.0/30", "198.18.0.2-198.18.0.4"])];
+  const objects: readonly (readonly [ObjectRef, ObjectSpec])[] = [
+    [ref, { kind: "Vip", spec: vipSpec({ address: NO_ADDRESS, rules: [], outbound: null }) }],
+    [
+      { kind: "AddressPool", tenant: "default", name: "default" },
+      { kind: "AddressPool", spec: { addresses, tenants: [], automatic: true, restSeconds: pick([0, 300]) } },
+    ],
+  ];
+  return {
+    kind: "apply-objects",
+    objects: objects.map(([named, object]) => ({ ref: named, labels: {}, expectedGeneration: null, object })),
+  };
+}
 
 /** Usually of machines that hosts run. */
 function mirrorSession(machine: StateMachine, pick: Pick): ObjectSpec {

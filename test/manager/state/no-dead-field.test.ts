@@ -157,6 +157,8 @@ const OTHER: Readonly<Record<string, unknown>> = {
 /** Fields without an effect on a view, and the tests of their effect. */
 const ELSEWHERE: ReadonlySet<string> = new Set([
   "Vip.description", // test/cli/views.test.ts
+  "Vip.addressPool", // the choice of the address: address-pools.test.ts
+  "Vip.family", // likewise
   "Tenant.maxVips", // admission: messages/refused.test.ts
   "Tenant.maxRulesPerVip", // likewise
   "BackendPool.maxMembers", // size of the table, fixed at creation; admission of minPorts

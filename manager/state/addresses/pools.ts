@@ -1,0 +1,76 @@
+/** AddressPools as a request leaves them, and what their addresses are used for. */
+import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
+import { addressAt, type AddressRange, includes, numberOf, sizeOf } from "../../../lib/core/address-range.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { type AddressPoolSpec, rangesOf } from "../../../lib/objects/address-pool.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { DipRecord } from "../dip-table.js";
+import { byText } from "../order.js";
+import type { State } from "../state.js";
+
+export interface AddressPool {
+  readonly name: string;
+  readonly spec: AddressPoolSpec;
+}
+
+/** Addresses of one family in a pool. */
+export interface AddressUsage {
+  readonly family: AddressFamily;
+  readonly total: bigint;
+  readonly used: number;
+  readonly resting: number;
+  /** Without the addresses of machines and MUXes. */
+  readonly free: bigint;
+}
+
+/** Pools that exist once the objects are stored, in order of their names. */
+export function poolsAfter(state: State, objects: readonly ApplyObject[]): readonly AddressPool[] {
+  const specs = new Map<string, AddressPoolSpec>();
+  for (const { ref, spec, deleting } of state.objects.all("AddressPool")) if (!deleting) specs.set(ref.name, spec);
+  for (const { ref, object } of objects) if (object.kind === "AddressPool") specs.set(ref.name, object.spec);
+  return Array.from(specs, ([name, spec]) => ({ name, spec })).sort((a, b) => byText(a.name, b.name));
+}
+
+export function poolWith(pools: readonly AddressPool[], address: IpAddress): AddressPool | null {
+  if (pools.length === 0) return null;
+  const number = numberOf(address);
+  return pools.find(({ spec }) => includes(rangesOf(spec), number)) ?? null;
+}
+
+export const isDipInUse = (state: State, dip: DipRecord): boolean =>
+  dip.hostId !== null || dip.pools.size > 0 || state.snat.ownsRanges(dip.dipId);
+
+/** True for the address of a DIP, of its host or of a MUX. A MUX that is not live may return. */
+export const isMachineAddress = (state: State, address: IpAddress): boolean =>
+  state.dips.withAddress(address).some((dip) => isDipInUse(state, dip)) ||
+  state.dips.atLocator(address) !== null ||
+  state.muxes.all().some((mux) => mux.address === address || mux.addressIpv6 === address);
+
+/** One element for each family that the pool has. */
+export function addressUsage(state: State, pool: AddressPoolSpec): readonly AddressUsage[] {
+  return (["ipv4", "ipv6"] as const).flatMap((family) => {
+    const ranges = rangesOf(pool, family);
+    if (ranges.length === 0) return [];
+    const total = ranges.reduce((sum, range) => sum + sizeOf(range), 0n);
+    const taken = ranges.reduce((sum, range) => sum + state.addresses.countIn(range), 0);
+    const resting = state.addresses.rests.filter(({ address }) => includes(ranges, numberOf(address))).length;
+    const suspects = total <= state.dips.size ? addressesIn(ranges) : knownAddresses(state, family, ranges);
+    const machines = suspects.filter((one) => isMachineAddress(state, one) && state.addresses.restAt(one) === null);
+    const unavailable = taken + machines.filter((one) => state.objects.vipAt(one) === null).length;
+    return { family, total, used: taken - resting, resting, free: total - BigInt(unavailable) };
+  });
+}
+
+const addressesIn = (ranges: readonly AddressRange[]): readonly IpAddress[] =>
+  ranges.flatMap((range) => Array.from({ length: Number(sizeOf(range)) }, (_, at) => addressAt(range.first + BigInt(at))));
+
+/** Addresses of DIPs, hosts and MUXes within the ranges. O(all DIPs). */
+function knownAddresses(state: State, family: AddressFamily, ranges: readonly AddressRange[]): readonly IpAddress[] {
+  const known = new Set<IpAddress>();
+  const add = (address: IpAddress | null | undefined): void => {
+    if (address && familyOf(address) === family) known.add(address);
+  };
+  for (const { address, locator } of state.dips.all()) for (const one of [address, locator]) add(one);
+  for (const { address, addressIpv6 } of state.muxes.all()) for (const one of [address, addressIpv6]) add(one);
+  return [...known].filter((address) => includes(ranges, numberOf(address)));
+}

@@ -1,0 +1,13 @@
+/** AddressPool in the state. `../addresses` has the choice of addresses, and their rests. */
+import { checkAddressPools } from "../addresses/checks.js";
+import type { Stored } from "../objects.js";
+import type { Behaviour } from "./behaviour.js";
+
+export const addressPool: Behaviour<Stored<"AddressPool">> = {
+  activation: "immediate",
+  snapshotTag: "address-pool",
+  reservedAction: (name) => `change or delete AddressPool "${name}"`,
+  shared: [],
+  checkTogether: checkAddressPools,
+  users: ({ objects }, { ref }) => objects.sorted("Vip").filter(({ spec }) => spec.addressPool === ref.name),
+};
