@@ -63,6 +63,7 @@ export const SLOW: readonly string[] = [
   "site/guarded",
   "site/hosts-without-managers",
   "site/ipv6",
+  "site/large-pool",
   "site/late-syn",
   "site/lost-parts",
   "site/mux-reboot",

@@ -10,26 +10,29 @@
  * (M1) The table depends only on the size and the *set* of (dipId, weight), because members take turns in the order of
  * dipId. Every MUX therefore has the same table.
  * (M2) Every member of weight above 0 has a slot: all take a turn in the first round, and after that by weight.
- * (M3) The size depends on the pool's declared `maxMembers`, and not on the current number of members. Otherwise nearly
- * all flows would move whenever the size changed.
+ * (M3) The size depends on the pool's capacity, which the Managers raise in few steps, and not on the current number of
+ * members. Nearly all slots move when the size changes.
  */
 import { assert } from "../core/assert.js";
 import { mixWords } from "./flow-hash.js";
 import type { MuxPoolMember } from "./mux-items.js";
 
-/** Primes, so that every skip from 1 to size - 1 gives a permutation. Each is about twice the previous one. */
-const SIZE_LADDER = [127, 251, 509, 1_021, 2_039, 4_093, 8_191, 16_381, 32_749, 65_537] as const;
+/** Primes, so that every skip from 1 to size - 1 gives a permutation. Each is two or four times the previous one. */
+const SIZE_LADDER = [127, 251, 509, 1_021, 2_039, 4_093, 8_191, 16_381, 32_749, 65_537, 262_147] as const;
 
 /** 100 slots per member keep the shares within about 1 % of each other, as in Maglev (§5.3). */
 const SLOTS_PER_MEMBER = 100;
 
-/** Maximum number of slots. With more than 655 members the shares become less even. */
-export const MAGLEV_SIZE_MAX = 65_537;
+/** Maximum number of slots. The shares of 5,000 members differ by 2 %, and those of 10,000 by 4 %. */
+export const MAGLEV_SIZE_MAX = 262_147;
 
 /** Returns the number of slots for a pool of up to `maxMembers` members. */
 export function maglevSize(maxMembers: number): number {
   return SIZE_LADDER.find((size) => size >= maxMembers * SLOTS_PER_MEMBER) ?? MAGLEV_SIZE_MAX;
 }
+
+/** Number of members that have 100 slots each in the table for `maxMembers`. */
+export const maglevCapacity = (maxMembers: number): number => Math.floor(maglevSize(maxMembers) / SLOTS_PER_MEMBER);
 
 export interface MaglevTable {
   /** Owner of each slot, as an index into `dipIds`. Empty if no member takes flows. */
@@ -78,10 +81,12 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
       if (round > 0) credit[i]! += weights[i]!;
       if (credit[i]! < weightMax) continue;
       credit[i]! -= weightMax;
+      // A step of the permutation, without a division or a branch: the sign bit says whether it has wrapped around.
+      const back = size - skip[i]!;
       let slot = next[i]!;
-      while (slots[slot] !== FREE) slot = (slot + skip[i]!) % size;
+      while (slots[slot] !== FREE) slot += (((slot - back) >> 31) & size) - back;
       slots[slot] = i;
-      next[i] = (slot + skip[i]!) % size;
+      next[i] = slot;
       filled++;
     }
   }

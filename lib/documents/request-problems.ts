@@ -31,7 +31,7 @@ export function levelProblems(objects: readonly ApplyObject[], featureLevel: num
   return objects.flatMap(({ object }, at) => {
     const later = laterPart(object, featureLevel);
     if (later === null) return [];
-    const message = (later.isAbsent === true ? "missing; to leave it out " : "") + levelMessage(later.level, featureLevel);
+    const message = (later.subject === undefined ? "" : `${later.subject} `) + levelMessage(later.level, featureLevel);
     return [{ object: at, path: later.path, message, code: "FAILED_PRECONDITION" as const }];
   });
 }

@@ -1,13 +1,18 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
 import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
-import type { Definition, ShownStatus } from "./definition.js";
+import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import { address, choice, integer, list, nullable, port, record, seconds, text, type ValueOf } from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
 import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping } from "./unchecked.js";
 
-const MAX_MEMBERS_MAX = 655;
+/** First feature level at which a pool may outgrow its `maxMembers`, and that field may change. */
+export const GROWING_POOLS_LEVEL = 8;
+/** Maximum number of members of a pool. With all their fields they are half of what one request stores. */
+export const POOL_MEMBERS_MAX = 10_000;
+/** The same below `GROWING_POOLS_LEVEL`. */
+export const FIXED_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
 
 const member = record("a member with a dip", {
@@ -75,14 +80,15 @@ const spec = record(
   "a mapping with members and maxMembers",
   {
     members: list("members", member, {
+      max: POOL_MEMBERS_MAX,
       check: checkDips,
       default: [],
       isAlwaysShown: true,
-      description: "The DIPs that share the load.",
+      description: `The DIPs that share the load; at most ${POOL_MEMBERS_MAX}.`,
     }),
-    maxMembers: integer("a number of members", 1, MAX_MEMBERS_MAX, {
+    maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
       default: MAX_MEMBERS_DEFAULT,
-      description: `Most members the pool will ever have, 1 to ${MAX_MEMBERS_MAX}. Sizes the hash table; fixed at creation.`,
+      description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${GROWING_POOLS_LEVEL} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
     }),
     failoverPercent: integer("a share in percent", 0, 100, {
       default: 0,
@@ -105,7 +111,6 @@ const spec = record(
     probe: nullable(probe),
     securityGroups: groupNames("guard the DIPs"),
   },
-  { check: checkSize },
 );
 
 export type PoolMember = ValueOf<typeof member>;
@@ -117,14 +122,20 @@ export const BACKEND_POOL: Definition<BackendPoolSpec> = {
   level: 1,
   aliases: ["pools", "pool"],
   spec,
+  laterPart: largeSize,
   columns: {
     MEMBERS: ({ members }) => members.length,
     HOSTED: fraction(({ host }) => host !== ""),
     UP: fraction(({ health }) => health === "up"),
-    MAX: ({ maxMembers }) => maxMembers,
+    MAX: plannedMembers,
   },
   wideColumns: { DIPS: ({ members }) => members.map(({ dip, port }) => (port === 0 ? dip : `${dip}:${port}`)) },
 };
+
+/** Number of members that plans must allow for. */
+export function plannedMembers({ members, maxMembers }: BackendPoolSpec): number {
+  return Math.max(maxMembers, members.length);
+}
 
 /** Column such as "2/3". The status also has former members that drain, which do not count. */
 function fraction(counts: (member: ShownStatus["members"][number]) => boolean) {
@@ -149,12 +160,11 @@ function checkDips(members: unknown, complain: Complain): void {
   );
 }
 
-function checkSize(pool: unknown, complain: Complain): void {
-  const { members, maxMembers: wanted } = isMapping(pool) ? pool : {};
-  const count = Array.isArray(members) ? members.length : 0;
-  const most = typeof wanted === "number" && wanted >= 1 && wanted <= MAX_MEMBERS_MAX ? wanted : MAX_MEMBERS_DEFAULT;
-  if (count <= most) return;
-  const advice =
-    count <= MAX_MEMBERS_MAX ? `set spec.maxMembers to ${count} or more` : `a pool has at most ${MAX_MEMBERS_MAX}`;
-  complain(["members"], `${count} members exceed maxMembers ${most}; ${advice}`);
+function largeSize({ members, maxMembers }: BackendPoolSpec): LaterPart | null {
+  const level = GROWING_POOLS_LEVEL;
+  if (members.length > maxMembers)
+    return { path: "spec.members", level, subject: `${members.length} members exceed maxMembers ${maxMembers}, which` };
+  return maxMembers > FIXED_MEMBERS_MAX
+    ? { path: "spec.maxMembers", level, subject: `more than ${FIXED_MEMBERS_MAX}` }
+    : null;
 }

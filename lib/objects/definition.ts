@@ -13,6 +13,15 @@ export interface ShownStatus {
 /** Columns by title. A list is shortened, except with `-o wide`. */
 type Columns<Spec> = Readonly<Record<string, (spec: Spec, status: ShownStatus) => string | number | readonly string[]>>;
 
+/** Part of an object that needs a higher feature level. */
+export interface LaterPart {
+  /** Such as "kind MirrorSession" or "spec.reach". */
+  readonly path: string;
+  readonly level: number;
+  /** Words before "needs feature level", if the field itself does not need it: "more than 655". */
+  readonly subject?: string;
+}
+
 export interface Definition<Spec> {
   readonly description: string;
   /** First feature level with this kind. */
@@ -20,6 +29,8 @@ export interface Definition<Spec> {
   /** Names on the command line, besides the kind in lower case and its plural. Help texts show the first. */
   readonly aliases: readonly string[];
   readonly spec: Field<Spec>;
+  /** Finds values that need a higher level than their fields. The log's own checks refuse them below it. */
+  readonly laterPart?: (spec: Spec) => LaterPart | null;
   /** Columns of `ananta get`, and those that `-o wide` adds. */
   readonly columns: Columns<Spec>;
   readonly wideColumns: Columns<Spec>;

@@ -1,22 +1,16 @@
 /** Feature levels that objects need (lib/core/feature-level.ts). */
 import { FEATURE_LEVEL_FIRST } from "../core/feature-level.js";
+import type { LaterPart } from "./definition.js";
 import type { Field } from "./fields.js";
 import { definitionOf, type ObjectSpec } from "./kinds.js";
 import { isMapping } from "./unchecked.js";
-
-export interface LaterPart {
-  /** Such as "kind MirrorSession" or "spec.reach". */
-  readonly path: string;
-  readonly level: number;
-  /** True: it needs the level because it is left out. */
-  readonly isAbsent?: boolean;
-}
 
 /** Returns the first part of the object that needs a level above `level`; null: none does. */
 export function laterPart({ kind, spec }: ObjectSpec, level: number): LaterPart | null {
   const definition = definitionOf(kind);
   if (level < definition.level) return { path: `kind ${kind}`, level: definition.level };
-  return laterField(definition.spec, spec, "spec", level);
+  const own = definition.laterPart?.(spec) ?? null;
+  return own !== null && level < own.level ? own : laterField(definition.spec, spec, "spec", level);
 }
 
 /** Level that this value of the field needs, without the fields inside it. */
@@ -29,7 +23,7 @@ export function levelOf(field: Field, value: unknown): number {
 
 function laterField(field: Field, value: unknown, path: string, level: number): LaterPart | null {
   if (value === undefined) return null;
-  if (level < levelOf(field, value)) return { path, level: levelOf(field, value), ...(value === field.absent && { isAbsent: true }) };
+  if (level < levelOf(field, value)) return { path, level: levelOf(field, value), ...(value === field.absent && { subject: "missing; to leave it out" }) };
   let found: LaterPart | null = null;
   if (field.type === "list" && Array.isArray(value))
     for (const item of value) found ??= laterField(field.item, item, path, level);

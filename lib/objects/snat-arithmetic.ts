@@ -10,7 +10,7 @@ import {
   rangeOfPort,
   type SnatProtocol,
 } from "../core/ports.js";
-import type { BackendPoolSpec } from "./backend-pool.js";
+import { type BackendPoolSpec, plannedMembers } from "./backend-pool.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 
 /** Maximum fraction of the ports that may be guaranteed. */
@@ -19,7 +19,7 @@ const PROMISED_SHARE_MAX = 0.75;
 export interface SnatArithmetic {
   /** Ports of the VIP that no rule holds, for the protocol that has fewer. */
   readonly stockPorts: number;
-  /** Maximum number of DIPs that may own ports: all pools at their `maxMembers`. */
+  /** Maximum number of DIPs that may own ports: all pools at their `maxMembers`, or beyond it as they are. */
   readonly dipsMax: number;
   /** Current number of members. */
   readonly dips: number;
@@ -33,7 +33,7 @@ export interface SnatArithmetic {
 /** `pools` are those that `outbound` names, each once. */
 export function snatArithmetic(vip: VipSpec, pools: readonly BackendPoolSpec[]): SnatArithmetic {
   const stockPorts = Math.min(stockOf(vip, 6), stockOf(vip, 17));
-  const dipsMax = pools.reduce((sum, pool) => sum + pool.maxMembers, 0);
+  const dipsMax = pools.reduce((sum, pool) => sum + plannedMembers(pool), 0);
   const dips = new Set(pools.flatMap((pool) => pool.members.map(({ dip }) => dip))).size;
   const promisedPorts = (vip.outbound?.minPorts ?? 0) * dipsMax;
   const promisable = stockPorts * PROMISED_SHARE_MAX;

@@ -26,6 +26,8 @@ export interface StoredObject<Kind extends ObjectKind> {
 
 export interface PoolObject extends StoredObject<"BackendPool"> {
   readonly poolId: PoolId;
+  /** Capacity of the active version (`pool-capacity`). Absent: it has always been its `maxMembers`. */
+  readonly capacity?: number;
 }
 
 export interface VipObject extends StoredObject<"Vip"> {

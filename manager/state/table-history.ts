@@ -20,9 +20,15 @@ export const TABLES_MAX = 32;
 /** Members in order of dipId; every weight is above 0. Never empty. */
 export type MemberSet = readonly TableMember[];
 
-export interface NotedTable {
-  readonly revision: number;
+/** All that a Maglev table is built from. Equal members with another capacity count as another set. */
+export interface MemberTable {
+  /** See `pool-capacity`. */
+  readonly capacity: number;
   readonly members: MemberSet;
+}
+
+export interface NotedTable extends MemberTable {
+  readonly revision: number;
 }
 
 export interface PoolTables {
@@ -62,26 +68,26 @@ export class TableHistory {
   }
 
   /** Moves the sets to the front, in their order (T1, T2). */
-  note(poolId: PoolId, sets: readonly MemberSet[]): void {
-    const wanted = sets.filter((set, at) => set.length > 0 && !sets.slice(0, at).some((other) => isSame(other, set)));
+  note(poolId: PoolId, sets: readonly MemberTable[]): void {
+    const wanted = sets.filter((set, at) => set.members.length > 0 && !sets.slice(0, at).some((other) => isSame(other, set)));
     const before = this.tablesOf(poolId);
-    if (wanted.every((set, at) => before[at] !== undefined && isSame(set, before[at].members))) return;
+    if (wanted.every((set, at) => before[at] !== undefined && isSame(set, before[at]))) return;
     let nextRevision = this.#pools.get(poolId)?.nextRevision ?? 1;
     let newest = before[0]?.members ?? [];
     const front = [...wanted].reverse().map((set): NotedTable => {
-      newest = before.find(({ members }) => isSame(set, members))?.members ?? sharing(set, newest);
-      return { revision: nextRevision++, members: newest };
+      newest = before.find((noted) => isSame(set, noted))?.members ?? sharing(set.members, newest);
+      return { revision: nextRevision++, capacity: set.capacity, members: newest };
     });
-    const rest = before.filter(({ members }) => !wanted.some((set) => isSame(set, members)));
+    const rest = before.filter((noted) => !wanted.some((set) => isSame(set, noted)));
     this.#replace({ poolId, nextRevision, tables: [...front.reverse(), ...rest].slice(0, TABLES_MAX) });
   }
 
   /** Replaces the sets of a pool. */
   put(pool: PoolTables): void {
     let older: MemberSet = [];
-    const tables = [...pool.tables].reverse().map(({ revision, members }): NotedTable => {
+    const tables = [...pool.tables].reverse().map(({ revision, capacity, members }): NotedTable => {
       older = sharing(members, older);
-      return { revision, members: older };
+      return { revision, capacity, members: older };
     });
     this.#replace({ ...pool, tables: tables.reverse() });
   }
@@ -132,8 +138,8 @@ export class TableHistory {
 const isSameMember = (a: TableMember, b: TableMember | undefined): boolean =>
   a === b || (a.dipId === b?.dipId && a.weight === b.weight);
 
-const isSame = (a: MemberSet, b: MemberSet): boolean =>
-  a.length === b.length && a.every((member, at) => isSameMember(member, b[at]));
+const isSame = (a: MemberTable, b: MemberTable): boolean =>
+  a.capacity === b.capacity && a.members.length === b.members.length && a.members.every((member, at) => isSameMember(member, b.members[at]));
 
 /**
  * Returns the set with equal member objects replaced by those of `other`, to save memory: a pool's sets mostly differ

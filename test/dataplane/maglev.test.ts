@@ -25,7 +25,8 @@ describe("the size of a Maglev table", () => {
     { given: 10, then: 1_021 },
     { given: 327, then: 32_749 },
     { given: 655, then: 65_537 },
-    { given: 5_000, then: 65_537 },
+    { given: 656, then: 262_147 },
+    { given: 10_000, then: 262_147 },
   ];
   it.each(rows)(
     "for $given members at most is $then: a prime, with 100 slots each where possible",

@@ -67,6 +67,9 @@ export interface WholeSiteOptions {
   readonly isBuiltIn?: boolean;
   /** Returns the setting `tunnel` of each MUX that starts. Default: "auto". */
   readonly tunnel?: () => MuxConfig["tunnel"];
+  /** Sizes of tables, if `MUX_LAYOUT` and `AGENT_LAYOUT` are too small. */
+  readonly muxLayout?: Partial<typeof MUX_LAYOUT>;
+  readonly agentLayout?: Partial<typeof AGENT_LAYOUT>;
   /** Returns true for packets that the router drops, probes included. */
   readonly firewall?: (packet: Uint8Array, port: RouterPort) => boolean;
 }
@@ -278,7 +281,7 @@ export class WholeSite {
     const env = this.world.env(name);
     const agent = createAgent(this.#withoutProbes.has(name) ? withOldBootId(env) : env, config, {
       failed: (error) => this.managers.failures.push(`${name}: ${error.message}`),
-      layout: AGENT_LAYOUT,
+      layout: { ...AGENT_LAYOUT, ...this.#options.agentLayout },
     });
     this.#agents.set(n, agent);
     await this.world.run(agent.start());
@@ -458,7 +461,7 @@ export class WholeSite {
       capacity: { rules: 256, snatRanges: 16_384 },
       io: { kind: "fabric", listen: wire, router: this.plan.router },
     });
-    const mux = createMux(this.world.env(name), config, { layout: MUX_LAYOUT });
+    const mux = createMux(this.world.env(name), config, { layout: { ...MUX_LAYOUT, ...this.#options.muxLayout } });
     this.muxes.push(mux);
     await this.world.run(mux.start());
   }

@@ -26,6 +26,7 @@ const SOURCES = [
   "manager/projection/registration.ts",
   "manager/projection/snat-requests.ts",
   "manager/stages/snat-management.ts",
+  "manager/state/addresses/",
   "manager/state/apply/",
   "manager/state/kinds/",
 ];

@@ -1,37 +1,38 @@
 /** Validates a BackendPool; see `object-checks`. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import { type BackendPoolSpec, FIXED_MEMBERS_MAX, GROWING_POOLS_LEVEL, POOL_MEMBERS_MAX, type PoolMember } from "../../../lib/objects/backend-pool.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import { isPool } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";
 import { leavingCount } from "./drains.js";
 import { checkGroupNames } from "./tenant-checks.js";
 
-/** Maximum of `maxMembers`: the Maglev table has at least 100 slots per member, and at most 65,537. */
-const MAX_MEMBERS = 655;
 const WEIGHT_MAX = 1000;
 const DRAIN_TIMEOUT_SECONDS_MAX = 3_600;
 
 export function checkPool(request: ObjectRequest, object: CheckedObject, spec: BackendPoolSpec): void {
   const { before } = object;
-  if (!isInteger(spec.maxMembers, 1, MAX_MEMBERS)) {
+  const mayGrow = request.state.featureLevel >= GROWING_POOLS_LEVEL;
+  const most = mayGrow ? POOL_MEMBERS_MAX : FIXED_MEMBERS_MAX;
+  if (!isInteger(spec.maxMembers, 1, most)) {
     request.add(
       object,
       "INVALID_ARGUMENT",
       "spec.maxMembers",
-      `maxMembers is 1 to ${MAX_MEMBERS}, not ${spec.maxMembers}`,
+      `maxMembers is 1 to ${most}, not ${spec.maxMembers}`,
     );
-  } else if (before !== null && isPool(before) && before.spec.maxMembers !== spec.maxMembers) {
+  } else if (!mayGrow && before !== null && isPool(before) && before.spec.maxMembers !== spec.maxMembers) {
     const what = `maxMembers is fixed at creation (${before.spec.maxMembers}): another value would move most flows to other DIPs`;
     request.add(object, "FAILED_PRECONDITION", "spec.maxMembers", what);
   }
-  if (spec.members.length > spec.maxMembers) {
+  const limit = mayGrow ? most : spec.maxMembers;
+  if (spec.members.length > limit) {
     request.add(
       object,
       "INVALID_ARGUMENT",
       "spec.members",
-      `${spec.members.length} members exceed maxMembers ${spec.maxMembers}`,
+      `${spec.members.length} members exceed maxMembers ${limit}`,
     );
   }
   if (!isInteger(spec.drainTimeoutSeconds, 0, DRAIN_TIMEOUT_SECONDS_MAX)) {
@@ -39,8 +40,8 @@ export function checkPool(request: ObjectRequest, object: CheckedObject, spec: B
     request.add(object, "INVALID_ARGUMENT", "spec.drainTimeoutSeconds", what);
   }
   const leaving = before !== null && isPool(before) ? leavingCount(request.state, before, spec) : 0;
-  if (leaving > MAX_MEMBERS) {
-    const what = `${leaving} former members would drain at a time, more than ${MAX_MEMBERS}; wait until some are done, or lower drainTimeoutSeconds`;
+  if (leaving > most) {
+    const what = `${leaving} former members would drain at a time, more than ${most}; wait until some are done, or lower drainTimeoutSeconds`;
     request.add(object, "FAILED_PRECONDITION", "spec.members", what);
   }
   if (!isInteger(spec.failoverPercent, 0, 100))

@@ -1,15 +1,22 @@
 /** BackendPool in the state: which pools name a DIP, the health of members, and the VIPs that use the pool. */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
+import { FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
 import { forgetDrains, settleDrains } from "../apply/drains.js";
 import { MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
 import { checkPool } from "../apply/pool-checks.js";
 import { assignNatPorts } from "../nat-ports.js";
 import type { PoolObject } from "../objects.js";
+import { capacityWith, withCapacity } from "../pool-capacity.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
 import { isSpecNew, membersToHold, poolNames, versionsOf } from "../vip-map.js";
 import type { Behaviour } from "./behaviour.js";
+
+/** Number of pools with the largest Maglev table that tenants share. Each takes 512 KB of every MUX's memory. */
+const LARGE_POOLS_MAX = 256;
+
+type Line = readonly [PoolId, ...ObjectFields, capacity?: number];
 
 export const backendPool: Behaviour<PoolObject> = {
   activation: "staged",
@@ -26,6 +33,11 @@ export const backendPool: Behaviour<PoolObject> = {
           : membersToHold({ spec, active: stored.active }) +
             state.drainsOf(stored.poolId).filter(({ leftPort }) => leftPort !== null).length,
     },
+    {
+      noun: `pools for more than ${FIXED_MEMBERS_MAX} members`,
+      limit: LARGE_POOLS_MAX,
+      amount: (spec, stored) => Number(capacityWith(stored, spec) > FIXED_MEMBERS_MAX),
+    },
   ],
   check: checkPool,
   users: ({ objects }, { poolId, ref }) =>
@@ -38,15 +50,18 @@ export const backendPool: Behaviour<PoolObject> = {
   beforeActivation: settleDrains,
   idOf: ({ poolId }) => poolId,
   line: {
-    write: (fields, { poolId }) => [poolId, ...fields],
-    read: ([poolId, ...fields]: readonly [PoolId, ...ObjectFields]) => [fields, { poolId }],
+    write: (fields, { poolId, capacity }): Line => (capacity === undefined ? [poolId, ...fields] : [poolId, ...fields, capacity]),
+    read: ([poolId, tenant, name, labels, versions, counters, capacity]: Line) => [
+      [tenant, name, labels, versions, counters],
+      capacity === undefined ? { poolId } : { poolId, capacity },
+    ],
   },
 };
 
 function store(state: State, pool: PoolObject, before: PoolObject | null): void {
   const { poolId } = pool;
   const left = before === null ? new Set<DipId>() : memberIds(state, before);
-  state.objects.put(pool);
+  state.objects.put(withCapacity(pool, before));
   const now = memberIds(state, pool);
   for (const id of left) {
     if (now.has(id)) continue;

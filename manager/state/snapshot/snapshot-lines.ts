@@ -45,7 +45,8 @@ export type HostLine = [
 export type DownLine = ["down", PoolId, DipId, string, number, LogIndex];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */
 export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
-export type TableTuple = readonly [revision: number, members: readonly (readonly [DipId, number])[]];
+/** The capacity is there from feature level 8 on. Before, it is `maxMembers` of the pool. */
+export type TableTuple = readonly [revision: number, members: readonly (readonly [DipId, number])[], capacity?: number];
 /** Start, end, whether it has ended, and the port of a former member, or -1. */
 export type DrainLine = ["drain", PoolId, DipId, number, number, 0 | 1, number];
 /** From feature level 8 on: address, tenant and name of a deleted Vip, and the end of the rest. */

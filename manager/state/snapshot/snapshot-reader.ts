@@ -179,8 +179,10 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     }
     case "tables": {
       const [, poolId, nextRevision, tuples] = line;
-      const tables = tuples.map(([revision, members]) => ({
+      const fixed = state.objects.poolById(poolId)?.spec.maxMembers ?? 0;
+      const tables = tuples.map(([revision, members, capacity = fixed]) => ({
         revision,
+        capacity,
         members: members.map(([dipId, weight]) => ({ dipId, weight })),
       }));
       state.tables.put({ poolId, nextRevision, tables });

@@ -13,6 +13,7 @@ import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
 import type { DownMember } from "../health-table.js";
+import { GROWING_POOLS_LEVEL } from "../../../lib/objects/backend-pool.js";
 import { OBJECT_KINDS } from "../../../lib/objects/kinds.js";
 import { byNumber } from "../order.js";
 import type { OverloadBackoff } from "../overload-backoff.js";
@@ -109,7 +110,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     withdrawalLines(state.withdrawals.all()),
     backoffLines(state.backoffs.all()),
     drainLines(state.drains.all()),
-    tableLines(state.tables.all()),
+    tableLines(state.tables.all(), featureLevel),
     snatLines([...snat.quarantines], snat.spaces(), reading),
     recallLines(snat.recalls.all()),
     [...claimLines(snat)],
@@ -221,12 +222,12 @@ function* drainLines(drains: readonly Drain[]): Iterable<Line> {
     yield ["drain", poolId, dipId, sinceMs, endsMs, isOver ? 1 : 0, leftPort ?? -1];
 }
 
-function* tableLines(pools: readonly PoolTables[]): Iterable<Line> {
+function* tableLines(pools: readonly PoolTables[], featureLevel: number): Iterable<Line> {
   for (const { poolId, nextRevision, tables } of pools) {
-    const tuples = tables.map(({ revision, members }): TableTuple => [
-      revision,
-      members.map(({ dipId, weight }) => [dipId, weight]),
-    ]);
+    const tuples = tables.map(({ revision, capacity, members }): TableTuple => {
+      const weights = members.map(({ dipId, weight }) => [dipId, weight] as const);
+      return featureLevel < GROWING_POOLS_LEVEL ? [revision, weights] : [revision, weights, capacity];
+    });
     yield ["tables", poolId, nextRevision, tuples];
   }
 }

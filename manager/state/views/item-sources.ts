@@ -20,6 +20,7 @@ import {
 } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
+import { capacityWith } from "../pool-capacity.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
 import type { HostTable } from "../host-table.js";
@@ -143,10 +144,11 @@ export function poolItem(sources: ItemSources, pool: PoolObject, spec: BackendPo
 
 function buildPoolItem(
   { dips, hosts, health, drains }: ItemSources,
-  { poolId, ref }: PoolObject,
+  pool: PoolObject,
   spec: BackendPoolSpec,
   heedsSilence: boolean,
 ): MuxPoolItem {
+  const { poolId, ref } = pool;
   const members: MuxPoolMember[] = [];
   const records = dips.mustAll(ref.tenant, spec.members);
   for (const [at, member] of spec.members.entries()) {
@@ -185,7 +187,7 @@ function buildPoolItem(
   return {
     kind: "pool",
     poolId,
-    maxMembers: spec.maxMembers,
+    maxMembers: capacityWith(pool, spec),
     members,
     ...(spec.failoverPercent === 0 ? {} : { failoverPermille: spec.failoverPercent * 10 }),
     ...(spec.allDown === "failOpen" ? { failOpen: true } : {}),

@@ -3,7 +3,7 @@ import type { DipId } from "../../../lib/core/brands.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { DISTRIBUTIONS, type ItemSources, poolItem } from "./item-sources.js";
-import type { MemberSet, TableReadings } from "../table-history.js";
+import type { MemberTable, TableReadings } from "../table-history.js";
 import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
@@ -11,9 +11,11 @@ import type { PoolObject, VipObject } from "../objects.js";
 /**
  * Sets that MUXes will use after the next activation, and those they use now. Agents must know both before MUXes do.
  */
-export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberSet[] {
-  const setOf = (spec: BackendPoolSpec): MemberSet =>
-    servingMembers(poolItem(sources, pool, spec)).map(({ dipId, weight }) => ({ dipId, weight }));
+export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberTable[] {
+  const setOf = (spec: BackendPoolSpec): MemberTable => {
+    const item = poolItem(sources, pool, spec);
+    return { capacity: item.maxMembers, members: servingMembers(item).map(({ dipId, weight }) => ({ dipId, weight })) };
+  };
   const next = pool.deleting || pool.spec === pool.active ? [] : [setOf(pool.spec)];
   return pool.active === null ? next : [...next, setOf(pool.active)];
 }
@@ -31,8 +33,8 @@ export function tableItems(
   const rules = objects.usersOf(poolId).flatMap((vip) => ruleItems(vip, pool));
   if (rules.length === 0) return [];
   const items: HostItem[] = [...rules];
-  for (const { revision, members } of tables.tablesOf(poolId))
-    items.push({ kind: "table", poolId, revision, maxMembers: pool.spec.maxMembers, members });
+  for (const { revision, capacity, members } of tables.tablesOf(poolId))
+    items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
   for (const dipId of inOrder(tables.owners(poolId))) {
     const { locator } = dips.must(dipId);
     if (locator !== null) items.push({ kind: "owner", poolId, dipId, locator });

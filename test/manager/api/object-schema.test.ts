@@ -197,17 +197,12 @@ describe("an invalid document", () => {
     },
     {
       title: "weights and sizes out of bounds are told the bounds",
-      given: pool({ members: [{ dip: "10.1.0.4", weight: 2_000, port: 0 }], maxMembers: 656 }),
+      given: pool({ members: [{ dip: "10.1.0.4", weight: 2_000, port: 0 }], maxMembers: 10_001 }),
       then: [
         "spec.members[0].weight: 2000 is not a weight; use 0 to 1000",
         "spec.members[0].port: 0 is not a port; use 1 to 65535",
-        "spec.maxMembers: 656 is not a number of members; use 1 to 655",
+        "spec.maxMembers: 10001 is not a number of members; use 1 to 10000",
       ],
-    },
-    {
-      title: "more members than maxMembers are told the way out",
-      given: pool({ members: [{ dip: "10.1.0.4" }, { dip: "10.1.0.5" }], maxMembers: 1 }),
-      then: ["spec.members: 2 members exceed maxMembers 1; set spec.maxMembers to 2 or more"],
     },
     {
       title: "names that are no RFC 1123 labels are refused",

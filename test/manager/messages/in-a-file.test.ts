@@ -157,12 +157,12 @@ const provocations: Readonly<Record<string, string>> = {
     `members: [${member()}, ${member()}]`,
   ),
   "spec.members[0].weight: 2000 is not a weight; use 0 to 1000": pool(`members: [${member(", weight: 2000")}]`),
-  "spec.members: 2 members exceed maxMembers 1; set spec.maxMembers to 2 or more": pool(
-    `maxMembers: 1, members: [${member()}, {dip: 10.1.0.5}]`,
+  "spec.members: 10001 members; use at most 10000": pool(
+    `members: ${list(10_001, (at) => `{dip: 10.1.${at >> 8}.${at & 255}}`)}`,
   ),
   "spec.drainTimeoutSeconds: 7200 is not a time in seconds; use 1 to 3600, or 0 to let flows end by themselves":
     pool("drainTimeoutSeconds: 7200"),
-  "spec.maxMembers: 656 is not a number of members; use 1 to 655": pool("maxMembers: 656"),
+  "spec.maxMembers: 10001 is not a number of members; use 1 to 10000": pool("maxMembers: 10001"),
   "spec.probe.timeoutSeconds: 6 is longer than intervalSeconds, 5; use at most that": probe("timeoutSeconds: 6"),
   'spec.probe.path: "health" is not a path; begin it with "/", at most 256 characters': probe("path: health"),
   'spec.probe.expectedStatus[0]: "ok" is not a status or a range of them; use 100 to 599, as in "200" or "200-299"':

@@ -31,6 +31,8 @@ import type { State } from "../../../manager/state/state.js";
 import { TenantRanges } from "../../../manager/state/snat/tenant-ranges.js";
 import { DRAIN_SHOWN_MS } from "../../../manager/state/drain-table.js";
 import { TABLES_MAX } from "../../../manager/state/table-history.js";
+import { capacityWith } from "../../../manager/state/pool-capacity.js";
+import type { MemberTable } from "../../../manager/state/table-history.js";
 import { servingSets } from "../../../manager/state/views/table-items.js";
 import { isPending, membersToHold, poolNames, ruleRows, versionsOf } from "../../../manager/state/vip-map.js";
 import type { VipObject } from "../../../manager/state/objects.js";
@@ -208,7 +210,7 @@ export function assertObjects(state: State): void {
     poolIds.add(pool.poolId);
     holds(pending.has(name) === isPending(pool), () => `${name}: pending exactly between its two entries`);
     for (const spec of versionsOf(pool)) {
-      holds(spec.members.length <= spec.maxMembers, () => `${name}: it has at most maxMembers members`);
+      holds(spec.members.length <= capacityWith(pool, spec), () => `${name}: its table is sized for its members`);
       for (const member of spec.members) {
         const dip = dips.find(pool.ref.tenant, member.dip);
         assert(
@@ -371,14 +373,14 @@ export function assertTables(state: State): void {
     }
     for (const dipId of owners) poolsByDip.set(dipId, (poolsByDip.get(dipId) ?? new Set()).add(poolId));
     holds(isEqual(sorted(owners), sorted(tables.owners(poolId))), () => `the owners of pool ${poolId} are exact`);
-    const texts = noted.map(({ members }) => JSON.stringify(members));
+    const texts = noted.map(tableText);
     holds(texts.length <= TABLES_MAX, () => `pool ${poolId} remembers at most so many tables`);
     holds(new Set(texts).size === texts.length, () => `pool ${poolId} lists a set once`);
   }
   for (const pool of objects.allPools()) {
-    const serving = servingSets(state, pool).filter((set) => set.length > 0);
-    const front = [...new Set(serving.map((set) => JSON.stringify(set)))];
-    const noted = tables.tablesOf(pool.poolId).map(({ members }) => JSON.stringify(members));
+    const serving = servingSets(state, pool).filter(({ members }) => members.length > 0);
+    const front = [...new Set(serving.map(tableText))];
+    const noted = tables.tablesOf(pool.poolId).map(tableText);
     holds(
       isEqual(noted.slice(0, front.length), front),
       () => `${objectKey(pool.ref)}: the sets that serve are in front`,
@@ -390,6 +392,8 @@ export function assertTables(state: State): void {
       () => `the pools of which DIP ${dipId} owns slots are exact`,
     );
 }
+
+const tableText = ({ capacity, members }: MemberTable): string => JSON.stringify([capacity, members]);
 
 /** Checks that draining members get no new flows, that their pools exist, and that no drain is overdue. */
 function assertDrains({ objects, dips, drains, time }: State): void {

@@ -104,6 +104,7 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "BackendPool.members.weight": 50,
   "BackendPool.members.role": "backup",
   "BackendPool.members.adminState": "down",
+  "BackendPool.maxMembers": 200,
   "BackendPool.failoverPercent": 50,
   "BackendPool.allDown": "drop",
   "BackendPool.tcpOnDown": "reset",
@@ -161,7 +162,6 @@ const ELSEWHERE: ReadonlySet<string> = new Set([
   "Vip.family", // likewise
   "Tenant.maxVips", // admission: messages/refused.test.ts
   "Tenant.maxRulesPerVip", // likewise
-  "BackendPool.maxMembers", // size of the table, fixed at creation; admission of minPorts
   "Vip.overload.action", // objects are withdrawn or not: activate.test.ts, flow-decision.test.ts
   "Vip.overload.restoreAfterSeconds", // duration of the withdrawal
   "Vip.rules.name", // names in messages, and in flow explain

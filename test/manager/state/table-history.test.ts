@@ -4,14 +4,14 @@ import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { assertInvariants, assertTables } from "./invariants.js";
-import { type MemberSet, TABLES_MAX, TableHistory } from "../../../manager/state/table-history.js";
+import { type MemberTable, TABLES_MAX, TableHistory } from "../../../manager/state/table-history.js";
 import { Site, pool, smallSite, vip } from "./fixture.js";
 
 const SEED = Number(process.env["ANANTA_TEST_SEED"] ?? 1);
 const POOL = 1 as PoolId;
 
 /** Set of DIPs with weight 1, in order. */
-const set = (...dips: readonly number[]): MemberSet => dips.map((dip) => ({ dipId: dip as DipId, weight: 1 }));
+const set = (...dips: readonly number[]): MemberTable => ({ capacity: 20, members: dips.map((dip) => ({ dipId: dip as DipId, weight: 1 })) });
 const dipsOf = (history: TableHistory, of = POOL): readonly (readonly number[])[] =>
   history.tablesOf(of).map(({ members }) => members.map(({ dipId }) => dipId));
 const poolsOf = (history: TableHistory, dip: number): readonly number[] => [...history.poolsOf(dip as DipId)].sort();
@@ -50,11 +50,12 @@ describe("the sets of a pool", () => {
     expect(history.tablesOf(POOL).map(({ revision }) => revision)).toEqual([4, 3, 2]);
   });
 
-  test("differ when a weight does", () => {
+  test("differ when a weight does, or the capacity", () => {
     const history = new TableHistory();
     history.note(POOL, [set(1, 2)]);
-    history.note(POOL, [[...set(1), { dipId: 2 as DipId, weight: 5 }]]);
-    expect(history.tablesOf(POOL)).toHaveLength(2);
+    history.note(POOL, [{ ...set(), members: [...set(1).members, { dipId: 2 as DipId, weight: 5 }] }]);
+    history.note(POOL, [{ ...set(1, 2), capacity: 163 }]);
+    expect(history.tablesOf(POOL)).toHaveLength(3);
   });
 
   test("beyond TABLES_MAX are dropped, the oldest first, and DIPs that were only in those own no slots any more", () => {
@@ -69,7 +70,7 @@ describe("the sets of a pool", () => {
   test("stay when no member serves, because older flows still have owners", () => {
     const history = new TableHistory();
     history.note(POOL, [set(1)]);
-    history.note(POOL, [[]]);
+    history.note(POOL, [set()]);
     expect(dipsOf(history)).toEqual([[1]]);
   });
 
@@ -127,7 +128,7 @@ describe("the invariant checker", () => {
   test("detects a set that was not recorded, and does not repair it", () => {
     const site = smallSite();
     const state = site.machine.inspect();
-    state.tables.put({ poolId: POOL, nextRevision: 9, tables: [{ revision: 8, members: set(1) }] });
+    state.tables.put({ poolId: POOL, nextRevision: 9, tables: [{ revision: 8, ...set(1) }] });
     expect(() => assertTables(state)).toThrow(/default\/web: the sets that serve are in front/);
     expect(() => assertInvariants(state)).toThrow();
     expect(dipsOf(state.tables)).toEqual([[1]]);
@@ -138,10 +139,10 @@ describe("the invariant checker", () => {
     const state = site.machine.inspect();
     const [now] = state.tables.tablesOf(POOL);
     if (now === undefined) throw new Error("the pool has a table");
-    const tables = [now, { revision: 0, members: now.members.map((member) => ({ ...member })) }];
+    const tables = [now, { ...now, revision: 0, members: now.members.map((member) => ({ ...member })) }];
     state.tables.put({ poolId: POOL, nextRevision: 9, tables });
     expect(() => assertTables(state)).toThrow(/lists a set once/);
-    const many = Array.from({ length: TABLES_MAX }, (_, at) => ({ revision: -at, members: set(1, 2, at + 3) }));
+    const many = Array.from({ length: TABLES_MAX }, (_, at) => ({ revision: -at, ...set(1, 2, at + 3) }));
     state.tables.put({ poolId: POOL, nextRevision: 9, tables: [now, ...many] });
     expect(() => assertTables(state)).toThrow(/at most so many/);
   });

@@ -205,3 +205,21 @@ it("a pool that found no room at first leaves with its rules", () => {
   balancer.putPool({ ...pool, poolId: 3 as PoolId });
   expect(slots()).toBe(3);
 });
+
+it("a pool whose table grows gets a new place, and leaves the tables of others as they are", () => {
+  const kernel = { ...memory(), maglev: new ArrayBuffer(4 * 300_000) };
+  const balancer = new KernelBalancer(kernel);
+  const put = (poolId: number, size: number, count: number): readonly number[] => {
+    const slots = Uint16Array.from({ length: size }, (_, slot) => slot % count);
+    const members = Int32Array.from({ length: count }, (_, at) => poolId * 10_000 + at);
+    balancer.putPool({ poolId: poolId as PoolId, slots, members, resting: Int32Array.of() });
+    return Array.from(slots, (at) => members[at]!);
+  };
+  const table = (index: number): string => {
+    const record = new Int32Array(kernel.pools, index * POOL.words * 4);
+    return new Int32Array(kernel.maglev, record[POOL.first]! * 4, record[POOL.slots]).join();
+  };
+  put(1, 16_381, 100);
+  const [other, grown] = [put(2, 127, 1), put(1, 262_147, 5_000)];
+  expect([table(0) === grown.join(), table(1) === other.join()]).toEqual([true, true]);
+});

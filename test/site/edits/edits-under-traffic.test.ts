@@ -15,7 +15,7 @@ import { WholeSite } from "../whole-site.js";
 import { changed, type Edit, exchanged, fieldOf, type FixedField, forProtocol, object, type Spec } from "./edit.js";
 import { inbound, type Row, runEdits, startTraffic } from "./edit-site.js";
 import { OUTBOUND_EDITS, outboundBase } from "./outbound-edits.js";
-import { GROUP_BASE, GROUP_EDITS, POOL_BASE, POOL_EDITS, POOL_FIXED } from "./pool-edits.js";
+import { GROUP_BASE, GROUP_EDITS, POOL_BASE, POOL_EDITS } from "./pool-edits.js";
 import { NAT_EDITS, VIP_BASE, VIP_EDITS, VIP_FIXED } from "./vip-edits.js";
 
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"], ["10.0.4.1", "10.0.4.2"]];
@@ -32,7 +32,7 @@ const RIGHT = pool("right", "10.0.3.1", "10.0.4.1");
 /** An edit of a field that is fixed at creation is refused, and changes nothing. */
 async function refuse(site: WholeSite, kind: string, name: string, spec: Spec, fixed: readonly FixedField[]) {
   for (const { field, to } of fixed)
-    await expect(site.apply(object(kind, name, changed(spec, to))), field).rejects.toThrow(/fixed|cannot|may not/);
+    await expect(site.apply(object(kind, name, changed(spec, to))), field).rejects.toThrow(/fixed|cannot|may not|create another|has no AddressPool/);
 }
 
 /** The nth VIP of a table. */
@@ -93,7 +93,6 @@ describe.each(["tcp", "udp"] as const)("an edit under %s traffic", (protocol) =>
       };
     });
     const site = await start(`edits of a pool, ${protocol}`, HOSTS, rows);
-    await refuse(site, "BackendPool", "pool-0", POOL_BASE, POOL_FIXED);
     expect(await runEdits(site, rows)).toEqual([]);
     await site.stop();
   });
@@ -135,7 +134,7 @@ const below = (field: Field, path: string): readonly string[] =>
 
 it.each([
   { kind: "Vip", rows: [...VIP_EDITS, ...NAT_EDITS, ...OUTBOUND_EDITS, ...VIP_FIXED] },
-  { kind: "BackendPool", rows: [...POOL_EDITS, ...POOL_FIXED] },
+  { kind: "BackendPool", rows: POOL_EDITS },
   { kind: "SecurityGroup", rows: GROUP_EDITS },
 ] as const)("every field of $kind has a row", ({ kind, rows }) => {
   const spec = describeField(SCHEMAS[kind], "spec");

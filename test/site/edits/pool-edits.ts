@@ -1,5 +1,5 @@
 /** Edits of a pool with three members behind a VIP, and of a security group of this VIP. */
-import type { Edit, FixedField, Spec } from "./edit.js";
+import type { Edit, Spec } from "./edit.js";
 
 const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 
@@ -11,8 +11,6 @@ export const POOL_BASE: Spec = {
 
 const HTTP: Spec = { "probe.protocol": "http" };
 const UDP: Spec = { "probe.protocol": "udp", "probe.send": "01" };
-
-export const POOL_FIXED: readonly FixedField[] = [{ field: "maxMembers", to: { maxMembers: 16 } }];
 
 export const POOL_EDITS: readonly Edit[] = [
   { field: "members", to: { members: [{ dip: "10.0.4.1" }] }, movesSlots: true },
@@ -32,6 +30,7 @@ export const POOL_EDITS: readonly Edit[] = [
     to: { "members.0.adminState": "down", "members.1.adminState": "down" },
     udp: { open: "move" },
   },
+  { field: "maxMembers", to: { maxMembers: 16 }, movesSlots: true },
   { field: "failoverPercent", to: { failoverPercent: 50 } },
   { field: "allDown", to: { allDown: "drop" } },
   { field: "tcpOnDown", to: { tcpOnDown: "reset" } },
