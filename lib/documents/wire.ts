@@ -155,7 +155,12 @@ function statusDocument(status: ananta.v1.ObjectStatus.$Properties, kind: Object
     ...(endpoint.roundTripMs ? { roundTripMs: endpoint.roundTripMs } : {}),
   }));
   const addresses = (status.addresses ?? []).map(({ family, total, used, resting, free }) => ({
- family, total, used: used ?? 0, resting: resting ?? 0, free }));
+    family,
+    total,
+    used: used ?? 0,
+    resting: resting ?? 0,
+    free,
+  }));
   const natPorts = (status.natPorts ?? []).map(({ rule, dip, port }) => ({ rule, dip, port }));
   return {
     phase: status.phase ?? "",

@@ -76,42 +76,39 @@ const probe = record(
   { check: checkTimeout, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
 );
 
-const spec = record(
-  "a mapping with members and maxMembers",
-  {
-    members: list("members", member, {
-      max: POOL_MEMBERS_MAX,
-      check: checkDips,
-      default: [],
-      isAlwaysShown: true,
-      description: `The DIPs that share the load; at most ${POOL_MEMBERS_MAX}.`,
-    }),
-    maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
-      default: MAX_MEMBERS_DEFAULT,
-      description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${GROWING_POOLS_LEVEL} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
-    }),
-    failoverPercent: integer("a share in percent", 0, 100, {
-      default: 0,
-      description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
-    }),
-    allDown: choice("an action", ["failOpen", "drop"], {
-      default: "failOpen",
-      description: "When no member is up: new flows go to all members, or are dropped.",
-    }),
-    tcpOnDown: choice("an action", ["persist", "reset"], {
-      default: "persist",
-      description: "TCP flows of a member that goes down: left alone, or reset. UDP flows move to another member.",
-    }),
-    drainTimeoutSeconds: seconds(0, 3_600, {
-      advice: "use 1 to 3600, or 0 to let flows end by themselves",
-      default: 0,
-      description:
-        "How long a member of weight 0, or one that has left the pool, keeps its flows, 1 to 3600 seconds; then both ends of them are reset. 0: until they end by themselves.",
-    }),
-    probe: nullable(probe),
-    securityGroups: groupNames("guard the DIPs"),
-  },
-);
+const spec = record("a mapping with members and maxMembers", {
+  members: list("members", member, {
+    max: POOL_MEMBERS_MAX,
+    check: checkDips,
+    default: [],
+    isAlwaysShown: true,
+    description: `The DIPs that share the load; at most ${POOL_MEMBERS_MAX}.`,
+  }),
+  maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
+    default: MAX_MEMBERS_DEFAULT,
+    description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${GROWING_POOLS_LEVEL} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
+  }),
+  failoverPercent: integer("a share in percent", 0, 100, {
+    default: 0,
+    description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
+  }),
+  allDown: choice("an action", ["failOpen", "drop"], {
+    default: "failOpen",
+    description: "When no member is up: new flows go to all members, or are dropped.",
+  }),
+  tcpOnDown: choice("an action", ["persist", "reset"], {
+    default: "persist",
+    description: "TCP flows of a member that goes down: left alone, or reset. UDP flows move to another member.",
+  }),
+  drainTimeoutSeconds: seconds(0, 3_600, {
+    advice: "use 1 to 3600, or 0 to let flows end by themselves",
+    default: 0,
+    description:
+      "How long a member of weight 0, or one that has left the pool, keeps its flows, 1 to 3600 seconds; then both ends of them are reset. 0: until they end by themselves.",
+  }),
+  probe: nullable(probe),
+  securityGroups: groupNames("guard the DIPs"),
+});
 
 export type PoolMember = ValueOf<typeof member>;
 export type HealthProbe = ValueOf<typeof probe>;

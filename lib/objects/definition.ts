@@ -7,7 +7,11 @@ export interface ShownStatus {
   readonly members: readonly { readonly dip: string; readonly host: string; readonly health: string }[];
   readonly endpoints: readonly { readonly name: string; readonly health: string; readonly answered: boolean }[];
   readonly addresses: readonly {
- readonly family: string; readonly used: number; readonly resting: number; readonly free: string }[];
+    readonly family: string;
+    readonly used: number;
+    readonly resting: number;
+    readonly free: string;
+  }[];
 }
 
 /** Columns by title. A list is shortened, except with `-o wide`. */

@@ -23,7 +23,12 @@ export function levelOf(field: Field, value: unknown): number {
 
 function laterField(field: Field, value: unknown, path: string, level: number): LaterPart | null {
   if (value === undefined) return null;
-  if (level < levelOf(field, value)) return { path, level: levelOf(field, value), ...(value === field.absent && { subject: "missing; to leave it out" }) };
+  if (level < levelOf(field, value))
+    return {
+      path,
+      level: levelOf(field, value),
+      ...(value === field.absent && { subject: "missing; to leave it out" }),
+    };
   let found: LaterPart | null = null;
   if (field.type === "list" && Array.isArray(value))
     for (const item of value) found ??= laterField(field.item, item, path, level);

@@ -187,7 +187,8 @@ export const VIP_FIELDS = {
   family: since(
     ADDRESS_POOL_LEVEL,
     choice("an address family", ["ipv4", "ipv6"], {
-      description: "Family of the address that is chosen. Left out: that of the DIPs; without any, IPv4 if a pool has it.",
+      description:
+        "Family of the address that is chosen. Left out: that of the DIPs; without any, IPv4 if a pool has it.",
     }),
   ),
   scope: choice("a scope", ["public", "internal"], {

@@ -87,7 +87,11 @@ async function write(
   const ended = endedConnections(wanted, replica.state); // before the change
   const { results, ...answer } = await change(replica, request, call, command);
   const completed = wanted.map((object, at) => withAddress(object, results[at]?.address));
-  return { ...answer, warnings: [...ended, ...warningsOf(completed, replica.state)], addresses: addressesOf(completed) };
+  return {
+    ...answer,
+    warnings: [...ended, ...warningsOf(completed, replica.state)],
+    addresses: addressesOf(completed),
+  };
 }
 
 const addressesOf = (objects: readonly ApplyObject[]): ananta.v1.VipAddress.$Properties[] =>
@@ -177,7 +181,12 @@ async function change(
   request: Pick<ananta.v1.ApplyRequest.$Properties, "origin">,
   call: CallContext,
   command: ApplyObjectsCommand | DeleteObjectsCommand,
-): Promise<{ results: readonly ObjectOutcome[]; outcomes: ananta.v1.Outcome.$Properties[]; index: number; inForce: boolean }> {
+): Promise<{
+  results: readonly ObjectOutcome[];
+  outcomes: ananta.v1.Outcome.$Properties[];
+  index: number;
+  inForce: boolean;
+}> {
   const expected = command.kind === "apply-objects" ? "objects-applied" : "objects-deleted";
   const { index, value, leftMs } = await commit(replica, request, call, command, expected);
   await replica.whenApplied(index, leftMs()).catch(() => undefined); // only in_force depends on it

@@ -145,8 +145,8 @@ export function createStateMachine(): InspectableStateMachine {
     addressUsage: (pool) => addressUsage(state, pool),
     restingAddresses: () => state.addresses.rests,
     get addressRevision() {
- return state.addresses.revision;
- },
+      return state.addresses.revision;
+    },
     globalEndpoints: () => state.objects.all("GlobalEndpoint"),
     globalEndpointNamed: (dnsName) => state.objects.globalEndpointNamed(dnsName),
     get regionRevision() {

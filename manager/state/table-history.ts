@@ -69,7 +69,9 @@ export class TableHistory {
 
   /** Moves the sets to the front, in their order (T1, T2). */
   note(poolId: PoolId, sets: readonly MemberTable[]): void {
-    const wanted = sets.filter((set, at) => set.members.length > 0 && !sets.slice(0, at).some((other) => isSame(other, set)));
+    const wanted = sets.filter(
+      (set, at) => set.members.length > 0 && !sets.slice(0, at).some((other) => isSame(other, set)),
+    );
     const before = this.tablesOf(poolId);
     if (wanted.every((set, at) => before[at] !== undefined && isSame(set, before[at]))) return;
     let nextRevision = this.#pools.get(poolId)?.nextRevision ?? 1;
@@ -139,7 +141,9 @@ const isSameMember = (a: TableMember, b: TableMember | undefined): boolean =>
   a === b || (a.dipId === b?.dipId && a.weight === b.weight);
 
 const isSame = (a: MemberTable, b: MemberTable): boolean =>
-  a.capacity === b.capacity && a.members.length === b.members.length && a.members.every((member, at) => isSameMember(member, b.members[at]));
+  a.capacity === b.capacity &&
+  a.members.length === b.members.length &&
+  a.members.every((member, at) => isSameMember(member, b.members[at]));
 
 /**
  * Returns the set with equal member objects replaced by those of `other`, to save memory: a pool's sets mostly differ

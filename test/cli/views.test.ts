@@ -24,7 +24,7 @@ describe("describe", () => {
 
   it.each(Object.entries(VIP_FIELDS))("shows %s of a VIP unless it has the default", async (name, field) => {
     const site = await siteWithWeb(`describe ${name}`);
-    const value = field.type === "choice" ? field.words.find((word) => word !== field.default) : "For people";
+    const value = field.type === "choice" ? field.words.find((word) => word !== field.default) : "for-people";
     const shown = new RegExp(`^${name.replace(/[A-Z]/g, " $&")}: +${value ?? ""}$`, "im");
     expect((await site.run("describe vip web")).out).not.toMatch(shown);
     site.put({ metadata: { name: "web" }, vip: { address: "203.0.113.10", [name]: value } });

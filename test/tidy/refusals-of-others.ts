@@ -40,7 +40,6 @@ export const OTHERS: readonly Other[] = [
   { begins: "the spec is that of a", why: "the edge makes ref and spec of one document" },
   { begins: "named twice in one request", why: 'the edge says it first: "is given twice"' },
   { begins: "maxMembers is 1 to", why: "the schema says it first" },
-  { begins: "... members exceed maxMembers", why: "the edge says it first, with the feature level" },
   { begins: "a drain timeout is 0 to", why: "the schema says it first" },
   { begins: "a share is 0 to 100", why: "the schema says it first" },
   { begins: "DIP ... is listed twice", why: "the schema says it first" },

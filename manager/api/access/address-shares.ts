@@ -33,10 +33,13 @@ export function addressStocks(
   open: readonly ApplyObject[],
   state: AddressFacts,
 ): readonly AddressStock[] {
-  const isShared = ({ spec: { tenants } }: AddressPool) => tenants.length === 0 || tenants.some((one) => one !== tenant);
+  const isShared = ({ spec: { tenants } }: AddressPool) =>
+    tenants.length === 0 || tenants.some((one) => one !== tenant);
   const pools = state
     .objects("AddressPool", null)
-    .flatMap((pool) => (isOfKind("AddressPool", pool) && !pool.deleting ? { name: pool.ref.name, spec: pool.spec } : []))
+    .flatMap((pool) =>
+      isOfKind("AddressPool", pool) && !pool.deleting ? { name: pool.ref.name, spec: pool.spec } : [],
+    )
     .filter((pool) => isOpenTo(pool.spec, tenant) && isShared(pool));
   if (pools.length === 0) return [];
   const keys = new Set(objects.map(({ ref }) => objectKey(ref)));
@@ -49,7 +52,8 @@ export function addressStocks(
       const { address, addressPool } = vip.object.spec;
       const pool = poolWith(pools, address);
       if (pool === null) return [];
-      const from = lacksAddress(wanted) && addressPool === undefined ? pools.filter(({ spec }) => spec.automatic) : [pool];
+      const from =
+        lacksAddress(wanted) && addressPool === undefined ? pools.filter(({ spec }) => spec.automatic) : [pool];
       const family = familyOf(address);
       return [[`${family} ${from.map(({ name }) => name).join()}`, { object, from, family }] as const];
     }),
@@ -68,6 +72,12 @@ export function addressStocks(
     const held = [...holders].filter(([address]) => includes(ranges, numberOf(address)));
     const own = held.filter(([, holder]) => holder === tenant).length;
     const size = Number(ranges.reduce((sum, range) => sum + sizeOf(range), 0n));
-    return { object, where: `AddressPool ${listed(from.map(({ name }) => name))}`, size, own, others: held.length - own };
+    return {
+      object,
+      where: `AddressPool ${listed(from.map(({ name }) => name))}`,
+      size,
+      own,
+      others: held.length - own,
+    };
   });
 }

@@ -18,10 +18,8 @@ import type { StateMachine } from "../../state/state-machine.js";
 import { type AddressFacts, addressStocks } from "./address-shares.js";
 import { configurationAfter, MEMBER_RESOURCES, usageOf } from "./member-shares.js";
 
-type Facts = AddressFacts & Pick<
-  StateMachine,
-  "dipAt" | "drainsOf" | "hasSession" | "host" | "muxes" | "object" | "objects" | "tenantWeight"
->;
+type Facts = AddressFacts &
+  Pick<StateMachine, "dipAt" | "drainsOf" | "hasSession" | "host" | "muxes" | "object" | "objects" | "tenantWeight">;
 type Resource = SharedResource<AnyStoredObject> & { readonly kind: ObjectKind };
 
 const RESOURCES = KINDS.flatMap((kind) => behaviourOf(kind).shared.map((shared): Resource => ({ ...shared, kind })));
@@ -55,7 +53,11 @@ export class TenantShares {
 
   /** Returns a problem for each share that the request would exceed, together with the requests in progress. */
   problems(claim: Claim): RequestProblem[] {
-    return [...RESOURCES.flatMap((shared) => this.#objectProblems(shared, claim)), ...this.#memberProblems(claim), ...this.#addressProblems(claim)];
+    return [
+      ...RESOURCES.flatMap((shared) => this.#objectProblems(shared, claim)),
+      ...this.#memberProblems(claim),
+      ...this.#addressProblems(claim),
+    ];
   }
 
   /** Counts the request until `work` is done. */

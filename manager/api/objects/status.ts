@@ -50,7 +50,9 @@ const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state
     const usage = state.addressUsage(spec);
     const full = usage.find(({ free }) => free === 0n);
     return {
-      conditions: [full ? fails("Available", "Full", `no address of family ${full.family} is free`) : holds("Available")],
+      conditions: [
+        full ? fails("Available", "Full", `no address of family ${full.family} is free`) : holds("Available"),
+      ],
       addresses: usage.map((one) => ({ ...one, total: String(one.total), free: String(one.free) })),
     };
   },

@@ -78,7 +78,8 @@ function checkVipAddress(request: ObjectRequest, object: CheckedObject, vip: Vip
   const { address, addressPool, family } = vip;
   const { tenant } = object.request.ref;
   const before = object.before !== null && isVip(object.before) ? object.before.spec : null;
-  const refuse = (field: keyof VipSpec, what: string) => request.add(object, "FAILED_PRECONDITION", `spec.${field}`, what);
+  const refuse = (field: keyof VipSpec, what: string) =>
+    request.add(object, "FAILED_PRECONDITION", `spec.${field}`, what);
   const advice = before === null ? "leave out one of the two" : "delete the VIP and create another";
   const pool = poolWith(pools, address);
   if (family !== undefined && family !== familyOf(address))
@@ -92,9 +93,15 @@ function checkVipAddress(request: ObjectRequest, object: CheckedObject, vip: Vip
   if (before !== null || pool === null) return;
   const rest = request.state.addresses.restAt(address);
   if (!isOpenTo(pool.spec, tenant))
-    refuse("address", `${address} is in AddressPool ${pool.name}, which does not list tenant ${tenant}; use another address`);
+    refuse(
+      "address",
+      `${address} is in AddressPool ${pool.name}, which does not list tenant ${tenant}; use another address`,
+    );
   else if (rest !== null && rest.tenant !== tenant) {
     const seconds = Math.ceil((rest.untilMs - request.state.time.nowMs) / 1_000);
-    refuse("address", `${address} was that of another tenant, and rests for ${seconds} s; wait, or use another address`);
+    refuse(
+      "address",
+      `${address} was that of another tenant, and rests for ${seconds} s; wait, or use another address`,
+    );
   }
 }

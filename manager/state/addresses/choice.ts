@@ -87,7 +87,9 @@ class Chooser {
     const ranges = pools.flatMap(({ spec }) => rangesOf(spec, family));
     const former = this.#rests
       .get(name)
-      ?.findLast((rest) => rest.tenant === tenant && includes(ranges, numberOf(rest.address)) && this.#isFree(rest.address));
+      ?.findLast(
+        (rest) => rest.tenant === tenant && includes(ranges, numberOf(rest.address)) && this.#isFree(rest.address),
+      );
     const address = former?.address ?? this.#lowestFree(ranges);
     if (address !== null) {
       this.#claimed.add(address);

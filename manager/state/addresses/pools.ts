@@ -62,7 +62,9 @@ export function addressUsage(state: State, pool: AddressPoolSpec): readonly Addr
 }
 
 const addressesIn = (ranges: readonly AddressRange[]): readonly IpAddress[] =>
-  ranges.flatMap((range) => Array.from({ length: Number(sizeOf(range)) }, (_, at) => addressAt(range.first + BigInt(at))));
+  ranges.flatMap((range) =>
+    Array.from({ length: Number(sizeOf(range)) }, (_, at) => addressAt(range.first + BigInt(at))),
+  );
 
 /** Addresses of DIPs, hosts and MUXes within the ranges. O(all DIPs). */
 function knownAddresses(state: State, family: AddressFamily, ranges: readonly AddressRange[]): readonly IpAddress[] {

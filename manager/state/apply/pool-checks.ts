@@ -1,7 +1,13 @@
 /** Validates a BackendPool; see `object-checks`. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { type BackendPoolSpec, FIXED_MEMBERS_MAX, GROWING_POOLS_LEVEL, POOL_MEMBERS_MAX, type PoolMember } from "../../../lib/objects/backend-pool.js";
+import {
+  type BackendPoolSpec,
+  FIXED_MEMBERS_MAX,
+  GROWING_POOLS_LEVEL,
+  POOL_MEMBERS_MAX,
+  type PoolMember,
+} from "../../../lib/objects/backend-pool.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import { isPool } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";
@@ -16,12 +22,7 @@ export function checkPool(request: ObjectRequest, object: CheckedObject, spec: B
   const mayGrow = request.state.featureLevel >= GROWING_POOLS_LEVEL;
   const most = mayGrow ? POOL_MEMBERS_MAX : FIXED_MEMBERS_MAX;
   if (!isInteger(spec.maxMembers, 1, most)) {
-    request.add(
-      object,
-      "INVALID_ARGUMENT",
-      "spec.maxMembers",
-      `maxMembers is 1 to ${most}, not ${spec.maxMembers}`,
-    );
+    request.add(object, "INVALID_ARGUMENT", "spec.maxMembers", `maxMembers is 1 to ${most}, not ${spec.maxMembers}`);
   } else if (!mayGrow && before !== null && isPool(before) && before.spec.maxMembers !== spec.maxMembers) {
     const what = `maxMembers is fixed at creation (${before.spec.maxMembers}): another value would move most flows to other DIPs`;
     request.add(object, "FAILED_PRECONDITION", "spec.maxMembers", what);

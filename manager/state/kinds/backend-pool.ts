@@ -50,7 +50,8 @@ export const backendPool: Behaviour<PoolObject> = {
   beforeActivation: settleDrains,
   idOf: ({ poolId }) => poolId,
   line: {
-    write: (fields, { poolId, capacity }): Line => (capacity === undefined ? [poolId, ...fields] : [poolId, ...fields, capacity]),
+    write: (fields, { poolId, capacity }): Line =>
+      capacity === undefined ? [poolId, ...fields] : [poolId, ...fields, capacity],
     read: ([poolId, tenant, name, labels, versions, counters, capacity]: Line) => [
       [tenant, name, labels, versions, counters],
       capacity === undefined ? { poolId } : { poolId, capacity },

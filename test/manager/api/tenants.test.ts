@@ -100,7 +100,7 @@ describe("addresses of pools", () => {
     await apply(OLGA, addresses(["shop"]));
     const objects = vips("a", "b", "c", "d");
     const dryRun = await as(ANNA, methods.OPERATOR_APPLY, { objects, dryRun: true });
-    expect(dryRun.addresses.at(-1)).toMatchObject({ tenant: "shop", name: "d", address: "203.0.113.53" });
+    expect(dryRun.addresses?.at(-1)).toMatchObject({ tenant: "shop", name: "d", address: "203.0.113.53" });
     expect((await apply(ANNA, ...objects)).addresses).toEqual(dryRun.addresses);
     const { object } = await as(ANNA, methods.OPERATOR_GET, { ref: { kind: "Vip", tenant: "shop", name: "b" } });
     expect(object?.vip?.address).toBe("203.0.113.51");

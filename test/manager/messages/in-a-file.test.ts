@@ -169,9 +169,11 @@ const provocations: Readonly<Record<string, string>> = {
     probe("expectedStatus: [ok]"),
   'spec.probe.expectedStatus[0]: "299-200" contains no status; write the lower one first':
     probe("expectedStatus: [299-200]"),
-  'spec.addresses: empty; list at least one range, prefix or address': addresses(""),
-  'spec.addresses[0]: "10.0.0.50-59" is not a range, a prefix or an address; write it as in 10.0.0.50-10.0.0.59, 10.0.1.0/28 or 10.0.0.7': addresses("10.0.0.50-59"),
-  'spec.addresses[0]: "10.0.0.9-10.0.0.1" ends before it begins; write 10.0.0.1-10.0.0.9': addresses("10.0.0.9-10.0.0.1"),
+  "spec.addresses: empty; list at least one range, prefix or address": addresses(""),
+  'spec.addresses[0]: "10.0.0.50-59" is not a range, a prefix or an address; write it as in 10.0.0.50-10.0.0.59, 10.0.1.0/28 or 10.0.0.7':
+    addresses("10.0.0.50-59"),
+  'spec.addresses[0]: "10.0.0.9-10.0.0.1" ends before it begins; write 10.0.0.1-10.0.0.9':
+    addresses("10.0.0.9-10.0.0.1"),
   'spec.addresses[0]: "10.0.0.50/24" has bits below its length; write 10.0.0.0/24': addresses("10.0.0.50/24"),
   'spec.addresses[0]: "64.0.0.0/2" has addresses of 127.0.0.0/8, which no service can have': addresses("64.0.0.0/2"),
   'spec.probe.send: "xyz" is not a payload; write bytes as pairs of hex digits, at most 256 bytes': probe("send: xyz"),

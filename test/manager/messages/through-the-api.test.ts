@@ -79,9 +79,13 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
         CALL,
       );
     },
-  "objects[0] spec.address: missing; to leave it out needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade": ({ service, next }) => service.apply({ origin: next(), objects: [{ metadata: { name: "web" }, vip: {} }] }, CALL),
-  "objects[0] spec.members: 2 members exceed maxMembers 1, which needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade": ({ service }) => service.apply({ objects: [wireApplyObject(pool("web", ["10.0.0.1", "10.0.0.2"], { maxMembers: 1 }))] }, CALL),
-  "objects[0] spec.maxMembers: more than 655 needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade": ({ service }) => service.apply({ objects: [wireApplyObject(pool("web", [], { maxMembers: 656 }))] }, CALL),
+  "objects[0] spec.address: missing; to leave it out needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade":
+    ({ service, next }) => service.apply({ origin: next(), objects: [{ metadata: { name: "web" }, vip: {} }] }, CALL),
+  "objects[0] spec.members: 2 members exceed maxMembers 1, which needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade":
+    ({ service }) =>
+      service.apply({ objects: [wireApplyObject(pool("web", ["10.0.0.1", "10.0.0.2"], { maxMembers: 1 }))] }, CALL),
+  "objects[0] spec.maxMembers: more than 655 needs feature level 8, and the cluster is at level 1; raise it with: ananta cluster upgrade":
+    ({ service }) => service.apply({ objects: [wireApplyObject(pool("web", [], { maxMembers: 656 }))] }, CALL),
   "objects[0] spec.until: 2020-01-01T00:00:00Z is over; use a time within the next 7 days": (scene) =>
     mirroring(scene, "2020-01-01T00:00:00Z"),
   "objects[0] spec.until: 2099-01-01T00:00:00Z is more than 7 days ahead; use a time within the next 7 days": (scene) =>

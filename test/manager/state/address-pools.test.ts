@@ -182,8 +182,8 @@ provokeAll(
       siteWith(SHOP).applyObjects(vip("a", { address: "203.0.113.30" })),
     "VIP shop/a: 203.0.113.50 was that of another tenant, and rests for 300 s; wait, or use another address": () =>
       remove(siteWith(ONE, vip("a")), "a").applyObjects(vip("shop/a", { address: "203.0.113.50" })),
-    "AddressPool default/more: 203.0.113.0/24 overlaps 203.0.113.50 of AddressPool default; list each address once": () =>
-      siteWith(ONE).applyObjects(addresses("more", "203.0.113.0/24")),
+    "AddressPool default/more: 203.0.113.0/24 overlaps 203.0.113.50 of AddressPool default; list each address once":
+      () => siteWith(ONE).applyObjects(addresses("more", "203.0.113.0/24")),
     "AddressPool shop/more: it belongs to the site; leave out metadata.tenant, and list who may use it in spec.tenants":
       () => siteWith().applyObjects(addresses("shop/more", "203.0.113.50")),
     "AddressPool default/default: a site holds at most 256 of them": () =>

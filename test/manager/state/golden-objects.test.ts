@@ -230,7 +230,7 @@ function* fieldRecord(kind: keyof typeof SPECS): Iterable<string> {
       const bytes = bytesOf(wireApplyObject(result.ok));
       const levels = LEVELS.map((level) => levelProblems([result.ok], level));
       const document = documentFromWire(ananta.v1.Object.decode(bytes));
-      return JSON.stringify([readSpec(kind, result.ok.object.spec, 6), bytes.toString("hex"), document, levels]);
+      return JSON.stringify([readSpec(kind, result.ok.object.spec, 8), bytes.toString("hex"), document, levels]);
     });
     const entries = specs.flatMap((spec) => [3, 6].map((level) => outcomeOf(() => readSpec(kind, spec, level))));
     yield `${path}: ${digestOf(documents)} ${digestOf(entries)}`;

@@ -39,7 +39,11 @@ function expectRestorable(site: Site): void {
 }
 
 test.each([
-  { maxMembers: 20, counts: [20, 21, 163, 164, 655, 656, 1], slots: [2_039, 16_381, 16_381, 65_537, 65_537, 262_147, 262_147] },
+  {
+    maxMembers: 20,
+    counts: [20, 21, 163, 164, 655, 656, 1],
+    slots: [2_039, 16_381, 16_381, 65_537, 65_537, 262_147, 262_147],
+  },
   { maxMembers: 200, counts: [201, 327, 328, 3], slots: [32_749, 32_749, 65_537, 65_537] },
 ])("the table for $maxMembers members grows in steps, and never shrinks", ({ maxMembers, counts, slots }) => {
   const site = siteOf(2, maxMembers);
@@ -74,17 +78,24 @@ test("guaranteed SNAT ports count the members beyond maxMembers", () => {
   const outbound = vip("out", "198.51.100.2", { outbound: ["web"] });
   if (outbound.object.kind !== "Vip") throw new Error("it is a Vip");
   const { spec } = outbound.object;
-  site.configure({ ...outbound, object: { kind: "Vip", spec: { ...spec, outbound: { ...spec.outbound!, minPorts: 1_024 } } } });
+  site.configure({
+    ...outbound,
+    object: { kind: "Vip", spec: { ...spec, outbound: { ...spec.outbound!, minPorts: 1_024 } } },
+  });
   expect(site.refused({ kind: "apply-objects", objects: [web(48)] }).message).toContain("for up to 48 members");
 });
 
-test("5,000 members have equal shares, and one more costs each receiver one list", () => {
+test("5,000 members have equal shares, and one more costs a host two lists and a MUX one", () => {
   const site = siteOf(5_000);
   site.configure(web(4_999));
   site.applyObjects(web(5_000));
   for (const changes of site.last!.hostChanges.values()) {
-    const bytes = changes.reduce((sum, change) => sum + (change.op === "upsert" ? itemBytes(change.item) : 0), 0);
-    expect(bytes).toBeLessThan(100_000);
+    const sent = changes.flatMap((change) => (change.op === "upsert" ? change.item : []));
+    expect(
+      sent.filter(({ kind }) => kind === "table"),
+      "the next one, and the one in use",
+    ).toHaveLength(2);
+    expect(sent.reduce((sum, item) => sum + itemBytes(item), 0)).toBeLessThan(150_000);
   }
   site.activate();
   expect(site.last?.muxChanges).toHaveLength(1);

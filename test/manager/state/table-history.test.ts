@@ -11,7 +11,10 @@ const SEED = Number(process.env["ANANTA_TEST_SEED"] ?? 1);
 const POOL = 1 as PoolId;
 
 /** Set of DIPs with weight 1, in order. */
-const set = (...dips: readonly number[]): MemberTable => ({ capacity: 20, members: dips.map((dip) => ({ dipId: dip as DipId, weight: 1 })) });
+const set = (...dips: readonly number[]): MemberTable => ({
+  capacity: 20,
+  members: dips.map((dip) => ({ dipId: dip as DipId, weight: 1 })),
+});
 const dipsOf = (history: TableHistory, of = POOL): readonly (readonly number[])[] =>
   history.tablesOf(of).map(({ members }) => members.map(({ dipId }) => dipId));
 const poolsOf = (history: TableHistory, dip: number): readonly number[] => [...history.poolsOf(dip as DipId)].sort();

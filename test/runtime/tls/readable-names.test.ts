@@ -22,7 +22,14 @@ const anna = await authority.issue("spiffe://site-a/operator/anna");
 async function captureApply(tls: TlsMode): Promise<Buffer> {
   const serving = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
   const server = await serving.network.serve("127.0.0.1:0", [
-    unary(operator.apply, async () => ({ index: 7, inForce: true, inForceMs: 0, outcomes: [], warnings: [] })),
+    unary(operator.apply, async () => ({
+      index: 7,
+      inForce: true,
+      inForceMs: 0,
+      outcomes: [],
+      warnings: [],
+      addresses: [],
+    })),
   ]);
   const bytes: Buffer[] = [];
   const relay = createServer((near) => {

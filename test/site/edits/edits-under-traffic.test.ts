@@ -32,7 +32,9 @@ const RIGHT = pool("right", "10.0.3.1", "10.0.4.1");
 /** An edit of a field that is fixed at creation is refused, and changes nothing. */
 async function refuse(site: WholeSite, kind: string, name: string, spec: Spec, fixed: readonly FixedField[]) {
   for (const { field, to } of fixed)
-    await expect(site.apply(object(kind, name, changed(spec, to))), field).rejects.toThrow(/fixed|cannot|may not|create another|has no AddressPool/);
+    await expect(site.apply(object(kind, name, changed(spec, to))), field).rejects.toThrow(
+      /fixed|cannot|may not|create another|has no AddressPool/,
+    );
 }
 
 /** The nth VIP of a table. */

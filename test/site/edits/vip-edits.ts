@@ -6,9 +6,11 @@ export const VIP_BASE: Spec = {
   inboundNat: [{ name: "console", protocol: "tcp", ports: "2000-2003", pool: "left", backendPort: 8080 }],
 };
 
-export const VIP_FIXED: readonly FixedField[] = [{ field: "address", to: { address: "203.0.113.250" } },
-{ field: "addressPool", to: { addressPool: "other" } },
-{ field: "family", to: { family: "ipv6" } }];
+export const VIP_FIXED: readonly FixedField[] = [
+  { field: "address", to: { address: "203.0.113.250" } },
+  { field: "addressPool", to: { addressPool: "other" } },
+  { field: "family", to: { family: "ipv6" } },
+];
 
 export const VIP_EDITS: readonly Edit[] = [
   { field: "scope", to: { scope: "internal" } },
