@@ -1,0 +1,52 @@
+ROOT=/opt/ananta
+SOURCE=$(dirname "$(readlink -f "$0")")
+
+# Each line has a link below /usr/local, and its target in the current copy.
+LINKS="bin/ananta bin/ananta
+bin/ananta-manager bin/ananta-manager
+bin/ananta-mux bin/ananta-mux
+bin/ananta-agent bin/ananta-agent
+share/bash-completion/completions/ananta completion/bash
+share/zsh/site-functions/_ananta completion/zsh
+share/fish/vendor_completions.d/ananta.fish completion/fish"
+
+refuse() {
+  echo "ananta: $2" >&2
+  exit "$1"
+}
+
+add_links() {
+  echo "$LINKS" | while read -r link target; do
+    mkdir -p "/usr/local/${link%/*}"
+    ln -sfn "$ROOT/current/$target" "/usr/local/$link"
+  done
+}
+
+remove_programs() {
+  stop_processes
+  echo "$LINKS" | while read -r link target; do
+    if [ "$(readlink "/usr/local/$link")" = "$ROOT/current/$target" ]; then rm "/usr/local/$link"; fi
+  done
+  remove_copies
+  rmdir "$ROOT" 2>/dev/null || true
+}
+
+case "$*" in "" | --remove | --purge) ;; *) refuse 2 "usage: install.sh [--remove | --purge]" ;; esac
+[ "$(id -u)" -eq 0 ] || refuse 1 "install.sh needs root; run it with sudo"
+[ ! -e /usr/lib/ananta/package ] || refuse 1 "the Debian package is installed here; use dpkg or apt"
+umask 022
+
+case "$*" in
+  "")
+    activate "$SOURCE"
+    add_links
+    restart_processes
+    remove_unused_copies
+    echo "$("$ROOT/current/bin/ananta" --version) is installed in $ROOT"
+    ;;
+  --remove) remove_programs ;;
+  --purge)
+    remove_programs
+    remove_data
+    ;;
+esac
