@@ -26,6 +26,7 @@ export function statusOf(
     snapshotIndex: s.snapshot?.index ?? (0 as LogIndex),
     voters: s.membership.voters,
     members: directory.located(shownMembers(s.membership)),
+    removed: s.membership.removed,
     membershipIndex: s.memberships.inForceIndex,
     changing: isJoint(s.membership),
     peers: peers.map((peer) => ({
@@ -77,6 +78,7 @@ export function notStarted(config: RaftNodeConfig): RaftStatus {
     snapshotIndex: zero,
     voters: [...config.voters.keys()],
     members: [],
+    removed: [],
     membershipIndex: zero,
     changing: false,
     peers: [],

@@ -3,6 +3,7 @@
  *
  *   add-learner   simple -> simple            voters do not change
  *   promote       simple -> joint  -> simple  a learner becomes a voter; another voter may be removed in the same step
+ *   set-voters    simple -> joint  -> simple  any members become the voters, and the other members learners
  *   remove        simple -> joint  -> simple  for a voter; for a learner: simple -> simple
  *
  * Every change of voters is joint, even of a single one. The simpler method for single changes has extra rules that are
@@ -24,6 +25,7 @@ export type MembershipChange =
   /** Records the learner's data folder, which was reported for the first time. */
   | { readonly kind: "name-folder"; readonly id: NodeId; readonly folder: string }
   | { readonly kind: "promote"; readonly id: NodeId; readonly replacing: NodeId | null }
+  | { readonly kind: "set-voters"; readonly voters: readonly NodeId[] }
   | { readonly kind: "remove"; readonly id: NodeId };
 
 export type ChangedMembership =
@@ -89,6 +91,8 @@ export function changedMembership(before: Membership, change: MembershipChange):
     }
     case "promote":
       return withVoter(before, change.id, change.replacing);
+    case "set-voters":
+      return withVoters(before, ascending(change.voters));
     case "remove":
       return without(before, change.id);
     default:
@@ -153,6 +157,16 @@ function withVoter(before: Membership, id: NodeId, replacing: NodeId | null): Ch
     outgoing: before.voters,
     learners: before.learners.filter((learner) => learner !== id),
   });
+}
+
+function withVoters(before: Membership, voters: readonly NodeId[]): ChangedMembership {
+  if (voters.length === 0 || voters.length > VOTERS_MAX) return refused(`a cluster has 1 to ${VOTERS_MAX} voters`);
+  const stranger = voters.find((id) => !isMember(before, id));
+  if (stranger !== undefined) return refused(`node ${stranger} is not a member of this cluster`); // (M1)
+  if (voters.join() === before.voters.join()) return { kind: "done" };
+  const learners = membersOf(before).filter((id) => !voters.includes(id));
+  if (learners.length > LEARNERS_MAX) return refused(`there would be more than ${LEARNERS_MAX} learners`);
+  return next({ ...before, voters, outgoing: before.voters, learners });
 }
 
 function without(before: Membership, id: NodeId): ChangedMembership {

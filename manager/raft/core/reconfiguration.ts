@@ -41,8 +41,8 @@ export function changeMembership(s: State, change: MembershipChange): ChangeMemb
   }
   const changed = changedMembership(s.membership, change);
   if (changed.kind !== "next") return changed;
-  if (change.kind === "promote") {
-    const behind = promotionObstacle(s, leader, change.id);
+  for (const id of changed.membership.voters.filter((voter) => !s.membership.voters.includes(voter))) {
+    const behind = promotionObstacle(s, leader, id);
     if (behind !== null) return notReady(behind);
   }
   if (isJoint(changed.membership)) {
