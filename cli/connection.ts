@@ -1,4 +1,4 @@
-/** Options that say how to reach the Managers: flag, else environment, else default. */
+/** Options that say how to reach the Managers: flag, else environment, else the joined server, else default. */
 import type { Command } from "commander";
 import { Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
@@ -11,6 +11,7 @@ import {
 } from "../lib/runtime/node/tls/settings.js";
 import { environmentName } from "../lib/runtime/settings.js";
 import { UsageError } from "./terminal/exit-codes.js";
+import type { Shell } from "./terminal/shell.js";
 
 /** Addresses of an embedded cluster of five replicas. */
 export const DEFAULT_ENDPOINTS = [7401, 7402, 7403, 7404, 7405].map((port) => `127.0.0.1:${port}`);
@@ -21,7 +22,8 @@ export interface ConnectionOptions extends ClientTlsSettings {
   readonly timeout?: string;
 }
 
-type Variables = Readonly<Record<string, string | undefined>>;
+type Variables = Shell["variables"];
+type Joined = Shell["joinedServer"];
 
 export function addConnectionOptions(program: Command): Command {
   return program
@@ -39,19 +41,30 @@ export function addConnectionOptions(program: Command): Command {
 }
 
 /** Throws `UsageError` for an unknown mode. */
-export function tlsSettingsOf(options: ConnectionOptions, variables: Variables): TlsSettings {
-  const value = (key: keyof TlsSettings): string | undefined =>
+export function tlsSettingsOf(options: ConnectionOptions, variables: Variables, joinedServer?: Joined): TlsSettings {
+  const value = (key: keyof ClientTlsSettings): string | undefined =>
     options[key] ?? (variables[environmentName(key)] || undefined);
   const tls = value("tls");
   if (tls !== undefined && !isTlsMode(tls))
     throw new UsageError(`ANANTA_TLS: "${tls}" is not a mode; use ${TLS_MODES.join(", ")}`);
-  return clientTls({
+  const given = {
     tls,
     certificates: value("certificates"),
     certificateFile: value("certificateFile"),
     keyFile: value("keyFile"),
     caFile: value("caFile"),
-  });
+  };
+  const isUnset = Object.values(given).every((one) => one === undefined);
+  return (isUnset ? joinedServer?.()?.operator() : undefined) ?? clientTls(given);
+}
+
+export function endpointsOf(
+  options: ConnectionOptions,
+  variables: Variables,
+  joinedServer?: Joined,
+): readonly string[] {
+  const text = options.endpoints ?? variables["ANANTA_ENDPOINTS"];
+  return (text ? undefined : joinedServer?.()?.endpoints) ?? parseEndpoints(text);
 }
 
 const isTlsMode = (text: string): text is TlsMode => (TLS_MODES as readonly string[]).includes(text);

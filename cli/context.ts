@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import { AnantaError } from "../lib/core/errors.js";
 import { Client } from "../lib/client/client.js";
-import { type ConnectionOptions, DEFAULT_TIMEOUT, parseEndpoints, tlsSettingsOf } from "./connection.js";
+import { type ConnectionOptions, DEFAULT_TIMEOUT, endpointsOf, tlsSettingsOf } from "./connection.js";
 import type { Network } from "../lib/runtime/env.js";
 import { EXIT, type ExitCode, ReportedError, UsageError, exitCodeOf } from "./terminal/exit-codes.js";
 import { parseDuration } from "./terminal/durations.js";
@@ -37,7 +37,7 @@ export class Context {
     const { variables, env } = this.shell;
     this.#client = new Client({
       env: { clock: env.clock, entropy: env.entropy, network: this.#network(options) },
-      endpoints: parseEndpoints(options.endpoints ?? variables["ANANTA_ENDPOINTS"]),
+      endpoints: endpointsOf(options, variables, this.shell.joinedServer),
       timeoutMs: parseDuration(options.timeout ?? (variables["ANANTA_TIMEOUT"] || DEFAULT_TIMEOUT), "--timeout"),
       trying: (state) => {
         if (state === null) {
@@ -52,7 +52,7 @@ export class Context {
   }
 
   #network(options: ConnectionOptions): Network {
-    const tls = tlsSettingsOf(options, this.shell.variables);
+    const tls = tlsSettingsOf(options, this.shell.variables, this.shell.joinedServer);
     if (tls.tls === "off") return this.shell.env.network;
     const { network, warnings } = this.shell.secured(tls);
     for (const warning of warnings) this.notify(`${this.paintError("warning:")} ${warning}`);

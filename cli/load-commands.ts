@@ -13,6 +13,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   delete: async () => (await import("./commands/delete.js")).deleteCommand,
   status: async () => (await import("./commands/status.js")).statusCommand,
   cluster: async () => (await import("./commands/cluster.js")).clusterCommand,
+  server: async () => (await import("./commands/server.js")).serverCommand,
+  token: async () => (await import("./commands/token.js")).tokenCommand,
   snat: async () => (await import("./commands/snat.js")).snatCommand,
   host: async () => (await import("./commands/host.js")).hostCommand,
   mux: async () => (await import("./commands/mux.js")).muxCommand,

@@ -4,8 +4,10 @@ import { createReadStream } from "node:fs";
 import { mkdir, readdir, rename, rm, rmdir, stat, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { decodeFileText } from "../lib/core/file-text.js";
+import { SERVER_FOLDER } from "../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../lib/runtime/node/env.js";
 import { nodeServiceClient } from "../lib/runtime/node/service-client.js";
+import { joinedServer } from "./enrolment/joined-server.js";
 import { loadCommands } from "./load-commands.js";
 import { ownPackage } from "./package-folder.js";
 import { runCli } from "./program.js";
@@ -107,6 +109,7 @@ const shell: Shell = {
     const secured = createNodeEnv({ name: "ananta", logLevel: "silent", tls });
     return { network: secured.network, warnings: secured.tls?.store.warnings ?? [] };
   },
+  joinedServer: () => joinedServer(process.env["ANANTA_SERVER_FOLDER"] || SERVER_FOLDER),
   services: nodeServiceClient,
   joinNetwork: async (portBase) => {
     const { joinNetwork } = await import("./start/visitor.js");

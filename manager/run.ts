@@ -3,7 +3,8 @@ import "../lib/runtime/node/compile-early.js";
 import { readFileSync } from "node:fs";
 import { HealthServer } from "../lib/runtime/health-http.js";
 import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
-import { createNodeEnv } from "../lib/runtime/node/env.js";
+import { Renewal } from "../lib/runtime/node/enrolment/renewal.js";
+import { createNodeEnv, type NodeEnv } from "../lib/runtime/node/env.js";
 import { serverTlsMetrics } from "../lib/runtime/node/tls/metrics.js";
 import { mayListenBeyondLoopback } from "../lib/runtime/node/tls/settings.js";
 import { readSettings } from "../lib/runtime/settings.js";
@@ -13,6 +14,7 @@ import { createManager } from "./manager.js";
 import { managerMetrics } from "./metrics.js";
 import { healthPages } from "./regions/health-pages.js";
 import { regionMetrics } from "./regions/region-metrics.js";
+import type { SiteAuthority } from "./servers/site-authority.js";
 import { configOf, managerSettings } from "./settings.js";
 
 function version(): string {
@@ -35,6 +37,17 @@ function build(): string {
   }
 }
 
+/** Opens the authority in the folder of a joined server, and keeps the server's own certificates valid with it. */
+async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<SiteAuthority | undefined> {
+  if (folder === undefined || env.tls === null) return undefined;
+  // Loaded on demand: the library for X.509 would slow the start of every other Manager.
+  const { LocalAuthority } = await import("../lib/runtime/node/enrolment/local-authority.js");
+  const { store, revoked } = env.tls;
+  const authority = new LocalAuthority(folder, env.clock, { revoked });
+  await new Renewal(env, { folder, store, issue: () => authority.issue(authority.own) }).run();
+  return authority;
+}
+
 export const runManager = (): Promise<void> =>
   runProcess(
     async () => {
@@ -46,6 +59,7 @@ export const runManager = (): Promise<void> =>
         version: version(),
         build: build(),
         pid: process.pid,
+        authority: await openAuthority(env, settings.serverFolder),
         failed: fail,
       });
       const dns = new DnsListeners(manager.dns, env.log);

@@ -122,7 +122,7 @@ async function create(
   checkIdentity(name, options.trustDomain ?? TRUST_DOMAIN);
   const days = parseDays(options.days);
   const { readAuthority, trustDomainFor } = await import("../certs/authority.js");
-  const { issueCertificate } = await import("../certs/issue.js");
+  const { issueCertificate } = await import("../../lib/runtime/node/tls/issue.js");
   const { hostsIn, writeServerFolder } = await import("../certs/server-folder.js");
   const authority = await readAuthority(ca);
   const trustDomain = trustDomainFor(ca, authority, options.trustDomain);

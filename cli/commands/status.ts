@@ -8,6 +8,7 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 import { clusterListings, type Listings } from "../cluster-tables.js";
 import { buildText, type ClusterView, commonLevel } from "../cluster-view.js";
 import type { Context } from "../context.js";
+import { survivalOf, survivalText } from "../survival.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Document, type Format } from "../terminal/output.js";
@@ -61,6 +62,7 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
         ? { text: "none", style: "bad" }
         : `replica ${leader.nodeId ?? "?"} (${leader.address}), term ${leader.answer?.term ?? 0}`,
     ],
+    ["Survives", survivalText(survivalOf(view))],
     ["Replicas", `${answering} of ${replicas.length} answer`],
     ["MUXes", `${live} of ${muxes.length} live${drained === 0 ? "" : `, ${drained} drained`}`],
     ["Hosts", view.hosts.length],
@@ -148,6 +150,7 @@ function statusDocument(view: ClusterView): Document {
     kind: "ClusterStatus",
     health: view.health,
     problems: view.problems,
+    singlePointsOfFailure: survivalOf(view),
     clusterId: identity?.clusterId ?? "",
     clusterEpoch: identity?.clusterEpoch ?? 0,
     featureLevel: view.featureLevel,

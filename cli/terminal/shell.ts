@@ -13,6 +13,8 @@ export interface Shell {
   readonly env: Pick<Env, "clock" | "entropy" | "network" | "disk">;
   /** Network with the certificates of the caller. Throws INVALID_ARGUMENT if they cannot be used. */
   secured(tls: TlsSettings): SecuredNetwork;
+  /** Returns null unless this machine has joined a site. */
+  readonly joinedServer?: () => JoinedServer | null;
   /** Test traffic to services. */
   readonly services: ServiceClient;
   /** Joins the built-in network of `npm start` as one more machine. `portBase`: its first port. */
@@ -29,6 +31,13 @@ export interface Shell {
   readonly version: string;
   /** Turns this process into the launcher of a whole site, which ends the process. */
   startSite(args: readonly string[]): Promise<never>;
+}
+
+export interface JoinedServer {
+  /** API addresses of the site's Managers. */
+  readonly endpoints: readonly string[];
+  /** Throws FAILED_PRECONDITION if the server has no operator's identity. */
+  operator(): TlsSettings;
 }
 
 export interface SecuredNetwork {

@@ -27,6 +27,8 @@ export const BACKOFF = {
   refusedRaftStream: { minMs: 500, maxMs: 5_000 },
   /** Request or return of SNAT ports that was refused without a retry time. */
   portRequest: { minMs: 200, maxMs: 30_000 },
+  /** Renewal of a certificate. A process whose certificate has expired cannot work before it. */
+  renewal: { minMs: 250, maxMs: 5_000 },
   /** BGP session with a router. */
   bgpSession: { minMs: 1_000, maxMs: 15_000, randomShare: 0.25 },
 } as const satisfies Readonly<Record<string, Backoff>>;

@@ -3,6 +3,8 @@
  * settings, and the server's interface.
  */
 import { AnantaError } from "../core/errors.js";
+import { Renewal } from "../runtime/node/enrolment/renewal.js";
+import { knownManagers } from "../runtime/node/enrolment/server-folder.js";
 import { createNodeEnv, type NodeEnv } from "../runtime/node/env.js";
 import type { LogLevel } from "../runtime/node/log.js";
 import { mayListenBeyondLoopback, type TlsSettings } from "../runtime/node/tls/settings.js";
@@ -13,6 +15,7 @@ import type { ServerPlace, ServerUse } from "./server-process.js";
 
 interface RoleSettings extends TlsSettings {
   readonly io: { readonly kind: string };
+  readonly managers: readonly string[];
   readonly insecure: boolean;
   readonly logLevel: LogLevel;
 }
@@ -62,7 +65,7 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     await server.checkStopped(name);
     process.exit(await printRemoval(removals(server), isJson));
   }
-  const settings = read(words);
+  const settings = withKnownManagers(read(words));
   const { insecure, logLevel } = settings;
   const mayListenBeyond = mayListenBeyondLoopback(settings);
   const server = settings.io.kind === "fabric" ? null : await loadServerProcess();
@@ -83,6 +86,9 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     process.exit(printFindings(findings, isJson));
   }
   const { config, env, use } = prepare();
+  // The process does not wait for a certificate: it serves with what it has kept.
+  if (settings.serverFolder !== undefined && env.tls !== null)
+    void new Renewal(env, { folder: settings.serverFolder, store: env.tls.store }).run();
   const place = use === null ? undefined : await server?.occupyServer(name, use, env.log);
   return {
     env,
@@ -92,4 +98,11 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     reread: () => resolve(read(words), server),
     resolveAgain: () => resolve(settings, server),
   };
+}
+
+/** Adds the Managers that have joined after this server. */
+function withKnownManagers<Settings extends RoleSettings>(settings: Settings): Settings {
+  const { serverFolder, managers } = settings;
+  if (serverFolder === undefined) return settings;
+  return { ...settings, managers: [...new Set([...knownManagers(serverFolder), ...managers])] };
 }

@@ -11,6 +11,7 @@ import type { AnantaError } from "../core/errors.js";
 import type { IpAddress } from "../core/brands.js";
 import type { Identity } from "../core/identity.js";
 import type { Random } from "../core/random.js";
+import type { ReportedManagers } from "./manager-list.js";
 
 export interface Env {
   readonly clock: Clock;
@@ -29,6 +30,8 @@ export interface Env {
   certificateLifetimeMs(): number;
   /** Returns the CPU time in ms that this process has used. */
   cpuMs(): number;
+  /** Keeps a list of the Managers for later starts. Only servers that have joined a site have a place for it. */
+  readonly rememberManagers?: (managers: ReportedManagers) => void;
 }
 
 // ---- time ----
@@ -213,6 +216,8 @@ export interface ServiceConnection {
 export interface ServeOptions {
   /** Full names of services shown by gRPC reflection and health, for example "ananta.v1.Snat". */
   readonly publicServices?: readonly string[];
+  /** Unary handlers for callers over TLS that have no certificate. They reach no others. */
+  readonly forStrangers?: readonly Handler[];
 }
 
 export interface Server {

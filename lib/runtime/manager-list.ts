@@ -9,11 +9,11 @@ export interface ReportedManagers {
 }
 
 export class ManagerList {
-  readonly #changed: (addresses: readonly string[]) => void;
+  readonly #changed: (addresses: readonly string[], told: ReportedManagers) => void;
   #clusterEpoch = 0;
   #index = 0;
 
-  constructor(changed: (addresses: readonly string[]) => void) {
+  constructor(changed: (addresses: readonly string[], told: ReportedManagers) => void) {
     this.#changed = changed;
   }
 
@@ -25,6 +25,6 @@ export class ManagerList {
     if (clusterEpoch === this.#clusterEpoch && index <= this.#index) return;
     this.#clusterEpoch = clusterEpoch;
     this.#index = index;
-    this.#changed(addresses);
+    this.#changed(addresses, { addresses, clusterEpoch, index });
   }
 }

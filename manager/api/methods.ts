@@ -7,6 +7,7 @@ const v1 = ananta.v1;
 export const operator = servedCallsOf(v1.OperatorService, v1);
 export const cluster = servedCallsOf(v1.ClusterService, v1);
 export const snat = servedCallsOf(v1.SnatService, v1);
+export const servers = servedCallsOf(v1.ServerService, v1);
 export const replicas = servedCallsOf(v1.ReplicaService, v1);
 
 // Released names of single methods, which programs may import. A new method needs none.

@@ -3,6 +3,7 @@ import type { ReplicaDns } from "../dns/replica-dns.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { ReplicaView } from "../replica-view.js";
+import type { SiteAuthority } from "../servers/site-authority.js";
 import { TenantShares } from "./access/tenant-shares.js";
 import { Tickets } from "./tickets.js";
 
@@ -12,6 +13,8 @@ export interface Parts extends ApiState {
   readonly agentStreams: AgentStreams;
   /** Null: no DNS server is configured. */
   readonly dns: Pick<ReplicaDns, "config" | "sources"> | null;
+  /** Undefined: `ananta init` has not founded this site. */
+  readonly authority: SiteAuthority | undefined;
 }
 
 /** State that handlers keep between calls. It is not replicated. */

@@ -9,13 +9,27 @@ import type { Guard } from "./access/guard.js";
 import { CLUSTER_ROWS } from "./tables/cluster.js";
 import { OPERATOR_ROWS } from "./tables/operator.js";
 import { AGENT_ROWS, MUX_ROWS, REPLICA_ROWS } from "./tables/processes.js";
+import { ENROLMENT_ROWS, SERVER_ROWS } from "./tables/servers.js";
 import { SNAT_ROWS } from "./tables/snat.js";
 import type { Api, Row } from "./tables/table.js";
 
-export const ROWS: readonly Row[] = [OPERATOR_ROWS, CLUSTER_ROWS, SNAT_ROWS, AGENT_ROWS, MUX_ROWS, REPLICA_ROWS].flat();
+export const ROWS: readonly Row[] = [
+  OPERATOR_ROWS,
+  CLUSTER_ROWS,
+  SERVER_ROWS,
+  ENROLMENT_ROWS,
+  SNAT_ROWS,
+  AGENT_ROWS,
+  MUX_ROWS,
+  REPLICA_ROWS,
+].flat();
 
 /** Returns a handler for each row. Each enforces the rights of its caller, whichever transport brings the call. */
 export const handlers = (api: Api, guard: Guard): readonly Handler[] => ROWS.map((row) => handlerOf(row, api, guard));
+
+/** Returns the handlers for callers without a certificate. */
+export const strangerHandlers = (api: Api, guard: Guard): readonly Handler[] =>
+  ENROLMENT_ROWS.map((row) => handlerOf(row, api, guard));
 
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {
   switch (row.kind) {

@@ -4,6 +4,7 @@ import type { Command, SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch, CommandResult, ObjectOutcome } from "../state/commands/results.js";
 import { fieldChanges } from "../../lib/objects/differences.js";
 import { objectKey } from "../../lib/objects/kinds.js";
+import type { ServerChange } from "../state/servers/server-changes.js";
 import type { StateMachine } from "../state/state-machine.js";
 
 export interface Change {
@@ -16,7 +17,7 @@ export interface Change {
   readonly actor: string;
   /** Past participle, such as "created". */
   readonly action: string;
-  /** Kind of the object, or "Host", "Mux", "Dip", "Replica" or "Cluster". */
+  /** Kind of the object, or "Host", "Mux", "Dip", "Replica", "Server", "Token" or "Cluster". */
   readonly kind: string;
   /** "" for what belongs to no tenant. */
   readonly tenant: string;
@@ -57,8 +58,19 @@ const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "drain-mux",
   "undrain-mux",
   "raise-level",
+  "change-servers",
   "record-action",
 ]);
+
+/** The end of a removal is no change of its own. */
+const SERVER_ACTIONS: Readonly<Record<ServerChange["kind"], Pick<Change, "action" | "kind"> | null>> = {
+  "create-token": { action: "created", kind: "Token" },
+  "revoke-token": { action: "revoked", kind: "Token" },
+  join: { action: "joined", kind: "Server" },
+  remove: { action: "removed", kind: "Server" },
+  forget: null,
+  "retire-manager": null,
+};
 
 type Done = Pick<Change, "action" | "kind" | "name"> & Partial<Change>;
 
@@ -131,6 +143,10 @@ function doneBy(
       return [{ action: "undrained", kind: "Mux", name: command.name }];
     case "raise-level":
       return [{ action: "raised", kind: "Cluster", name: `feature-level-${command.level}` }];
+    case "change-servers": {
+      const done = SERVER_ACTIONS[command.change.kind];
+      return done === null || value.kind !== "servers-changed" ? [] : [{ ...done, name: value.name }];
+    }
     case "record-action":
       return [{ action: command.action, ...command.subject }];
     default:

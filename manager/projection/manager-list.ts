@@ -3,10 +3,10 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 
 export class ManagerListChanges {
-  readonly #replica: Pick<ReplicaView, "raft" | "members" | "config">;
+  readonly #replica: Pick<ReplicaView, "raft" | "members" | "config" | "state">;
   #sentIndex = 0;
 
-  constructor(replica: Pick<ReplicaView, "raft" | "members" | "config">) {
+  constructor(replica: Pick<ReplicaView, "raft" | "members" | "config" | "state">) {
     this.#replica = replica;
   }
 
@@ -15,10 +15,11 @@ export class ManagerListChanges {
     const index = this.#replica.raft().membershipIndex();
     if (index === this.#sentIndex) return {};
     this.#sentIndex = index;
-    // Learners are left out, because they may lag far behind.
+    // Learners are left out, because they may lag far behind. That of a joined server may be the only voter next.
+    const joined = new Set(this.#replica.state.servers.members().map(({ nodeId }) => nodeId));
     const addresses = this.#replica
       .members()
-      .filter(({ role, apiAddress }) => role === "voter" && apiAddress !== "")
+      .filter(({ nodeId, role, apiAddress }) => (role === "voter" || joined.has(nodeId)) && apiAddress !== "")
       .map(({ apiAddress }) => apiAddress);
     return index === 0 || addresses.length === 0
       ? {}

@@ -186,6 +186,9 @@ export function createStateMachine(): InspectableStateMachine {
     withdrawal: (vip) => state.withdrawals.get(vip),
     overloadBackoff: (vip) => state.backoffs.get(vip),
     muxes: () => state.muxes.all(),
+    get servers() {
+      return state.servers;
+    },
     replicas: () => [...state.replicas.values()].sort((a, b) => a.nodeId - b.nodeId),
     unsettledEpoch: () => state.epoch.unsettled(state.site?.clusterEpoch ?? 0),
     fence: (host) => state.fences.get(host) ?? null,

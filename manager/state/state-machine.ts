@@ -21,6 +21,7 @@ import type { AddressUsage } from "./addresses/pools.js";
 import type { Rest } from "./addresses/taken-addresses.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
+import type { ServerView } from "./servers/server-table.js";
 import type { SessionVerdict } from "./sessions.js";
 import type { StateCapture } from "./snapshot/snapshot-writer.js";
 import type { Fence } from "./state.js";
@@ -157,6 +158,7 @@ export interface StateMachine {
   /** Back-off of the VIP; null: it was not withdrawn for overload recently. */
   overloadBackoff(vip: VipId): OverloadBackoff | null;
   muxes(): readonly Mux[];
+  readonly servers: ServerView;
   replicas(): readonly { readonly nodeId: NodeId; readonly incarnation: number; readonly bootId: string }[];
   /** Owned and quarantined ranges, merged into blocks, ordered by (vip, protocol, range). */
   snatBlocks(filter: SnatFilter): readonly SnatBlock[];

@@ -15,6 +15,7 @@ import { OutboundIndex } from "./snat/outbound-index.js";
 import { EndpointHealthTable } from "./regions/endpoint-health.js";
 import { Projection } from "./views/projection.js";
 import { TableHistory } from "./table-history.js";
+import { ServerTable } from "./servers/server-table.js";
 import { Sessions } from "./sessions.js";
 import { SnatAllocator } from "./snat/allocator.js";
 import { VipMap } from "./vip-map.js";
@@ -56,6 +57,7 @@ export interface State {
   readonly epoch: ClusterEpoch;
   readonly fences: Map<HostId, Fence>;
   readonly replicas: Map<NodeId, Replica>;
+  readonly servers: ServerTable;
   readonly sessions: Sessions;
   readonly objects: VipMap;
   readonly generations: Generations;
@@ -113,6 +115,7 @@ export function createState(): State {
     fences: new Map(),
     replicas: new Map(),
     generations: new Generations(),
+    servers: new ServerTable(),
     regions: new EndpointHealthTable(),
     sessions: new Sessions(images),
     addresses: new TakenAddresses(),

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
 import { writePrivate } from "../../cli/certs/files.js";
-import { issueCa, issueCertificate, type Issued } from "../../cli/certs/issue.js";
+import { issueCa, issueCertificate, type Issued } from "../../lib/runtime/node/tls/issue.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 
 /** Valid at any time at which a test may run: from 2000 to 2099. */

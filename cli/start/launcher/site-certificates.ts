@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { CA_CERTIFICATES, createAuthority, readAuthority } from "../../certs/authority.js";
-import { issueCertificate } from "../../certs/issue.js";
+import { issueCertificate } from "../../../lib/runtime/node/tls/issue.js";
 import { writeServerFolder } from "../../certs/server-folder.js";
 import type { Identity, Role } from "../../../lib/core/identity.js";
 import { CERTIFICATE_FILES } from "../../../lib/runtime/node/tls/settings.js";

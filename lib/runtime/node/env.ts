@@ -2,10 +2,11 @@
 import { randomBytes } from "node:crypto";
 import type { DestinationStream } from "pino";
 import { createRandom } from "../../core/random.js";
-import type { Env } from "../env.js";
+import type { Env, Log } from "../env.js";
 import { nodeClock } from "./clock.js";
 import { createNodeDatagrams } from "./datagrams.js";
 import { createNodeDisk } from "./disk.js";
+import { rememberManagers } from "./enrolment/server-folder.js";
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { type LogLevel, type NodeLog, createNodeLog } from "./log.js";
@@ -64,5 +65,18 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
       const { user, system } = process.cpuUsage();
       return Math.round((user + system) / 1_000);
     },
+    ...(tls.serverFolder === undefined ? {} : { rememberManagers: rememberingIn(tls.serverFolder, log) }),
+  };
+}
+
+/** Lists are written one after the other, so that an older one cannot overtake. */
+function rememberingIn(folder: string, log: Log): NonNullable<Env["rememberManagers"]> {
+  let written = Promise.resolve();
+  return (managers) => {
+    written = written
+      .then(() => rememberManagers(folder, managers))
+      .catch((caught: unknown) =>
+        log.warn("the Managers cannot be remembered", { problem: (caught as Error).message }),
+      );
   };
 }

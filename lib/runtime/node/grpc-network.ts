@@ -6,6 +6,7 @@ import { parseHostPort, checkListenAddress } from "./address.js";
 import { GrpcChannel } from "./grpc-channel.js";
 import { GrpcServer } from "./grpc-server.js";
 import type { TlsOptions } from "./tls/certificate-store.js";
+import { PinnedCredentials } from "./tls/pinned-credentials.js";
 import { TlsCredentials } from "./tls/tls-credentials.js";
 
 export interface GrpcNetworkOptions {
@@ -15,6 +16,8 @@ export interface GrpcNetworkOptions {
   readonly insecure: boolean;
   /** Default: plain text only. */
   readonly tls?: TlsOptions | null;
+  /** Instead of `tls`: pin of the site's authority, for calls without a certificate. */
+  readonly pin?: string;
 }
 
 export class GrpcNetwork implements Network {
@@ -23,9 +26,10 @@ export class GrpcNetwork implements Network {
 
   constructor(options: GrpcNetworkOptions) {
     this.#options = options;
-    const { clock, tls = null } = options;
+    const { clock, tls = null, pin } = options;
     // One object for all channels, because grpc-js shares connections between equal credentials.
-    this.#credentials = tls === null ? credentials.createInsecure() : new TlsCredentials({ ...tls, clock });
+    if (pin !== undefined) this.#credentials = new PinnedCredentials(pin);
+    else this.#credentials = tls === null ? credentials.createInsecure() : new TlsCredentials({ ...tls, clock });
     // grpc-js writes errors to stderr that it also returns to its callers.
     if (process.env["GRPC_VERBOSITY"] === undefined) setLogVerbosity(logVerbosity.NONE);
   }
@@ -37,7 +41,14 @@ export class GrpcNetwork implements Network {
     // Loaded on demand: Host Agents and MUXes serve no public services and start faster without it.
     const publicServices = names.length === 0 ? null : (await import("./public-services.js")).publicServices(names);
     const all = publicServices === null ? handlers : [...handlers, ...publicServices.handlers];
-    const server = new GrpcServer({ clock, log, handlers: all, publicServices, tls });
+    const server = new GrpcServer({
+      clock,
+      log,
+      handlers: all,
+      publicServices,
+      tls,
+      forStrangers: options.forStrangers,
+    });
     await server.bind(wanted);
     return server;
   }

@@ -54,6 +54,7 @@ export interface GrpcServerOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly handlers: readonly Handler[];
+  readonly forStrangers?: readonly Handler[] | undefined;
   readonly publicServices: PublicServices | null;
   /** Null: plain text only. */
   readonly tls: TlsOptions | null;
@@ -75,7 +76,7 @@ export class GrpcServer implements Server {
   #stopping: Promise<void> | null = null;
   #allOver: (() => void) | null = null;
 
-  constructor({ clock, log, handlers, publicServices, tls, callBytesMax }: GrpcServerOptions) {
+  constructor({ clock, log, handlers, forStrangers = [], publicServices, tls, callBytesMax }: GrpcServerOptions) {
     this.#clock = clock;
     this.#log = log;
     this.#publicServices = publicServices;
@@ -92,17 +93,17 @@ export class GrpcServer implements Server {
     });
     for (const [path, handler] of handlersByPath(handlers)) this.#register(path, handler);
     publicServices?.addTo(this.#server);
-    this.#listener = tls === null ? null : this.#createListener(tls);
+    this.#listener = tls === null ? null : this.#createListener(tls, forStrangers);
   }
 
   get address(): string {
     return this.#address;
   }
 
-  #createListener(tls: TlsOptions): TlsListener {
+  #createListener(tls: TlsOptions, forStrangers: readonly Handler[]): TlsListener {
     const injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
     const accept = (socket: Socket, identity: Identity | null): void => this.#callers.admit(injector, socket, identity);
-    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept });
+    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, forStrangers });
   }
 
   async bind(wanted: HostPort): Promise<void> {

@@ -88,7 +88,10 @@ export class Follower<Out, In extends FromReplica, Item> {
   readonly #options: FollowerOptions<Out, In, Item>;
   readonly #log: Log;
   readonly #receiver = new ProjectionReceiver<Item>();
-  readonly #managers = new ManagerList((addresses) => this.streams.setAddresses(addresses));
+  readonly #managers = new ManagerList((addresses, told) => {
+    this.streams.setAddresses(addresses);
+    this.#options.env.rememberManagers?.(told);
+  });
   #clusterEpoch = 0;
   /** Newest known leader. */
   #leader = { clusterEpoch: 0, term: 0 };

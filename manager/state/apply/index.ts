@@ -14,6 +14,7 @@ import { drainMux, undrainMux } from "./mux-drain.js";
 import { joinMux, leaveMux, loseMux } from "./muxes.js";
 import { applyObjects, deleteObjects } from "./objects.js";
 import { reportEndpoints } from "./regions.js";
+import { changeServers } from "../servers/apply-change.js";
 import { expiredText } from "../sessions.js";
 import { reclaimRanges } from "./orphans.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
@@ -61,6 +62,8 @@ function applyCommand(context: ApplyContext, command: Command): CommandResult {
       return removeHost(context, command);
     case "remove-mux":
       return removeMux(context, command);
+    case "change-servers":
+      return changeServers(context, command);
     case "start-replica":
       return startReplica(context, command);
     case "apply-objects":

@@ -30,6 +30,7 @@ import {
 } from "./commands.js";
 import { decodeApplyObject, decodeRef, encodeApplyObject, encodeRef } from "./object-codec.js";
 import { decodeEndpointResult, encodeEndpointResult } from "../regions/endpoint-results.js";
+import { decodeServerChange, encodeServerChange } from "../servers/server-changes.js";
 import { GLOBAL_ENDPOINT } from "../../../lib/objects/global-endpoint.js";
 import { END_RANGE, FIRST_RANGE, PORTS_PER_RANGE, RANGES_PER_SPACE } from "../snat/port-ranges.js";
 
@@ -206,6 +207,8 @@ function encodeCommand(command: Command, level: number): Fields {
     case "report-endpoints":
       if (level < GLOBAL_ENDPOINT.level) needsLevel(kind, GLOBAL_ENDPOINT.level, level);
       return [kind, command.results.map(encodeEndpointResult)];
+    case "change-servers":
+      return [kind, encodeServerChange(command.change, level)];
     case "record-action": {
       if (level < ACTOR_LEVEL) needsLevel(kind, ACTOR_LEVEL, level);
       const { subject } = command;
@@ -340,6 +343,9 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
     case "report-endpoints":
       expect(1);
       return { kind, results: list(a, "results", decodeEndpointResult) };
+    case "change-servers":
+      expect(1);
+      return { kind, change: decodeServerChange(a) };
     case "record-action": {
       expect(4);
       const subject = {

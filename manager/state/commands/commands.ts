@@ -5,6 +5,7 @@
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId } from "../../../lib/core/brands.js";
 import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import type { EndpointResult } from "../regions/endpoint-health.js";
+import type { ChangeServersCommand } from "../servers/server-changes.js";
 
 /** Format version of a batch at feature level 1. Each further level has the next number; see docs/decisions/0002. */
 export const COMMAND_FORMAT_VERSION = 2;
@@ -90,6 +91,7 @@ export type Command =
   | UndrainMuxCommand
   | AllocateSnatCommand
   | ReleaseSnatCommand
+  | ChangeServersCommand
   | RecordActionCommand
   | TickCommand;
 

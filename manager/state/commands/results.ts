@@ -47,6 +47,8 @@ export type CommandValue =
   | { readonly kind: "mux-joined"; readonly muxId: MuxId; readonly incarnation: number }
   /** `changed`: the command changed the state. `announcing`: number of live MUXes that are not drained. */
   | { readonly kind: "mux-drained" | "mux-undrained"; readonly changed: boolean; readonly announcing: number }
+  /** `name` is that of the server or token that has changed. */
+  | { readonly kind: "servers-changed"; readonly changed: boolean; readonly name: string }
   | { readonly kind: "snat-allocated"; readonly blocks: readonly RangeBlock[] }
   | { readonly kind: "snat-released"; readonly ranges: number };
 

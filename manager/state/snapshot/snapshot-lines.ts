@@ -6,6 +6,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId }
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
+import type { Server, Token } from "../servers/server-table.js";
 import type { Site } from "../state.js";
 
 /**
@@ -21,6 +22,8 @@ export type HeadLine = ["head", LogIndex, number, Site | null, number, number];
 export type EpochLine = ["epoch", number, LogIndex, readonly HostId[]];
 export type FenceLine = ["fence", HostId, LogIndex, string];
 export type ReplicaLine = ["replica", NodeId, number, string];
+/** From feature level 8 on. */
+export type ServerLine = ["server", Server] | ["token", Token];
 /** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
 export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?];
 /** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
@@ -115,6 +118,7 @@ export type Line =
   | EpochLine
   | FenceLine
   | ReplicaLine
+  | ServerLine
   | DipLine
   | HostLine
   | MuxLine

@@ -91,6 +91,12 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     case "replica":
       state.replicas.set(line[1], { nodeId: line[1], incarnation: line[2], bootId: line[3] });
       return;
+    case "server":
+      state.servers.put(line[1]);
+      return;
+    case "token":
+      state.servers.putToken(line[1]);
+      return;
     case "dip": {
       const [, tenant, address, hostId, locator, dipId] = line;
       if (dipId !== undefined) state.dips.nextId = dipId;

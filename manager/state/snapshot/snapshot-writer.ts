@@ -132,6 +132,8 @@ function* headLines(state: State): Iterable<Line> {
   for (const replica of [...state.replicas.values()].sort((a, b) => a.nodeId - b.nodeId)) {
     yield ["replica", replica.nodeId, replica.incarnation, replica.bootId];
   }
+  for (const server of state.servers.all()) yield ["server", server];
+  for (const token of state.servers.tokens()) yield ["token", token];
 }
 
 function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: number): Iterable<Line> {

@@ -27,7 +27,7 @@ const oneOf = <Item>(items: readonly Item[]): Item => items[random.below(items.l
 const root = new protobuf.Root();
 root.resolvePath = (_origin, target) => new URL(`../../../proto/${target}`, import.meta.url).pathname;
 root.loadSync([
-  ...["operator", "cluster", "agent", "replica"].map((name) => `ananta/v1/${name}.proto`),
+  ...["operator", "cluster", "servers", "agent", "replica"].map((name) => `ananta/v1/${name}.proto`),
   "raft/v1/raft.proto",
 ]);
 root.resolveAll();

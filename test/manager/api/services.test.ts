@@ -16,7 +16,7 @@ test("a replica serves every method that proto/ananta defines, and each once", (
   const defined = services.flatMap(([, service]) =>
     Object.values<{ readonly path: string }>(callsOf(service as { readonly prototype: object }, ananta.v1)),
   );
-  expect(services).toHaveLength(6);
+  expect(services).toHaveLength(8);
   expect(ROWS.map(({ method }) => method.path).sort()).toEqual(defined.map(({ path }) => path).sort());
 });
 

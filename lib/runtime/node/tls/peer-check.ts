@@ -2,13 +2,18 @@
  * Decides after a TLS handshake whether the peer's certificate is accepted. OpenSSL has checked it against the
  * authorities and the clock; here its result becomes a message that says what to do, and the SPIFFE ID is checked.
  */
-import type { X509Certificate } from "node:crypto";
+import type { KeyObject, X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
 import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
 
 export type PeerCheck =
-  | { readonly kind: "accepted"; readonly identity: Identity; readonly expiresAtMs: number }
+  | {
+      readonly kind: "accepted";
+      readonly identity: Identity;
+      readonly expiresAtMs: number;
+      readonly publicKey: KeyObject;
+    }
   | { readonly kind: "refused"; readonly problem: string };
 
 export interface Checker {
@@ -59,7 +64,7 @@ export function checkCertificate(certificate: X509Certificate, code: string | nu
       `${identityPath(identity)} has a certificate of the site "${identity.trustDomain}", and ${name} one of "${own}": ` +
         "use addresses and certificates of one site",
     );
-  return { kind: "accepted", identity, expiresAtMs: Date.parse(certificate.validTo) };
+  return { kind: "accepted", identity, expiresAtMs: Date.parse(certificate.validTo), publicKey: certificate.publicKey };
 }
 
 const refused = (problem: string): PeerCheck => ({ kind: "refused", problem });

@@ -28,6 +28,7 @@ export const tlsSettings = {
   certificateFile: z.string().min(1).optional(),
   keyFile: z.string().min(1).optional(),
   caFile: z.string().min(1).optional(),
+  serverFolder: z.string().min(1).optional(),
 };
 
 export interface TlsSettings {
@@ -36,6 +37,8 @@ export interface TlsSettings {
   readonly certificateFile?: string | undefined;
   readonly keyFile?: string | undefined;
   readonly caFile?: string | undefined;
+  /** Folder of a server that has joined a site (`../enrolment/server-folder.ts`). Its certificates renew themselves. */
+  readonly serverFolder?: string | undefined;
 }
 
 /**
@@ -45,7 +48,7 @@ export interface TlsSettings {
 export const mayListenBeyondLoopback = ({ insecure, tls }: Pick<TlsSettings, "tls"> & { readonly insecure: boolean }) =>
   insecure || tls === "required";
 
-export type ClientTlsSettings = Omit<TlsSettings, "tls"> & { readonly tls?: TlsMode | undefined };
+export type ClientTlsSettings = Omit<TlsSettings, "tls" | "serverFolder"> & { readonly tls?: TlsMode | undefined };
 
 /** Settings of a client, whose default for `tls` is `required` if it has certificates. */
 export function clientTls(settings: ClientTlsSettings): TlsSettings {
@@ -67,6 +70,8 @@ export interface CertificatePaths {
 
 /** Returns null with `tls: off`. Throws INVALID_ARGUMENT if a path is missing. */
 export function certificatePaths(settings: TlsSettings): CertificatePaths | null {
+  if (settings.serverFolder !== undefined && settings.tls !== "required")
+    throw new AnantaError("INVALID_ARGUMENT", `serverFolder: needs tls: required, not ${settings.tls}`);
   if (settings.tls === "off") return null;
   const { certificates: folder, certificateFile, keyFile, caFile } = settings;
   const inFolder = (name: string): string | undefined => (folder === undefined ? undefined : join(folder, name));

@@ -3,20 +3,23 @@
  * TLS handshake begins with 0x16, HTTP/2 with "P".
  *
  *     connection --0x16--> TLS handshake --> checkPeer --accepted--> accept(socket, identity)
- *         |                                      |__ refused --> Refusals
+ *         |                     |                |__ refused, or a revoked key --> Refusals
+ *         |                     |__ with the server name for strangers --> StrangerCalls
  *         |__ other --> both: accept(socket, null); required: Refusals
  */
 import { createServer, type Server, type Socket } from "node:net";
 import { constants } from "node:crypto";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
-import type { Clock, Log } from "../../env.js";
+import type { Clock, Handler, Log } from "../../env.js";
+import { keyText } from "../../key-proof.js";
 import type { HostPort } from "../address.js";
 import { listen } from "../listen.js";
 import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";
 import { Refusals } from "./refusals.js";
+import { StrangerCalls, STRANGERS_SERVER_NAME } from "./stranger-calls.js";
 
 const TLS_HANDSHAKE = 0x16;
 /** Time limit in ms for the first byte, and again for the handshake. */
@@ -28,6 +31,7 @@ const LOGGED_MAX = 1_000;
 export interface TlsListenerOptions extends TlsOptions {
   readonly clock: Clock;
   readonly log: Log;
+  readonly forStrangers: readonly Handler[];
   /** Takes a connection; `identity` is null for plain text. */
   readonly accept: (socket: Socket, identity: Identity | null) => void;
 }
@@ -37,6 +41,7 @@ export class TlsListener {
   readonly #server: Server;
   readonly #tls: TlsServer;
   readonly #refusals = new Refusals();
+  readonly #strangers: StrangerCalls;
   /** Connections without a first byte. */
   readonly #waiting = new Set<Socket>();
   readonly #logged = new Map<string, number>();
@@ -45,6 +50,7 @@ export class TlsListener {
   constructor(options: TlsListenerOptions) {
     this.#options = options;
     this.#certificates = options.store.current;
+    this.#strangers = new StrangerCalls(options.forStrangers, options.clock, options.log);
     this.#server = createServer({ noDelay: true }, (socket) => this.#connected(socket));
     this.#tls = createTlsServer({
       ...serverContext(this.#certificates),
@@ -71,6 +77,7 @@ export class TlsListener {
   stop(): void {
     this.#server.close();
     this.#refusals.stop();
+    this.#strangers.stop();
     for (const socket of this.#waiting) socket.destroy();
   }
 
@@ -101,15 +108,19 @@ export class TlsListener {
 
   #secured(socket: TLSSocket): void {
     socket.on("error", () => undefined); // "close" follows
-    const { clock } = this.#options;
-    const name = identityPath(this.#certificates.identity);
-    const check = checkPeer(socket, { certificates: this.#certificates, name, nowMs: clock.wallMs() });
-    if (check.kind === "accepted") {
-      this.#accept(socket, check.identity);
+    if (socket.servername === STRANGERS_SERVER_NAME) {
+      this.#strangers.accept(socket);
       return;
     }
-    this.#note(socket.remoteAddress ?? "", check.problem);
-    this.#refusals.refuse(socket, `${name} refuses this program: ${check.problem}`);
+    const { clock, revoked } = this.#options;
+    const name = identityPath(this.#certificates.identity);
+    const check = checkPeer(socket, { certificates: this.#certificates, name, nowMs: clock.wallMs() });
+    const problem =
+      check.kind === "refused" ? check.problem : (revoked?.admit(socket, keyText(check.publicKey)) ?? null);
+    if (problem !== null) {
+      this.#note(socket.remoteAddress ?? "", problem);
+      this.#refusals.refuse(socket, `${name} refuses this program: ${problem}`);
+    } else if (check.kind === "accepted") this.#accept(socket, check.identity);
   }
 
   #plain(socket: Socket): void {

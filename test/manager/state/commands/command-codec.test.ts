@@ -76,6 +76,7 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
   "undrain-mux": { kind: "undrain-mux", name: "m" },
   "allocate-snat": { kind: "allocate-snat", ...requester, protocol: 17, ports: 100 },
   "release-snat": { kind: "release-snat", ...requester, blocks: [block("198.51.100.1/6:1024-1031")] },
+  "change-servers": { kind: "change-servers", change: { kind: "revoke-token", id: "3fa91c" } },
   "record-action": {
     kind: "record-action",
     action: "removed",

@@ -79,6 +79,8 @@ export class NaiveSite extends NaiveHosts {
         this.hashKey ??= command.hashKey;
         return none;
       }
+      case "change-servers":
+        throw new Error("the model has no servers");
       case "begin-epoch":
         return this.beginEpoch(command.clusterEpoch);
       case "start-replica": {

@@ -6,7 +6,7 @@ import "reflect-metadata"; // needed by @peculiar/x509
 import { webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 import * as x509 from "@peculiar/x509";
-import { identityPath, identityUri, type Identity } from "../../lib/core/identity.js";
+import { identityPath, identityUri, type Identity } from "../../../core/identity.js";
 
 /** A certificate and its private key, both as PEM. */
 export interface Issued {
@@ -57,9 +57,27 @@ export async function issueCertificate(
   identity: Identity,
   { hosts = [], ...lifetime }: Lifetime & { readonly hosts?: readonly string[] },
 ): Promise<Issued> {
-  const issuer = new x509.X509Certificate(ca.certificate);
   const keys = await createKeys();
+  const publicKey = new Uint8Array(await webcrypto.subtle.exportKey("spki", keys.publicKey));
   const { notBefore, notAfter } = validity(lifetime);
+  const request = { publicKey, hosts, fromMs: notBefore.getTime(), untilMs: notAfter.getTime() };
+  return { certificate: await certify(ca, identity, request), key: await exportKey(keys.privateKey) };
+}
+
+export interface CertificateRequest {
+  /** SubjectPublicKeyInfo in DER. */
+  readonly publicKey: Uint8Array;
+  readonly hosts: readonly string[];
+  /** Validity in ms since 1970. */
+  readonly fromMs: number;
+  readonly untilMs: number;
+}
+
+/** Like `issueCertificate`, for a key that its owner has made. Returns PEM. */
+export async function certify(ca: Issued, identity: Identity, request: CertificateRequest): Promise<string> {
+  const issuer = new x509.X509Certificate(ca.certificate);
+  const publicKey = await webcrypto.subtle.importKey("spki", request.publicKey, ALGORITHM, true, ["verify"]);
+  const [notBefore, notAfter] = [new Date(request.fromMs), new Date(request.untilMs)];
   const certificate = await x509.X509CertificateGenerator.create({
     subject: [{ O: [identity.trustDomain] }, { CN: [identityPath(identity).slice(0, COMMON_NAME_MAX)] }],
     issuer: issuer.subjectName,
@@ -68,20 +86,20 @@ export async function issueCertificate(
     notAfter: notAfter < issuer.notAfter ? notAfter : issuer.notAfter,
     signingAlgorithm: ALGORITHM,
     signingKey: await importKey(ca.key),
-    publicKey: keys.publicKey,
+    publicKey,
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
       new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth, x509.ExtendedKeyUsage.clientAuth]),
       new x509.SubjectAlternativeNameExtension([
         { type: "url", value: identityUri(identity) },
-        ...hosts.map((value) => ({ type: isIP(value) === 0 ? ("dns" as const) : ("ip" as const), value })),
+        ...request.hosts.map((value) => ({ type: isIP(value) === 0 ? ("dns" as const) : ("ip" as const), value })),
       ]),
       await x509.AuthorityKeyIdentifierExtension.create(issuer),
-      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
+      await x509.SubjectKeyIdentifierExtension.create(publicKey),
     ],
   });
-  return { certificate: pem(certificate), key: await exportKey(keys.privateKey) };
+  return pem(certificate);
 }
 
 const createKeys = (): Promise<webcrypto.CryptoKeyPair> =>

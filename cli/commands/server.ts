@@ -1,0 +1,94 @@
+/** `ananta server` lists the servers that have joined the site, and removes them. */
+import { Command } from "commander";
+import { servers } from "../../lib/client/methods.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { clusterView, type ClusterView } from "../cluster-view.js";
+import type { Context } from "../context.js";
+import { STALE } from "../reading.js";
+import { EXIT } from "../terminal/exit-codes.js";
+import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { createTable } from "../terminal/table.js";
+import { timeText } from "../terminal/times.js";
+
+interface Options {
+  readonly output: Format;
+  readonly stale?: boolean;
+  readonly dryRun?: boolean;
+}
+
+export function serverCommand(context: Context): Command {
+  const server = new Command("server").description("servers that have joined the site");
+  server
+    .command("list")
+    .description("list the servers, with the state of their Manager, MUX and host")
+    .option(...STALE)
+    .addOption(formatOption(["table", "json", "yaml", "name"]))
+    .action(context.action((options: Options, command: Command) => list(context, options, command)));
+  server
+    .command("remove")
+    .description("remove a server, also a dead one: its Manager, its MUX, its host, and the trust in its certificates")
+    .argument("<server>", "name of the server")
+    .option("--dry-run", "check the removal, and change nothing")
+    .addOption(formatOption(["table", "json", "yaml"]))
+    .action(
+      context.action((name: string, options: Options, command: Command) => remove(context, name, options, command), {
+        isChange: true,
+      }),
+    );
+  return server;
+}
+
+async function list(context: Context, { output, stale = false }: Options, command: Command) {
+  const client = context.client(command);
+  const [{ response }, surveys] = await Promise.all([
+    client.read(servers.listServers, { stale }),
+    client.survey({ digest: false }),
+  ]);
+  const view = clusterView(surveys, context.shell.env.clock.wallMs());
+  const items = response.servers.map((server) => described(server, view));
+  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "ServerList", items }, output));
+  else if (output === "name") context.print(items.map(({ name }) => `server/${name}\n`).join(""));
+  else if (items.length === 0) context.notify("No servers have joined: this site was not founded by `ananta init`.");
+  else {
+    const rows = items.map(({ name, address, nodeId, manager, mux, host, leaving }) => [
+      leaving ? `${name} (leaving)` : name,
+      address,
+      ...[nodeId === 0 ? "" : String(nodeId), manager, mux, host].map((text) => text || "-"),
+    ]);
+    context.print(createTable(["NAME", "ADDRESS", "NODE", "MANAGER", "MUX", "HOST"], context.paint).render(rows));
+  }
+  return EXIT.ok;
+}
+
+/** The state of a role is "" if the server does not have it. */
+function described(server: ananta.v1.Server, view: ClusterView) {
+  const { name, address, roles, nodeId, leaving } = server;
+  const mux = view.muxes.find((row) => row.mux.name === name)?.mux;
+  const host = view.hosts.find((row) => row.host.name === name);
+  const hostState = host === undefined ? "not started" : host.connectedTo.length > 0 ? "connected" : "not connected";
+  return {
+    ...{ name, address, roles, nodeId, leaving },
+    joined: timeText(server.joinedAtMs),
+    manager: roles.includes("manager") ? managerState(server, view) : "",
+    mux: roles.includes("mux") ? (mux?.drain ? "drained" : (mux?.state ?? "not started")) : "",
+    host: roles.includes("host") ? hostState : "",
+  };
+}
+
+function managerState({ nodeId, replica }: ananta.v1.Server, view: ClusterView): string {
+  if (nodeId === 0) return "spare";
+  const row = view.replicas.find((one) => one.nodeId === nodeId);
+  if (row === undefined || replica === "") return "no member";
+  if (row.answer === null) return `${replica}, unreachable`;
+  return row === view.leader ? "leader" : replica;
+}
+
+async function remove(context: Context, name: string, { output, dryRun = false }: Options, command: Command) {
+  const { voters } = (await context.client(command).changeAgain(servers.removeServer, { name, dryRun })).response;
+  if (isStructured(output))
+    context.print(serialize({ apiVersion: API_VERSION, kind: "ServerRemoval", name, dryRun, voters }, output));
+  else context.print(`server/${name} removed${dryRun ? " (dry run)" : ""}; voters: ${voters.join(", ")}\n`);
+  if (!dryRun) context.notify(`If ${name} still exists, run there as root: ananta leave`);
+  return EXIT.ok;
+}

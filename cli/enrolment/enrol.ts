@@ -1,0 +1,230 @@
+/**
+ * A server's side of founding a site, joining it and leaving it: the files of its folder, and the calls to the
+ * Managers. Each function may be repeated after an interruption at any step. The key is written first and the record
+ * last, and the Managers give the same key the same answer.
+ */
+import { generateKeyPairSync, randomBytes, X509Certificate } from "node:crypto";
+import { Client } from "../../lib/client/client.js";
+import { isEndpoint } from "../../lib/client/endpoints.js";
+import { cluster, enrolment, servers } from "../../lib/client/methods.js";
+import { endpointText, parseIpAddress } from "../../lib/core/address.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { checkRoles, parseToken, type ServerRole } from "../../lib/core/join-token.js";
+import type { Network } from "../../lib/runtime/env.js";
+import { pinOf, proofOf } from "../../lib/runtime/key-proof.js";
+import { LocalAuthority, trustDomainOf } from "../../lib/runtime/node/enrolment/local-authority.js";
+import {
+  CERTIFICATE_SECONDS,
+  identitySettings,
+  knownManagers,
+  makeServerFolder,
+  readContact,
+  readServer,
+  readServerFile,
+  SERVER_FILES,
+  type ServerRecord,
+  writeCertificates,
+  writeServerFile,
+  writeServerJson,
+} from "../../lib/runtime/node/enrolment/server-folder.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
+import { issueCa } from "../../lib/runtime/node/tls/issue.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { API_PORT } from "./tokens.js";
+
+const PORTS = { raft: 7_100, api: API_PORT };
+const TIMEOUT_MS = 10_000;
+const YEAR_DAYS = 365;
+const AUTHORITY_YEARS = 30;
+const DAY_MS = 86_400_000;
+
+const env = createNodeEnv({ logLevel: "silent" });
+
+interface NewServer {
+  readonly folder: string;
+  readonly name: string;
+  readonly address: string;
+  /** Ports of its Manager. */
+  readonly ports?: typeof PORTS | undefined;
+  /** True writes nothing, and changes nothing in the site. */
+  readonly dryRun?: boolean | undefined;
+}
+
+export interface FoundOptions extends NewServer {
+  /** The role `manager` is added if it is missing. */
+  readonly roles: readonly ServerRole[];
+  /** Life of all certificates of the site. */
+  readonly certificateSeconds?: number | undefined;
+  /** Text that every server gets that joins. */
+  readonly setup?: string | undefined;
+}
+
+/** Makes the authority of a new site and the identities of its first server. A folder that has them stays as it is. */
+export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
+  const { folder, name, ports = PORTS, certificateSeconds = CERTIFICATE_SECONDS.usual, setup = "" } = options;
+  const known = readServer(folder);
+  if (known?.isFounder === true) return known;
+  if (known !== null || readContact(folder) !== null) throw belongsToSite();
+  const address = parseIpAddress(options.address);
+  if (address === null)
+    throw new AnantaError("INVALID_ARGUMENT", `address: "${options.address}" is no address of a server`);
+  if (certificateSeconds < CERTIFICATE_SECONDS.min || certificateSeconds > CERTIFICATE_SECONDS.max)
+    throw new AnantaError("INVALID_ARGUMENT", "certificates live for 1 minute to 365 days");
+  const server: ServerRecord = {
+    ...{ name, address, roles: checkRoles(["manager", ...options.roles]), nodeId: 1, isFounder: true },
+    ...{ clusterId: randomBytes(16).toString("hex"), clusterEpoch: 1, certificateSeconds, setup },
+    replicas: [
+      { nodeId: 1, raftAddress: endpointText(address, ports.raft), apiAddress: endpointText(address, ports.api) },
+    ],
+  };
+  if (options.dryRun === true) return server;
+  // Valid from a year ago, so that the site outlives a correction of the clock that founded it.
+  const lifetime = { nowMs: env.clock.wallMs() - YEAR_DAYS * DAY_MS, days: (1 + AUTHORITY_YEARS) * YEAR_DAYS };
+  const { certificate, key } = await issueCa(trustDomainOf(server.clusterId), lifetime);
+  await storedKey(folder);
+  await writeServerFile(folder, SERVER_FILES.authorityKey, key);
+  await writeServerFile(folder, SERVER_FILES.authority, certificate);
+  const authority = new LocalAuthority(folder, env.clock, { server });
+  await writeCertificates(folder, await authority.issue(authority.own));
+  await writeServerJson(folder, SERVER_FILES.server, server);
+  return server;
+}
+
+/** Waits for the founder's Manager, raises the new cluster to the newest feature level, and records the server. */
+export async function registerFounder(options: {
+  readonly folder: string;
+  readonly timeoutMs?: number;
+}): Promise<void> {
+  const { folder, timeoutMs = TIMEOUT_MS } = options;
+  const { network, tls } = createNodeEnv({ logLevel: "silent", tls: identitySettings(folder, "operator") });
+  tls?.store.stop();
+  const endpoints = knownManagers(folder).slice(0, 1);
+  await withClient(
+    new Client({ env: { ...env, network }, endpoints, timeoutMs, waitForReady: true }),
+    async (client) => {
+      const { response } = await client.read(servers.listServers, { stale: true });
+      if (response.servers.length > 0) return; // the level of a site in use is the operator's choice
+      for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
+        await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
+      await client.changeAgain(servers.registerFounder, {});
+    },
+  );
+}
+
+export interface JoinOptions extends NewServer {
+  /** A Manager of the site: "host" or "host:port". */
+  readonly endpoint: string;
+  readonly token: string;
+  /** Default: all that the token grants. */
+  readonly roles?: readonly ServerRole[] | undefined;
+  readonly timeoutMs?: number | undefined;
+}
+
+/** Resolves when the site has recorded the server, and the folder has its identities. */
+export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
+  const { folder, name, address, roles = [], ports = PORTS, dryRun = false, timeoutMs = TIMEOUT_MS } = options;
+  const { id: tokenId, secret: tokenSecret, pin } = parseToken(options.token);
+  const endpoint = endpointOf(options.endpoint);
+  const before = readServer(folder);
+  if (before !== null && pinIn(folder) !== pin) throw belongsToSite();
+  const ask = (key: string, endpoints: readonly string[], isTrial: boolean): Promise<ananta.v1.Enrolment> =>
+    withClient(pinnedClient(pin, endpoints, timeoutMs), async (client) => {
+      const request = {
+        ...{ proof: proofOf(key, "join", pin), tokenId, tokenSecret, name, address, roles: [...roles] },
+        ...{ raftPort: ports.raft, apiPort: ports.api, nowMs: Math.floor(env.clock.wallMs()), dryRun: isTrial },
+      };
+      return (await (isTrial ? client.read(enrolment.join, request) : client.changeAgain(enrolment.join, request)))
+        .response;
+    });
+  // A trial first: a refusal leaves no file, and its answer names the Managers to ask if this one dies.
+  const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), [endpoint], true);
+  if (dryRun) return recordOf(trial, before);
+  const key = await storedKey(folder);
+  await writeServerJson(folder, SERVER_FILES.contact, { pin, endpoint });
+  const others = trial.replicas.filter(({ nodeId }) => nodeId !== trial.server?.nodeId);
+  const answer = await ask(key, [endpoint, ...others.map(({ apiAddress }) => apiAddress)], false);
+  await writeServerFile(folder, SERVER_FILES.authority, answer.authority);
+  if (answer.authorityKey !== "") await writeServerFile(folder, SERVER_FILES.authorityKey, answer.authorityKey);
+  await writeCertificates(folder, answer.certificates);
+  const server = recordOf(answer, before);
+  await writeServerJson(folder, SERVER_FILES.server, server);
+  return server;
+}
+
+export interface LeaveOptions {
+  readonly folder: string;
+  readonly dryRun?: boolean | undefined;
+  readonly timeoutMs?: number | undefined;
+}
+
+/**
+ * Resolves when the server's Manager may stop, with the servers that vote then. The site never accepts the key again.
+ * Rejects with `facts.isLast` for the only server of a site.
+ */
+export async function leaveSite(options: LeaveOptions): Promise<{ readonly voters: readonly string[] }> {
+  const { folder, dryRun = false, timeoutMs = TIMEOUT_MS } = options;
+  const [key, contact] = [readServerFile(folder, SERVER_FILES.key), readContact(folder)];
+  const pin = readServer(folder) === null ? contact?.pin : pinIn(folder);
+  if (key === null || pin === undefined) return { voters: [] }; // no Manager has seen the key
+  const known = knownManagers(folder);
+  // The server's own Manager is asked last, because it has no news if it was removed while it was off.
+  const endpoints = [...known.slice(1), ...known.slice(0, 1), ...(contact === null ? [] : [contact.endpoint])];
+  return withClient(pinnedClient(pin, endpoints, timeoutMs), async (client) => {
+    const { response } = await client.changeAgain(enrolment.leave, { proof: proofOf(key, "leave", pin), dryRun });
+    return { voters: response.voters };
+  });
+}
+
+const belongsToSite = (): AnantaError =>
+  new AnantaError("FAILED_PRECONDITION", "this server belongs to another site; first: ananta leave");
+
+function pinIn(folder: string): string | undefined {
+  const authority = readServerFile(folder, SERVER_FILES.authority);
+  return authority === null ? undefined : pinOf(new X509Certificate(authority).publicKey);
+}
+
+const newKey = (): string =>
+  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+
+/** Returns the key of the folder, and makes both if they are missing. */
+async function storedKey(folder: string): Promise<string> {
+  const known = readServerFile(folder, SERVER_FILES.key);
+  if (known !== null) return known;
+  const key = newKey();
+  await makeServerFolder(folder);
+  await writeServerFile(folder, SERVER_FILES.key, key);
+  return key;
+}
+
+function endpointOf(text: string): string {
+  const address = parseIpAddress(text);
+  const endpoint =
+    address === null ? (text.includes(":") ? text : `${text}:${API_PORT}`) : endpointText(address, API_PORT);
+  if (isEndpoint(endpoint)) return endpoint;
+  throw new AnantaError("INVALID_ARGUMENT", `"${text}" is not the address of a server; write for example 10.0.0.11`);
+}
+
+function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): ServerRecord {
+  const { name, address, roles, nodeId } = answer.server!; // every answer has it
+  const { clusterId, clusterEpoch, certificateSeconds, setup } = answer;
+  const isFounder = before?.isFounder === true && before.nodeId === nodeId;
+  const replicas = answer.replicas.map(({ nodeId: id, raftAddress, apiAddress }) => ({
+    nodeId: id,
+    raftAddress,
+    apiAddress,
+  }));
+  return {
+    ...{ name, address, roles: checkRoles(roles), nodeId, isFounder },
+    ...{ clusterId, clusterEpoch, certificateSeconds, setup, replicas },
+  };
+}
+
+function pinnedClient(pin: string, endpoints: readonly string[], timeoutMs: number): Client {
+  const network: Network = new GrpcNetwork({ clock: env.clock, log: env.log, insecure: false, pin });
+  return new Client({ env: { ...env, network }, endpoints: [...new Set(endpoints)], timeoutMs });
+}
+
+const withClient = <Result>(client: Client, work: (client: Client) => Promise<Result>): Promise<Result> =>
+  work(client).finally(() => client.close());

@@ -1,0 +1,41 @@
+/** Makes tokens. The secret is drawn here, and the Managers get only its hash. */
+import { randomBytes } from "node:crypto";
+import type { Client } from "../../lib/client/client.js";
+import { servers } from "../../lib/client/methods.js";
+import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../../lib/core/join-token.js";
+import { secretHashOf } from "../../lib/runtime/key-proof.js";
+
+/** Port of the Managers' API where an address has none. */
+export const API_PORT = 7_400;
+
+const LIFE_SECONDS = 86_400;
+
+export interface TokenOptions {
+  /** Default: all roles. */
+  readonly roles?: readonly ServerRole[] | undefined;
+  /** Default: one day. */
+  readonly lifeSeconds?: number | undefined;
+  /** Default 0: any number of servers. */
+  readonly usesMax?: number | undefined;
+}
+
+export interface CreatedToken {
+  readonly id: string;
+  readonly text: string;
+  readonly expiresAtMs: number;
+  /** Command line with which a server joins. */
+  readonly joinCommand: string;
+}
+
+export async function createToken(client: Client, options: TokenOptions = {}): Promise<CreatedToken> {
+  const { roles = [], lifeSeconds = LIFE_SECONDS, usesMax = 0 } = options;
+  const id = randomBytes(TOKEN_ID_BYTES).toString("hex");
+  const secret = randomBytes(TOKEN_SECRET_BYTES).toString("hex");
+  const request = { id, secretHash: secretHashOf(secret), roles: [...roles], lifeSeconds, usesMax };
+  const { token, pin, apiAddress } = (await client.changeAgain(servers.createToken, request)).response;
+  const text = tokenText({ id, secret, pin });
+  const port = `:${API_PORT}`;
+  // Brackets of IPv6 mean something to a shell.
+  const endpoint = apiAddress.endsWith(port) ? apiAddress.slice(0, -port.length).replaceAll(/[[\]]/g, "") : apiAddress;
+  return { id, text, expiresAtMs: token?.expiresAtMs ?? 0, joinCommand: `ananta join ${endpoint} ${text}` };
+}

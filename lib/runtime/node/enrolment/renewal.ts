@@ -1,0 +1,108 @@
+/**
+ * Renews the certificates in a server's folder when that of this process has half of its life left, or is not valid by
+ * this clock. Each process of the server does so: the first one renews all, and the others find the new files.
+ *
+ * A Manager signs by itself, so a site starts also when all its certificates have expired. Other processes ask a
+ * Manager, over a connection that needs no certificate.
+ */
+import { X509Certificate } from "node:crypto";
+import { ananta } from "../../../../proto/gen/wire.js";
+import { AnantaError } from "../../../core/errors.js";
+import { BACKOFF, backoffMs } from "../../../core/retry.js";
+import type { Env } from "../../env.js";
+import { pinOf, proofOf } from "../../key-proof.js";
+import { callsOf } from "../../method.js";
+import { GrpcNetwork } from "../grpc-network.js";
+import type { CertificateStore } from "../tls/certificate-store.js";
+import {
+  certificateFileOf,
+  type IdentityRole,
+  knownManagers,
+  requireServerFile,
+  SERVER_FILES,
+  writeCertificates,
+} from "./server-folder.js";
+
+/** Interval in ms of the look at the certificate. It is short, because the wall clock may jump. */
+const CHECK_MS = 5_000;
+const CALL_MS = 3_000;
+
+type Issue = () => Promise<readonly { readonly role: string; readonly pem: string }[]>;
+type RenewalEnv = Pick<Env, "clock" | "log" | "random">;
+
+export interface RenewalOptions {
+  readonly folder: string;
+  readonly store: CertificateStore;
+  /** Returns new certificates. Default: the Managers are asked. */
+  readonly issue?: Issue;
+}
+
+export class Renewal {
+  readonly #env: RenewalEnv;
+  readonly #options: RenewalOptions;
+  #failures = 0;
+  /** Last problem that was logged. */
+  #problem = "";
+
+  constructor(env: RenewalEnv, options: RenewalOptions) {
+    this.#env = env;
+    this.#options = options;
+  }
+
+  /** Resolves after the first check. Later ones follow as long as the process lives, and do not keep it alive. */
+  async run(): Promise<void> {
+    await this.check();
+    const random = (): number => this.#env.random.nextFloat();
+    const pauseMs = this.#failures === 0 ? CHECK_MS : backoffMs(BACKOFF.renewal, this.#failures, random);
+    setTimeout(() => void this.run(), pauseMs).unref();
+  }
+
+  /** Renews the certificates if they are due. Never rejects. */
+  async check(): Promise<void> {
+    const { folder, store, issue = () => askManagers(this.#env, folder) } = this.#options;
+    try {
+      if (this.#isDue()) {
+        await writeCertificates(folder, await issue());
+        await store.refresh();
+        if (this.#isDue())
+          throw new Error("the new one is due already; set the clock of this server or of the Managers");
+      }
+      this.#failures = 0;
+      this.#problem = "";
+    } catch (caught) {
+      const problem = AnantaError.from(caught).message;
+      if (problem !== this.#problem) this.#env.log.warn("the certificate cannot be renewed", { problem });
+      this.#failures++;
+      this.#problem = problem;
+    }
+  }
+
+  #isDue(): boolean {
+    const { folder, store } = this.#options;
+    const role = store.current.identity.role as IdentityRole; // the folder has no others
+    const { validFrom, validTo } = new X509Certificate(requireServerFile(folder, certificateFileOf(role)));
+    const [fromMs, untilMs, nowMs] = [Date.parse(validFrom), Date.parse(validTo), this.#env.clock.wallMs()];
+    return nowMs < fromMs || nowMs > (fromMs + untilMs) / 2;
+  }
+}
+
+async function askManagers({ clock, log, random }: RenewalEnv, folder: string): ReturnType<Issue> {
+  const pin = pinOf(new X509Certificate(requireServerFile(folder, SERVER_FILES.authority)).publicKey);
+  const proof = proofOf(requireServerFile(folder, SERVER_FILES.key), "renew", pin);
+  const network = new GrpcNetwork({ clock, log, insecure: false, pin });
+  const { renew } = callsOf(ananta.v1.EnrolmentService, ananta.v1);
+  const managers = knownManagers(folder);
+  const first = random.below(Math.max(1, managers.length));
+  const problems = new Set<string>();
+  for (const address of [...managers.slice(first), ...managers.slice(0, first)]) {
+    const channel = network.connect(address);
+    try {
+      return (await channel.call(renew, { proof }, { deadlineMs: CALL_MS })).certificates;
+    } catch (caught) {
+      problems.add(AnantaError.from(caught).message);
+    } finally {
+      channel.close();
+    }
+  }
+  throw new AnantaError("UNAVAILABLE", [...problems].sort().join("; "));
+}

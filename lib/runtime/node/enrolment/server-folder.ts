@@ -1,0 +1,185 @@
+/**
+ * Folder with the identity of a server that has joined a site. All processes of the server share it:
+ *
+ *     node.key        key of the server, the same for all its certificates. It never leaves the server
+ *     ROLE.crt        certificates of its Manager, MUX, host and operator, as far as it has them
+ *     ca.crt          certificate of the site's authority
+ *     ca.key          key of the authority; only where a Manager runs
+ *     contact.json    pin of the site, and the Manager that was asked for the join
+ *     server.json     what the server has joined as. It is written last: without it the join is not complete
+ *     managers.json   newest list of the Managers that a process has heard
+ */
+import { randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { mkdir, open, rename, rm, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { z } from "zod";
+import { AnantaError } from "../../../core/errors.js";
+import { SERVER_ROLES, type ServerRole } from "../../../core/join-token.js";
+import type { ReportedManagers } from "../../manager-list.js";
+
+export const SERVER_FOLDER = "/var/lib/ananta/server";
+
+export const SERVER_FILES = {
+  key: "node.key",
+  authority: "ca.crt",
+  authorityKey: "ca.key",
+  contact: "contact.json",
+  server: "server.json",
+  managers: "managers.json",
+} as const;
+
+export type IdentityRole = ServerRole | "operator";
+
+export const certificateFileOf = (role: IdentityRole): string => `${role}.crt`;
+
+/** Bounds in seconds of the life of certificates. */
+export const CERTIFICATE_SECONDS = { min: 60, usual: 30 * 86_400, max: 365 * 86_400 } as const;
+
+const serverRecord = z.object({
+  name: z.string(),
+  address: z.string(),
+  roles: z.array(z.enum(SERVER_ROLES)).readonly(),
+  /** 0: the server runs no Manager, also if it has that role. */
+  nodeId: z.number(),
+  isFounder: z.boolean(),
+  clusterId: z.string(),
+  clusterEpoch: z.number(),
+  certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
+  /** Choices of `ananta init` that every server gets. */
+  setup: z.string(),
+  /** Managers at the time of the join, with that of this server. */
+  replicas: z.array(z.object({ nodeId: z.number(), raftAddress: z.string(), apiAddress: z.string() })).readonly(),
+});
+
+export type ServerRecord = Readonly<z.infer<typeof serverRecord>>;
+
+const contact = z.object({ pin: z.string(), endpoint: z.string() });
+const managerList = z.object({ addresses: z.array(z.string()), clusterEpoch: z.number(), index: z.number() });
+
+/** Settings with which a process or the command line uses one identity of the server. */
+export const identitySettings = (folder: string, role: IdentityRole) =>
+  ({
+    tls: "required",
+    serverFolder: folder,
+    certificateFile: join(folder, certificateFileOf(role)),
+    keyFile: join(folder, SERVER_FILES.key),
+    caFile: join(folder, SERVER_FILES.authority),
+  }) as const;
+
+/** Returns null for a file that does not exist. Throws FAILED_PRECONDITION if it cannot be read. */
+export function readServerFile(folder: string, name: string): string | null {
+  const path = join(folder, name);
+  try {
+    return readFileSync(path, "utf8");
+  } catch (cause) {
+    const { code, message } = cause as NodeJS.ErrnoException; // of node:fs
+    if (code === "ENOENT") return null;
+    const reason = code === "EACCES" ? "run this as root" : message;
+    throw new AnantaError("FAILED_PRECONDITION", `cannot read ${path}: ${reason}`, { path }, { cause });
+  }
+}
+
+export function requireServerFile(folder: string, name: string): string {
+  const text = readServerFile(folder, name);
+  if (text !== null) return text;
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `${join(folder, name)} does not exist; ananta init or ananta join makes it`,
+  );
+}
+
+function readJson<Value>(folder: string, name: string, schema: z.ZodType<Value>): Value | null {
+  const text = readServerFile(folder, name);
+  try {
+    return text === null ? null : schema.parse(JSON.parse(text));
+  } catch (cause) {
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `${join(folder, name)} is damaged; delete it, and join again`,
+      {},
+      { cause },
+    );
+  }
+}
+
+/** Returns null if the server has not joined a site. */
+export const readServer = (folder: string): ServerRecord | null => readJson(folder, SERVER_FILES.server, serverRecord);
+
+export const readContact = (folder: string): z.infer<typeof contact> | null =>
+  readJson(folder, SERVER_FILES.contact, contact);
+
+function readManagers(folder: string): z.infer<typeof managerList> | null {
+  try {
+    return readJson(folder, SERVER_FILES.managers, managerList);
+  } catch {
+    return null; // the next list replaces it
+  }
+}
+
+/** API addresses of the Managers: the newest known ones, that of this server first. */
+export function knownManagers(folder: string): readonly string[] {
+  const server = readServer(folder);
+  const own = server?.replicas.find(({ nodeId }) => nodeId === server.nodeId)?.apiAddress;
+  const all = readManagers(folder)?.addresses ?? server?.replicas.map(({ apiAddress }) => apiAddress) ?? [];
+  return [...all.filter((address) => address === own), ...all.filter((address) => address !== own)];
+}
+
+/** Stores the list, unless the folder has it or a newer one. */
+export async function rememberManagers(folder: string, told: ReportedManagers): Promise<void> {
+  const list = { addresses: told.addresses ?? [], clusterEpoch: told.clusterEpoch ?? 0, index: told.index ?? 0 };
+  const known = readManagers(folder);
+  if (known !== null && (list.clusterEpoch - known.clusterEpoch || list.index - known.index) <= 0) return;
+  await writeServerJson(folder, SERVER_FILES.managers, list);
+}
+
+export const writeServerJson = (folder: string, name: string, value: object): Promise<void> =>
+  writeServerFile(folder, name, `${JSON.stringify(value, null, 2)}\n`);
+
+export async function writeCertificates(
+  folder: string,
+  certificates: readonly { readonly role: string; readonly pem: string }[],
+): Promise<void> {
+  for (const role of [...SERVER_ROLES, "operator"] as const) {
+    const pem = certificates.find((one) => one.role === role)?.pem;
+    if (pem !== undefined) await writeServerFile(folder, certificateFileOf(role), pem);
+  }
+}
+
+/** Others may pass through the parents, which also have the data folders of the processes. */
+export async function makeServerFolder(folder: string): Promise<void> {
+  await attempt(folder, async () => {
+    await mkdir(join(folder, ".."), { recursive: true, mode: 0o755 });
+    await mkdir(folder, { recursive: true, mode: 0o700 });
+  });
+}
+
+/** Replaces a file as a whole and durably. Only the owner of the folder can read it, also if root has written it. */
+export async function writeServerFile(folder: string, name: string, text: string): Promise<void> {
+  const path = join(folder, name);
+  const unfinished = `${path}.${randomUUID()}.tmp`;
+  await attempt(path, async () => {
+    const { uid, gid } = await stat(folder);
+    const file = await open(unfinished, "wx", 0o600);
+    try {
+      if (process.getuid?.() === 0) await file.chown(uid, gid);
+      await file.writeFile(text);
+      await file.sync();
+      await rename(unfinished, path);
+    } finally {
+      await file.close();
+      await rm(unfinished, { force: true });
+    }
+    const entries = await open(folder, "r");
+    await entries.sync().finally(() => entries.close());
+  });
+}
+
+async function attempt(path: string, write: () => Promise<void>): Promise<void> {
+  try {
+    await write();
+  } catch (cause) {
+    const message = `cannot write ${path}: ${(cause as Error).message}`; // of node:fs
+    throw new AnantaError("FAILED_PRECONDITION", message, { path }, { cause });
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * Credentials of a server that has no valid certificate. It trusts a Manager whose certificate is signed by the
+ * authority with the pin, which the Manager sends along. Nothing is sent before that is checked. The times in the
+ * certificates are not checked, so that the Manager can tell a server that its clock is wrong.
+ */
+import { CallCredentials, ChannelCredentials } from "@grpc/grpc-js";
+import { X509Certificate } from "node:crypto";
+import type { Socket } from "node:net";
+import { connect, type TLSSocket } from "node:tls";
+import { pinOf } from "../../key-proof.js";
+import { connectionProblem } from "../grpc-status.js";
+import { identityOf } from "./certificates.js";
+import { STRANGERS_SERVER_NAME } from "./stranger-calls.js";
+
+type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
+
+export class PinnedCredentials extends ChannelCredentials {
+  readonly #pin: string;
+
+  constructor(pin: string) {
+    super();
+    this.#pin = pin;
+  }
+
+  override _isSecure(): boolean {
+    return true;
+  }
+
+  override _equals(other: ChannelCredentials): boolean {
+    return this === other;
+  }
+
+  override _createSecureConnector(
+    { path: address }: Parameters<ChannelCredentials["_createSecureConnector"]>[0],
+    _options: unknown,
+    callCredentials: CallCredentials = CallCredentials.createEmpty(),
+  ): Connector {
+    let unfinished: Socket | null = null;
+    return {
+      connect: async (socket) => {
+        unfinished = socket;
+        const secured = await handshake(socket).finally(() => (unfinished = null));
+        if (secured !== null && this.#isManager(secured)) return { socket: secured, secure: true };
+        socket.destroy();
+        throw connectionProblem(
+          `${address} is not a Manager of the site that made the token; check the address, and copy the token again`,
+        );
+      },
+      waitForReady: () => Promise.resolve(),
+      getCallCredentials: () => callCredentials,
+      destroy: () => unfinished?.destroy(), // the channel was closed
+    };
+  }
+
+  #isManager(socket: TLSSocket): boolean {
+    try {
+      const sent = socket.getPeerCertificate(true);
+      const certificate = new X509Certificate(sent.raw);
+      const { publicKey } = new X509Certificate(sent.issuerCertificate.raw);
+      return (
+        pinOf(publicKey) === this.#pin && certificate.verify(publicKey) && identityOf(certificate)?.role === "manager"
+      );
+    } catch {
+      return false; // a certificate is missing, or damaged
+    }
+  }
+}
+
+/** Resolves with null if the server speaks something other than TLS 1.3. */
+function handshake(socket: Socket): Promise<TLSSocket | null> {
+  return new Promise((resolve, reject) => {
+    const secured = connect({
+      socket,
+      servername: STRANGERS_SERVER_NAME,
+      ALPNProtocols: ["h2"],
+      minVersion: "TLSv1.3",
+      rejectUnauthorized: false, // the pin decides
+    });
+    secured.once("secureConnect", () => resolve(secured));
+    secured.on("error", (error: NodeJS.ErrnoException) =>
+      error.code?.startsWith("ERR_SSL_") === true ? resolve(null) : reject(error),
+    );
+  });
+}

@@ -1,0 +1,129 @@
+/**
+ * Handlers for servers that join, renew their certificates or leave (proto/ananta/v1/servers.proto). Anybody may call
+ * them: a caller proves by a signature that it has a server's key.
+ *
+ * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
+ * (E2) Certificates are issued only for the registered key, so a repeated request gives nothing to another caller.
+ */
+import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { checkRoles } from "../../../lib/core/join-token.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
+import { provenKey, secretHashOf, type ProofPurpose } from "../../../lib/runtime/key-proof.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { checkName } from "../../projection/registration.js";
+import type { ReplicaView } from "../../replica-view.js";
+import type { SiteAuthority } from "../../servers/site-authority.js";
+import { admit, removedError } from "../../state/servers/admission.js";
+import type { Join } from "../../state/servers/server-changes.js";
+import type { Server } from "../../state/servers/server-table.js";
+import type { Parts } from "../parts.js";
+import { onNewestState } from "../read-state.js";
+import { remove } from "./removal.js";
+import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
+
+type Enrolment = ananta.v1.Enrolment.$Properties;
+
+export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: CallContext): Promise<Enrolment> {
+  const { replica } = parts;
+  const { state } = replica;
+  const { authority, publicKey } = caller(parts, request.proof, "join");
+  const wanted = wantedServer(authority, publicKey, request);
+  await newestState(replica, call);
+  const { members, removed } = replica.raft().status();
+  const change: Join = {
+    kind: "join",
+    server: wanted,
+    token: { id: request.tokenId.slice(0, 6), secretHash: secretHashOf(request.tokenSecret) },
+    nodeIdMin: Math.max(...members.map(({ id }) => id), ...removed) + 1,
+    nowMs: wallMsOf(replica),
+  };
+  const isProcessName = (name: string): boolean =>
+    state.hostByName(name) !== null || state.muxes().some((mux) => mux.name === name);
+  const admitted = admit({ servers: state.servers, isProcessName }, change); // (E1)
+  if (admitted instanceof AnantaError) throw admitted;
+  checkClock(request.nowMs - change.nowMs, authority);
+  if (request.dryRun) return siteFor(replica, authority, admitted.server);
+  if (admitted.server !== state.servers.withKey(publicKey))
+    await commitChange(replica, call, `server/${wanted.name}`, change);
+  const server = member(replica, publicKey);
+  const enrolment = await enrolmentOf(replica, authority, server);
+  return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key };
+}
+
+export function renew(parts: Parts, { proof }: ananta.v1.RenewRequest, call: CallContext): Promise<Enrolment> {
+  const { replica } = parts;
+  const { authority, publicKey } = caller(parts, proof, "renew");
+  return onNewestState(replica, call, async () => enrolmentOf(replica, authority, member(replica, publicKey)));
+}
+
+export async function leave(
+  parts: Parts,
+  { proof, dryRun }: ananta.v1.LeaveRequest,
+  call: CallContext,
+): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+  const { replica } = parts;
+  const { publicKey } = caller(parts, proof, "leave");
+  // A Manager that was removed has no newer state, and needs none.
+  if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(replica, call);
+  const server = replica.state.servers.withKey(publicKey);
+  return server === null ? {} : remove(replica, call, { server, actor: `server/${server.name}`, dryRun });
+}
+
+function caller(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose) {
+  const authority = authorityOf(parts);
+  const publicKey = proof ? provenKey(proof, purpose, authority.pin) : null;
+  if (publicKey !== null) return { authority, publicKey };
+  throw new AnantaError("UNAUTHENTICATED", "proof: is not a signature of this request by a key on P-256");
+}
+
+function member({ state }: ReplicaView, publicKey: string): Server {
+  const server = state.servers.withKey(publicKey);
+  if (server === null)
+    throw new AnantaError("NOT_FOUND", "the site does not know the key of this server; join again with a new token");
+  if (server.phase !== "member") throw removedError(server);
+  return server;
+}
+
+function wantedServer({ own }: SiteAuthority, publicKey: string, request: ananta.v1.JoinRequest): Join["server"] {
+  const { raftPort, apiPort } = request;
+  const address = parseIpAddress(request.address);
+  // Loopback addresses are good for a site that has no others.
+  if (address === null || (unusableAddress(address) !== null && unusableAddress(own.address) === null))
+    throw new AnantaError("INVALID_ARGUMENT", `address: "${request.address.slice(0, 64)}" is no address of a server`);
+  if (raftPort === apiPort || [raftPort, apiPort].some((port) => port < 1 || port > 65_535))
+    throw new AnantaError("INVALID_ARGUMENT", "raft_port and api_port: are not two different ports");
+  const name = checkName(request.name.slice(0, 64), "name");
+  return { publicKey, name, address, roles: checkRoles(request.roles), raftPort, apiPort };
+}
+
+function checkClock(aheadMs: number, { clockToleranceMs }: SiteAuthority): void {
+  if (Math.abs(aheadMs) <= clockToleranceMs) return;
+  const seconds = Math.round(Math.abs(aheadMs) / 1_000);
+  const span = seconds < 7_200 ? `${seconds} s` : `${Math.round(seconds / 3_600)} hours`;
+  const message =
+    `the clock of this server is ${span} ${aheadMs > 0 ? "ahead of" : "behind"} that of the site; ` +
+    "set the wrong one, for example with: timedatectl set-ntp true";
+  throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+async function enrolmentOf(replica: ReplicaView, authority: SiteAuthority, server: Server): Promise<Enrolment> {
+  const certificates = [...(await authority.issue(server))]; // (E2)
+  return { ...siteFor(replica, authority, server), certificates, authority: authority.certificate };
+}
+
+function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthority, server: Server): Enrolment {
+  const { nodeId, address } = server;
+  const own = {
+    nodeId,
+    raftAddress: endpointText(address, server.raftPort),
+    apiAddress: endpointText(address, server.apiPort),
+  };
+  const others = replica.members().filter((one) => one.nodeId !== nodeId);
+  const { clusterId, clusterEpoch } = replica.config;
+  return {
+    ...{ clusterId, clusterEpoch, certificateSeconds, setup },
+    server: serverMessage(replica, server),
+    replicas: nodeId === 0 ? others : [...others, own],
+  };
+}

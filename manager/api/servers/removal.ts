@@ -1,0 +1,80 @@
+/** Removal of a server: the check and the first step. `ServerWatch` at the leader takes the further steps. */
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import type { ReplicaView } from "../../replica-view.js";
+import { isOutOfCluster, leavingNodes } from "../../servers/server-watch.js";
+import { ANSWERS_MS, chooseVoters } from "../../servers/voters.js";
+import { lastManagerError } from "../../state/servers/admission.js";
+import type { Server } from "../../state/servers/server-table.js";
+import { budget } from "../commit.js";
+import { servers } from "../methods.js";
+import { askReplica } from "../other-replicas.js";
+import { commitChange, serverMessage } from "./server-state.js";
+
+const POLL_MS = 50;
+/** Time in ms that one call waits for the replica to go. The caller then asks again, perhaps another replica. */
+const WAIT_MS = 1_500;
+
+interface Removal {
+  readonly server: Server;
+  readonly actor: string;
+  readonly dryRun: boolean;
+  readonly passedOn?: boolean;
+}
+
+/** Resolves when the server's Manager is no member any more, so that it may stop. The state must be the newest. */
+export async function remove(
+  replica: ReplicaView,
+  call: CallContext,
+  { server, actor, dryRun, passedOn = false }: Removal,
+): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+  const before = serverMessage(replica, server);
+  if (server.phase === "member") {
+    const voters = await votersWithout(replica, call, server, passedOn);
+    if (dryRun) return { server: before, voters };
+    await commitChange(replica, call, actor, { kind: "remove", publicKey: server.publicKey });
+  }
+  if (!dryRun) await whenOutOfCluster(replica, server);
+  return { server: before, voters: namesOf(replica, replica.raft().status().voters) };
+}
+
+/** Only the leader knows which replicas work, so another replica asks it for a dry run. */
+async function votersWithout(
+  replica: ReplicaView,
+  call: CallContext,
+  server: Server,
+  passedOn: boolean,
+): Promise<string[]> {
+  const { name, nodeId } = server;
+  const status = replica.raft().status();
+  const refusal = lastManagerError(replica.state.servers, server);
+  if (refusal !== null) throw refusal;
+  if (status.voters.every((id) => id !== nodeId)) return namesOf(replica, status.voters);
+  if (status.role !== "leader") {
+    const leader = replica.members().find((member) => member.nodeId === status.leader);
+    if (leader === undefined || passedOn) throw new AnantaError("NOT_LEADER", "this replica does not lead");
+    const request = { name, dryRun: true, passedOn: true };
+    return (await askReplica(replica, leader.apiAddress, servers.removeServer, request, budget(call))).voters ?? [];
+  }
+  const leaving = new Set([...leavingNodes(replica.state.servers.all()), nodeId]);
+  const voters = chooseVoters(status, { leaving, voterSilenceMs: ANSWERS_MS });
+  if (voters !== null) return namesOf(replica, voters);
+  const others = replica.state.servers.members().filter((one) => one.nodeId !== 0 && one.name !== name);
+  const message =
+    `without ${name} no Manager would work; first start ${others.map((one) => one.name).join(" or ")}, ` +
+    "or let another server join with the role manager";
+  throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+async function whenOutOfCluster(replica: ReplicaView, server: Server): Promise<void> {
+  for (let waitedMs = 0; !isOutOfCluster(server, replica.raft().status()); waitedMs += POLL_MS) {
+    if (waitedMs >= WAIT_MS)
+      throw new AnantaError("UNAVAILABLE", `the Manager of ${server.name} is still a member; the removal goes on`);
+    await new Promise<void>((resolve) => void replica.env.clock.setTimer(POLL_MS, resolve));
+  }
+}
+
+function namesOf({ state }: ReplicaView, nodeIds: readonly number[]): string[] {
+  return nodeIds.map((id) => state.servers.all().find(({ nodeId }) => nodeId === id)?.name ?? `replica ${id}`);
+}

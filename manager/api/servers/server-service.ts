@@ -1,0 +1,115 @@
+/** Handlers for what operators do to servers and tokens (proto/ananta/v1/servers.proto). */
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { checkRoles, isTokenId, SERVER_ROLES } from "../../../lib/core/join-token.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { checkName } from "../../projection/registration.js";
+import type { ReplicaView } from "../../replica-view.js";
+import { type Token, tokenState } from "../../state/servers/server-table.js";
+import { actorOf } from "../audit.js";
+import type { Parts } from "../parts.js";
+import { remove } from "./removal.js";
+import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
+
+const TOKEN_SECONDS_MAX = 365 * 86_400;
+
+/** A replica does not start without them. */
+const ownAddresses = ({ config }: ReplicaView) => config.replicas.find(({ nodeId }) => nodeId === config.nodeId)!;
+
+const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(":") + 1));
+
+export async function registerFounder(
+  parts: Parts,
+  _request: ananta.v1.RegisterFounderRequest,
+  call: CallContext,
+): Promise<ananta.v1.RegisterFounderResponse.$Properties> {
+  const { replica } = parts;
+  const { publicKey, name, address, roles } = authorityOf(parts).own;
+  const { nodeId, raftAddress, apiAddress } = ownAddresses(replica);
+  const ports = { raftPort: portOf(raftAddress), apiPort: portOf(apiAddress) };
+  const server = { publicKey, name, address: address as IpAddress, roles, ...ports };
+  await newestState(replica, call);
+  const change = { kind: "join", server, token: null, nodeIdMin: nodeId, nowMs: wallMsOf(replica) } as const;
+  if (replica.state.servers.withKey(publicKey) === null) await commitChange(replica, call, actorOf(call), change);
+  return { server: serverMessage(replica, replica.state.servers.withKey(publicKey)!) }; // servers are never deleted
+}
+
+export async function listServers(
+  { replica }: Parts,
+  { stale }: ananta.v1.ListServersRequest,
+  call: CallContext,
+): Promise<ananta.v1.ListServersResponse.$Properties> {
+  if (!stale) await newestState(replica, call);
+  const present = replica.state.servers.all().filter(({ phase }) => phase !== "removed");
+  return { servers: present.map((server) => serverMessage(replica, server)) };
+}
+
+export async function removeServer(
+  { replica }: Parts,
+  { name, dryRun, passedOn }: ananta.v1.RemoveServerRequest,
+  call: CallContext,
+): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+  checkName(name, "name");
+  await newestState(replica, call);
+  const server = replica.state.servers.named(name);
+  if (server === null) throw new AnantaError("NOT_FOUND", `no server is named ${name}; ananta server list shows them`);
+  return remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn });
+}
+
+export async function createToken(
+  parts: Parts,
+  { id, secretHash, roles, lifeSeconds, usesMax }: ananta.v1.CreateTokenRequest,
+  call: CallContext,
+): Promise<ananta.v1.CreateTokenResponse.$Properties> {
+  const { replica } = parts;
+  const { pin } = authorityOf(parts);
+  if (!/^[0-9a-f]{64}$/.test(secretHash))
+    throw new AnantaError("INVALID_ARGUMENT", "secret_hash: is not 64 hex digits");
+  if (lifeSeconds < 1 || lifeSeconds > TOKEN_SECONDS_MAX)
+    throw new AnantaError("INVALID_ARGUMENT", `life_seconds: ${lifeSeconds} is out of bounds; use 1 s to 365 days`);
+  const nowMs = wallMsOf(replica);
+  const token = {
+    ...{ id: checkTokenId(id), secretHash, usesMax },
+    roles: roles.length === 0 ? SERVER_ROLES : checkRoles(roles),
+    expiresAtMs: nowMs + lifeSeconds * 1_000,
+  };
+  await newestState(replica, call);
+  await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs });
+  return {
+    token: tokenMessage(replica, replica.state.servers.token(id)),
+    pin,
+    apiAddress: ownAddresses(replica).apiAddress,
+  };
+}
+
+export async function listTokens(
+  { replica }: Parts,
+  _request: ananta.v1.ListTokensRequest,
+  call: CallContext,
+): Promise<ananta.v1.ListTokensResponse.$Properties> {
+  await newestState(replica, call);
+  return { tokens: replica.state.servers.tokens().flatMap((token) => tokenMessage(replica, token) ?? []) };
+}
+
+export async function revokeToken(
+  { replica }: Parts,
+  { id }: ananta.v1.RevokeTokenRequest,
+  call: CallContext,
+): Promise<ananta.v1.RevokeTokenResponse.$Properties> {
+  checkTokenId(id);
+  await newestState(replica, call);
+  await commitChange(replica, call, actorOf(call), { kind: "revoke-token", id });
+  return { token: tokenMessage(replica, replica.state.servers.token(id)) };
+}
+
+function checkTokenId(id: string): string {
+  if (isTokenId(id)) return id;
+  throw new AnantaError("INVALID_ARGUMENT", "id: is not the first 6 hex digits of a token");
+}
+
+function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.JoinToken.$Properties | null {
+  if (token === null) return null;
+  const { id, roles, expiresAtMs, usesMax, uses } = token;
+  return { id, roles: [...roles], expiresAtMs, usesMax, uses, state: tokenState(token, wallMsOf(replica)) };
+}

@@ -1,0 +1,64 @@
+/** Reads and changes of the servers in the state, for the handlers in this folder. */
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import type { ReplicaView } from "../../replica-view.js";
+import type { SiteAuthority } from "../../servers/site-authority.js";
+import type { ServerChange } from "../../state/servers/server-changes.js";
+import type { Server } from "../../state/servers/server-table.js";
+import { budget, throwIfRefused } from "../commit.js";
+import type { Parts } from "../parts.js";
+import { readPoint } from "../read-state.js";
+
+/** Time limit in ms for a read. It ends before a client asks the next replica, so that the client has the reason. */
+const READ_MS = 1_500;
+/** Time in ms without a majority after which waiting for an election is pointless. */
+const NO_MAJORITY_MS = 5_000;
+
+export function authorityOf({ authority }: Parts): SiteAuthority {
+  if (authority !== undefined) return authority;
+  const message = "this site was not founded by ananta init; its servers get their certificates from ananta certs";
+  throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+/** Resolves when this replica has the newest state. */
+export async function newestState(replica: ReplicaView, call: CallContext): Promise<void> {
+  try {
+    await readPoint(replica, false, Math.min(READ_MS, budget(call)));
+  } catch (cause) {
+    if (replica.quorumAgeMs() < NO_MAJORITY_MS) throw cause;
+    const voters = replica.members().filter(({ role }) => role === "voter");
+    const message =
+      `the Managers have no majority; start most of ${voters.map(({ apiAddress }) => apiAddress).join(", ")} again, ` +
+      "or restore a backup: ananta cluster snapshot restore";
+    throw new AnantaError("FAILED_PRECONDITION", message, {}, { cause });
+  }
+}
+
+/** Resolves when the change is applied here. */
+export async function commitChange(
+  replica: ReplicaView,
+  call: CallContext,
+  actor: string,
+  change: ServerChange,
+): Promise<void> {
+  const result = await replica.submit(
+    { origin: null, actor, command: { kind: "change-servers", change } },
+    budget(call),
+  );
+  throwIfRefused(result);
+  await replica.whenApplied(result.index, budget(call));
+}
+
+export const wallMsOf = ({ env }: ReplicaView): number => Math.floor(env.clock.wallMs());
+
+export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.Server.$Properties {
+  const { name, address, roles, nodeId, joinedAtMs, publicKey, phase } = server;
+  return {
+    ...{ name, address, nodeId, joinedAtMs },
+    roles: [...roles],
+    publicKey: Buffer.from(publicKey, "base64"),
+    replica: replica.members().find((member) => member.nodeId === nodeId)?.role ?? "",
+    leaving: phase === "leaving",
+  };
+}

@@ -1,0 +1,25 @@
+/** Methods for servers and tokens (proto/ananta/v1/servers.proto). */
+import { ananta } from "../../../proto/gen/wire.js";
+import { OPERATORS, READERS } from "../access/rights.js";
+import * as enrolment from "../servers/enrolment-service.js";
+import * as servers from "../servers/server-service.js";
+import { rowsOf } from "./table.js";
+
+export const SERVER_ROWS = rowsOf(ananta.v1.ServerService, {
+  registerFounder: { does: "register the first server", rights: OPERATORS, handle: servers.registerFounder },
+  listServers: { does: "list servers", rights: READERS, handle: servers.listServers },
+  removeServer: { does: "remove servers", rights: OPERATORS, handle: servers.removeServer },
+  createToken: { does: "create tokens", rights: OPERATORS, handle: servers.createToken },
+  listTokens: { does: "list tokens", rights: READERS, handle: servers.listTokens },
+  revokeToken: { does: "revoke tokens", rights: OPERATORS, handle: servers.revokeToken },
+});
+
+/** The handlers check the key of a server, so the certificate of the connection does not matter. */
+const ANYBODY = { ...READERS, tenant: "all", host: "all", mux: "all" } as const;
+
+/** These are also served to callers without a certificate. */
+export const ENROLMENT_ROWS = rowsOf(ananta.v1.EnrolmentService, {
+  join: { does: "join with a token", rights: ANYBODY, handle: enrolment.join },
+  renew: { does: "renew certificates with a server's key", rights: ANYBODY, handle: enrolment.renew },
+  leave: { does: "leave with a server's key", rights: ANYBODY, handle: enrolment.leave },
+});

@@ -1,0 +1,25 @@
+/** Certificate authority of a site that `ananta init` has founded. Every Manager has its key (decision 100). */
+import type { ServerRole } from "../../lib/core/join-token.js";
+import type { Server } from "../state/servers/server-table.js";
+
+type Subject = Pick<Server, "name" | "roles" | "nodeId" | "publicKey"> & { readonly address: string };
+
+export interface SiteAuthority {
+  /** Pin of the authority, as in tokens. */
+  readonly pin: string;
+  /** Certificate and private key of the authority, as PEM. */
+  readonly certificate: string;
+  readonly key: string;
+  /** Life of the certificates that it issues. */
+  readonly certificateSeconds: number;
+  /** Largest difference in ms between two clocks at which a new certificate is valid by both. */
+  readonly clockToleranceMs: number;
+  /** Choices of `ananta init` that every server gets. The Managers do not read them. */
+  readonly setup: string;
+  /** Server of this Manager. */
+  readonly own: Subject;
+  /** Returns a certificate for each identity of the server. */
+  issue(server: Subject): Promise<readonly { readonly role: ServerRole | "operator"; readonly pem: string }[]>;
+  /** Refuses the certificates with these keys, and ends their connections. The values are names of servers. */
+  revoke(keys: ReadonlyMap<string, string>): void;
+}

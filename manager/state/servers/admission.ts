@@ -1,0 +1,115 @@
+/**
+ * Decides whether a server may join, and as what. A Manager asks before it writes to the log, so that strangers cause
+ * no entries, and every replica asks again when it applies the entry, so that joins at the same time see each other.
+ */
+import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
+import type { ServerRole } from "../../../lib/core/join-token.js";
+import type { Join } from "./server-changes.js";
+import { MANAGERS_MAX, type Server, type ServerView, type Token, tokenState } from "./server-table.js";
+
+const NEW_TOKEN = "make a new one on a server of the site: ananta token create";
+const NODE_ID_MAX = 65_535;
+
+export interface AdmissionFacts {
+  readonly servers: ServerView;
+  /** True if a MUX or a host has this name. */
+  readonly isProcessName: (name: string) => boolean;
+}
+
+export interface Admitted {
+  readonly server: Server;
+  /** Token that the join uses up; null: it needs none. */
+  readonly token: Token | null;
+}
+
+const refusal = (code: ErrorCode, message: string): AnantaError => new AnantaError(code, message);
+
+/** Returns the refusal instead of throwing it. A server that is a member as it asks is returned as the same object. */
+export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError {
+  const { servers } = facts;
+  const known = servers.withKey(join.server.publicKey);
+  if (known !== null) return admitAgain(servers, known, join);
+  const { roles: wanted } = join.server;
+  const token = join.token === null ? null : validToken(servers, join.token, wanted, join.nowMs);
+  if (token instanceof AnantaError) return token;
+  if (token === null && servers.all().length > 0)
+    return refusal("FAILED_PRECONDITION", "the site has its founder; further servers need a token");
+  const conflict = token === null ? null : conflictOf(facts, join.server);
+  if (conflict !== null) return conflict;
+  const roles = wanted.length > 0 ? wanted : (token?.roles ?? []);
+  const nodeId = token === null ? join.nodeIdMin : nodeIdFor(servers, roles, join);
+  if (nodeId === 0 && roles.every((role) => role === "manager"))
+    return refusal("FAILED_PRECONDITION", `the site has its ${MANAGERS_MAX} Managers; join with the role mux or host`);
+  return { server: { ...join.server, roles, nodeId, joinedAtMs: join.nowMs, phase: "member" }, token };
+}
+
+/** The key is proof enough. A server that runs no Manager gets one if the site has room for it by now. */
+function admitAgain(servers: ServerView, known: Server, join: Join): Admitted | AnantaError {
+  if (known.phase !== "member") return removedError(known);
+  const { name, address, roles } = join.server;
+  if (name !== known.name || address !== known.address || (roles.length > 0 && roles.join() !== known.roles.join())) {
+    const joined = `${known.name} at ${known.address} with the roles ${known.roles.join(",")}`;
+    return refusal("FAILED_PRECONDITION", `this server has joined as ${joined}; to change that, first: ananta leave`);
+  }
+  const nodeId = known.nodeId === 0 ? nodeIdFor(servers, known.roles, join) : known.nodeId;
+  return { server: nodeId === known.nodeId ? known : { ...known, nodeId }, token: null };
+}
+
+export const removedError = ({ name }: Server): AnantaError =>
+  new AnantaError(
+    "PERMISSION_DENIED",
+    `server ${name} was removed from the site; run ananta leave there, and join again`,
+    {
+      removed: true,
+    },
+  );
+
+function validToken(
+  servers: ServerView,
+  { id, secretHash }: NonNullable<Join["token"]>,
+  roles: readonly ServerRole[],
+  nowMs: number,
+): Token | AnantaError {
+  const token = servers.token(id);
+  // The time of this comparison tells nothing of the secret, because hashes are compared.
+  if (token?.secretHash !== secretHash)
+    return refusal("PERMISSION_DENIED", `the site does not know this token; copy it again, or ${NEW_TOKEN}`);
+  const state = tokenState(token, nowMs);
+  if (state !== "valid") {
+    const why = { revoked: "was revoked", used: "is used up", expired: "has expired" }[state];
+    return refusal("PERMISSION_DENIED", `token ${id} ${why}; ${NEW_TOKEN}`);
+  }
+  if (roles.every((role) => token.roles.includes(role))) return token;
+  const granted = token.roles.join(",");
+  return refusal("PERMISSION_DENIED", `token ${id} grants only the roles ${granted}; join with these, or ${NEW_TOKEN}`);
+}
+
+function conflictOf({ servers, isProcessName }: AdmissionFacts, { name, address }: Join["server"]): AnantaError | null {
+  const other = servers.all().find((one) => one.phase !== "removed" && (one.name === name || one.address === address));
+  if (other === undefined) {
+    const message = `a MUX or host of the site is named ${name}; choose another name with --name`;
+    return isProcessName(name) ? refusal("ALREADY_EXISTS", message) : null;
+  }
+  if (other.phase === "leaving")
+    return new AnantaError("FAILED_PRECONDITION", `server ${other.name} is still being removed`, { retry: true });
+  const remedy = `if that server is gone: ananta server remove ${other.name}`;
+  return other.name === name
+    ? refusal("ALREADY_EXISTS", `the server at ${other.address} is named ${name}; choose another --name, or ${remedy}`)
+    : refusal("ALREADY_EXISTS", `server ${other.name} has the address ${address}; ${remedy}`);
+}
+
+/** Returns 0 if the server gets no Manager. */
+function nodeIdFor(servers: ServerView, roles: readonly ServerRole[], { nodeIdMin }: Join): number {
+  const managerCount = servers.members().filter(({ nodeId }) => nodeId !== 0).length;
+  if (!roles.includes("manager") || managerCount >= MANAGERS_MAX) return 0;
+  const next = servers.all().reduce((least, { nodeId }) => Math.max(least, nodeId + 1), nodeIdMin);
+  return next <= NODE_ID_MAX ? next : 0;
+}
+
+/** Returns the refusal if the site would have no Manager without this server. */
+export function lastManagerError(servers: ServerView, { name, nodeId }: Server): AnantaError | null {
+  const others = servers.members().filter((one) => one.name !== name);
+  if (nodeId === 0 || others.some((one) => one.nodeId !== 0)) return null;
+  const message = `${name} runs the only Manager of the site; first let another server join with the role manager`;
+  return new AnantaError("FAILED_PRECONDITION", message, { isLast: others.length === 0 });
+}

@@ -1,0 +1,193 @@
+/** Three servers on loopback found and join a site, as real processes with real certificates. The tests are one story. */
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { afterAll, describe, expect, test, vi } from "vitest";
+import { foundSite, joinSite, leaveSite, registerFounder } from "../../cli/enrolment/enrol.js";
+import { joinedServer } from "../../cli/enrolment/joined-server.js";
+import { enrolment, operator, servers } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { parseToken } from "../../lib/core/join-token.js";
+import { LocalAuthority } from "../../lib/runtime/node/enrolment/local-authority.js";
+import {
+  identitySettings,
+  knownManagers,
+  readServer,
+  writeCertificates,
+} from "../../lib/runtime/node/enrolment/server-folder.js";
+import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
+import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
+import { silentLog } from "../kit/silent-log.js";
+import { provokeAll } from "../manager/messages/document.js";
+
+const ROOT = resolve(import.meta.dirname, "../..");
+const PORTS = { raft: 19_310, api: 19_311 };
+const WAIT = { timeout: 60_000, interval: 200 };
+const DAY_MS = 86_400_000;
+
+const top = mkdtempSync(join(tmpdir(), "ananta-enrolment-"));
+const running = new Map<string, ChildProcess>();
+let token = "";
+
+const addressOf = (n: number): string => `127.0.0.${10 + n}`;
+const endpointOf = (n: number): string => `${addressOf(n)}:${PORTS.api}`;
+const folderOf = (n: number): string => join(top, `web${n}`);
+const serverOf = (n: number) => ({ folder: folderOf(n), name: `web${n}`, address: addressOf(n), ports: PORTS });
+const joining = (n: number) => ({ ...serverOf(n), endpoint: endpointOf(1), token });
+const certificateOf = (n: number, role: string) => new X509Certificate(readFileSync(join(folderOf(n), `${role}.crt`)));
+const isValid = (n: number, role: string): boolean => Date.parse(certificateOf(n, role).validTo) > Date.now();
+
+function start(n: number, program: "manager" | "agent"): void {
+  const { name, address, clusterId, nodeId, replicas, isFounder } = readServer(folderOf(n))!;
+  const dataFolder = join(top, `${program}-${n}`);
+  const first = existsSync(dataFolder) ? {} : { bootstrap: isFounder, join: !isFounder };
+  const io = { kind: "fabric", listen: `${address}:19312`, router: `${address}:19313`, vmListen: `${address}:19314` };
+  const own =
+    program === "manager"
+      ? { nodeId, replicas, electionTimeoutMs: 600, ...first }
+      : { name, managers: [endpointOf(1)], io, dips: [{ address: `10.0.0.${n}`, nic: `${address}:19315` }] };
+  const identity = identitySettings(folderOf(n), program === "agent" ? "host" : "manager");
+  writeFileSync(
+    `${dataFolder}.json`,
+    JSON.stringify({ clusterId, dataFolder, logLevel: "error", ...identity, ...own }),
+  );
+  const words = [join(ROOT, `dist/${program}/main.js`), "--config", `${dataFolder}.json`];
+  running.set(`${program}-${n}`, spawn(process.execPath, words, { stdio: ["ignore", "ignore", "inherit"] }));
+}
+
+async function kill(...names: readonly string[]): Promise<void> {
+  for (const name of names) {
+    const child = running.get(name)!;
+    running.delete(name);
+    if (child.kill("SIGKILL")) await once(child, "exit");
+  }
+}
+
+/** Runs `ananta WORDS` as root would on server `n`, and returns all that it prints. */
+const ananta = (n: number, words: string): Promise<string> =>
+  new Promise((done) => {
+    const options = { env: { ANANTA_SERVER_FOLDER: folderOf(n) } };
+    execFile(process.execPath, [join(ROOT, "dist/cli/main.js"), ...words.split(" ")], options, (_error, out, err) =>
+      done(out + err),
+    );
+  });
+
+const untilListed = (n: number, pattern: RegExp): Promise<void> =>
+  vi.waitFor(async () => expect(await ananta(n, "server list")).toMatch(pattern), { ...WAIT, interval: 1_000 });
+
+/** Gives a server the certificates that it would have got `agoMs` ago. */
+async function age(n: number, agoMs: number): Promise<void> {
+  const authority = new LocalAuthority(folderOf(2), { ...nodeClock, wallMs: () => Date.now() - agoMs });
+  const publicKey = certificateOf(n, "host").publicKey.export({ type: "spki", format: "der" }).toString("base64");
+  await writeCertificates(folderOf(n), await authority.issue({ ...readServer(folderOf(n))!, publicKey }));
+}
+
+afterAll(async () => {
+  await kill(...running.keys());
+  rmSync(top, { recursive: true });
+});
+
+test("a site is founded, and three servers join it", { timeout: 120_000 }, async () => {
+  const founder = await foundSite({ ...serverOf(1), roles: ["host"], certificateSeconds: 3_600, setup: "choices" });
+  expect(await foundSite({ ...serverOf(1), roles: ["host"] })).toEqual(founder);
+  start(1, "manager");
+  await registerFounder({ folder: folderOf(1), timeoutMs: 60_000 });
+  token = /^ananta join 127\.0\.0\.11:19311 (\S+)$/m.exec(await ananta(1, "token create"))![1]!;
+  expect(await joinSite({ ...joining(4), roles: ["host"], dryRun: true })).toMatchObject({ setup: "choices" });
+  expect(existsSync(folderOf(4))).toBe(false);
+  await joinSite({ ...joining(4), roles: ["host"] });
+  expect(readdirSync(folderOf(4)).sort()).toEqual(["ca.crt", "contact.json", "host.crt", "node.key", "server.json"]);
+  start(4, "agent");
+  for (const n of [2, 3]) {
+    expect(await joinSite(joining(n))).toMatchObject({ nodeId: n, certificateSeconds: 3_600 });
+    start(n, "manager");
+  }
+  await untilListed(3, /web4 .* connected\n.*web2 .* voter .*\n.*web3 .* voter /);
+  await vi.waitFor(() => expect(knownManagers(folderOf(4))).toEqual([1, 2, 3].map(endpointOf)), WAIT);
+});
+
+test("a caller without a certificate reaches only the methods for servers, with small requests", async () => {
+  const network = new GrpcNetwork({ clock: nodeClock, log: silentLog, insecure: false, pin: parseToken(token).pin });
+  const channel = network.connect(endpointOf(1));
+  const limits = { deadlineMs: 30_000 };
+  await expect(channel.call(operator.list, { kind: "Vip" }, limits)).rejects.toThrow("this method needs a certificate");
+  await expect(channel.call(servers.createToken, {}, limits)).rejects.toThrow("this method needs a certificate");
+  await expect(channel.call(enrolment.join, { name: "x".repeat(5_000) }, limits)).rejects.toThrow("up to 4096 bytes");
+  const burst = await Promise.allSettled(Array.from({ length: 200 }, () => channel.call(enrolment.renew, {}, limits)));
+  const codes = burst.map((one) => (one.status === "rejected" ? AnantaError.from(one.reason).code : "accepted"));
+  expect([...new Set(codes)].sort()).toEqual(["STAGE_OVERLOADED", "UNAUTHENTICATED"]);
+  channel.close();
+});
+
+describe("mistakes", () => {
+  const otherToken = (): string => `${token.slice(0, -32)}${"0".repeat(32)}`;
+  provokeAll<() => Promise<unknown>>(
+    "The folder of a server",
+    {
+      "127.0.0.11:19311 is not a Manager of the site that made the token; check the address, and copy the token again":
+        () => joinSite({ ...joining(5), token: otherToken() }),
+      "this server belongs to another site; first: ananta leave": () =>
+        joinSite({ ...joining(4), token: otherToken() }),
+      '"web1:http" is not the address of a server; write for example 10.0.0.11': () =>
+        joinSite({ ...joining(5), endpoint: "web1:http" }),
+      "certificates live for 1 minute to 365 days": () =>
+        foundSite({ ...serverOf(5), roles: [], certificateSeconds: 59 }),
+      "this server is no operator; run this on a server with the role manager, or give --certificates": async () =>
+        joinedServer(folderOf(4))!.operator(),
+    },
+    (provoke) =>
+      provoke().then(
+        () => [],
+        (caught: unknown) => (existsSync(folderOf(5)) ? [] : [AnantaError.from(caught).message]),
+      ),
+  );
+});
+
+test("a process renews its certificate when half of its life is over", { timeout: 120_000 }, async () => {
+  await age(4, 1_800_000);
+  const { serialNumber } = certificateOf(4, "host");
+  await vi.waitFor(() => expect(certificateOf(4, "host").serialNumber).not.toBe(serialNumber), WAIT);
+});
+
+test("a site whose certificates have all expired starts, without its first server", { timeout: 120_000 }, async () => {
+  await kill(...running.keys());
+  for (const n of [2, 3, 4]) await age(n, 7 * DAY_MS);
+  expect(isValid(2, "operator") || isValid(4, "host")).toBe(false);
+  start(4, "agent");
+  for (const n of [2, 3]) start(n, "manager");
+  await untilListed(2, /web1 .* voter, unreachable .*\n.*web4 .* {2}connected\n/);
+});
+
+test("a removed server is cut off and stays so, also when its name comes back", { timeout: 120_000 }, async () => {
+  cpSync(folderOf(4), folderOf(9), { recursive: true });
+  const { network, tls } = createNodeEnv({ logLevel: "silent", tls: identitySettings(folderOf(9), "host") });
+  tls?.store.stop();
+  const channel = network.connect(endpointOf(2));
+  const refusal = (): Promise<string> =>
+    channel.call(operator.list, {}, { deadlineMs: 30_000 }).then(String, (caught: unknown) => String(caught));
+  expect(await refusal()).toContain("host/web4 may not list objects");
+  expect(await ananta(3, "server remove web4")).toContain("server/web4 removed");
+  await vi.waitFor(async () => expect(await refusal()).toContain("server web4 was removed from the site"), WAIT);
+  await kill("agent-4");
+  await leaveSite({ folder: folderOf(4) });
+  rmSync(folderOf(4), { recursive: true });
+  await joinSite({ ...joining(4), endpoint: endpointOf(2), roles: ["host"], timeoutMs: 60_000 });
+  expect(await ananta(3, "get hosts")).not.toContain("web4");
+  expect(await refusal()).toContain("server web4 was removed from the site");
+  channel.close();
+});
+
+test(
+  "the dead first server is removed, another one leaves, and the last one cannot",
+  { timeout: 120_000 },
+  async () => {
+    expect(await ananta(2, "server remove web1")).toContain("server/web1 removed");
+    expect(await leaveSite({ folder: folderOf(2), timeoutMs: 60_000 })).toEqual({ voters: ["web3"] });
+    await kill("manager-2");
+    await leaveSite({ folder: folderOf(4) });
+    await expect(leaveSite({ folder: folderOf(3) })).rejects.toMatchObject({ facts: { isLast: true } });
+  },
+);

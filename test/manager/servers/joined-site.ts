@@ -1,0 +1,160 @@
+/**
+ * Managers of a site that `ananta init` has founded, on virtual time. Server N is "webN" at 10.0.0.N. Keys and proofs
+ * are real; certificates are only the names of their identities.
+ */
+import { createPublicKey, generateKeyPairSync } from "node:crypto";
+import { runCli } from "../../../cli/program.js";
+import { Client } from "../../../lib/client/client.js";
+import { cluster, enrolment, servers } from "../../../lib/client/methods.js";
+import { nodeId } from "../../../lib/core/brands.js";
+import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { SERVER_ROLES } from "../../../lib/core/join-token.js";
+import type { Method } from "../../../lib/runtime/env.js";
+import { keyText, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
+import { managerConfig } from "../../../manager/config.js";
+import { createManager, type Manager } from "../../../manager/manager.js";
+import type { SiteAuthority } from "../../../manager/servers/site-authority.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { allCommands } from "../../kit/all-commands.js";
+import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
+import { CLUSTER_ID } from "../../site/virtual-managers.js";
+
+export const PIN = "ab".repeat(16);
+const SECRET = "5e".repeat(16);
+const TOKEN_ID = "3fa91c";
+
+export const newKey = (): string =>
+  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+
+export class JoinedSite {
+  readonly world: VirtualWorld;
+  readonly managers = new Map<number, Manager>();
+  /** Names of the servers whose keys the Manager of each server refuses. */
+  readonly refused = new Map<number, string[]>();
+  readonly failures: string[] = [];
+  readonly #keys = new Map<number, string>();
+  readonly #enrolments = new Map<number, Pick<ananta.v1.Enrolment, "replicas"> & { readonly id: number }>();
+
+  constructor(salt: string) {
+    this.world = new VirtualWorld({ seed: testSeed(salt) });
+  }
+
+  /** Founds the site, makes the usual token, and lets further servers join until there are `count`. */
+  async found(count = 1): Promise<this> {
+    const replicas = [{ nodeId: 1, raftAddress: "10.0.0.1:7100", apiAddress: "10.0.0.1:7400" }];
+    this.#enrolments.set(1, { id: 1, replicas: replicas as ananta.v1.EnrolledReplica[] });
+    await this.start(1);
+    for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
+      await this.call(cluster.raiseFeatureLevel, { featureLevel });
+    await this.call(servers.registerFounder, {});
+    await this.token(TOKEN_ID);
+    for (let n = 2; n <= count; n++) await this.add(n);
+    return this;
+  }
+
+  keyOf(n: number): string {
+    if (!this.#keys.has(n)) this.#keys.set(n, newKey());
+    return this.#keys.get(n)!;
+  }
+
+  /** Starts a call to any Manager that runs. */
+  ask<Request, Response>(method: Method<Request, Response>, request: Request): Promise<Response> {
+    const client = new Client({ env: this.world.env("desk"), endpoints: this.#endpoints(), timeoutMs: 10_000 });
+    return client
+      .changeAgain(method, request)
+      .then(({ response }) => response)
+      .finally(() => client.close());
+  }
+
+  call<Request, Response>(method: Method<Request, Response>, request: Request): Promise<Response> {
+    return this.world.run(this.ask(method, request), 11_000);
+  }
+
+  token(id: string, more: ananta.v1.CreateTokenRequest.$Properties = {}): Promise<unknown> {
+    return this.call(servers.createToken, { id, secretHash: secretHashOf(SECRET), lifeSeconds: 3_600, ...more });
+  }
+
+  joinRequest(n: number, more: ananta.v1.JoinRequest.$Properties = {}): ananta.v1.JoinRequest.$Properties {
+    return {
+      ...{ proof: proofOf(this.keyOf(n), "join", PIN), tokenId: TOKEN_ID, tokenSecret: SECRET },
+      ...{ name: `web${n}`, address: `10.0.0.${n}`, raftPort: 7_100, apiPort: 7_400 },
+      nowMs: this.world.env("desk").clock.wallMs(),
+      ...more,
+    };
+  }
+
+  async join(n: number, more: ananta.v1.JoinRequest.$Properties = {}): Promise<ananta.v1.Enrolment> {
+    const answer = await this.call(enrolment.join, this.joinRequest(n, more));
+    this.#enrolments.set(n, { id: answer.server!.nodeId, replicas: answer.replicas });
+    return answer;
+  }
+
+  /** Joins, starts the Manager if the server has one, and gives the leader time to act. */
+  async add(n: number): Promise<void> {
+    if ((await this.join(n)).server!.nodeId !== 0) await this.start(n);
+    await this.world.advance(2_000);
+  }
+
+  async start(n: number): Promise<void> {
+    const { id, replicas } = this.#enrolments.get(n)!;
+    const isFirst = !this.refused.has(n);
+    const config = managerConfig({
+      ...{ nodeId: nodeId(id), clusterId: CLUSTER_ID, dataFolder: `/data/${id}` },
+      ...{ bootstrap: isFirst && n === 1, join: isFirst && n !== 1 },
+      replicas: replicas.map((one) => ({
+        nodeId: nodeId(one.nodeId),
+        raftAddress: one.raftAddress,
+        apiAddress: one.apiAddress,
+      })),
+    });
+    this.refused.set(n, []);
+    const env = isFirst ? this.world.env(`web${n}`) : this.world.restart(`web${n}`, { disk: "process" });
+    const failed = (error: Error): void => void this.failures.push(error.stack ?? error.message);
+    const manager = createManager(env, config, { version: "test", pid: n, failed, authority: this.#authorityOf(n) });
+    this.managers.set(n, manager);
+    await this.world.run(manager.start());
+  }
+
+  kill(n: number): void {
+    this.managers.delete(n);
+    this.world.crash(`web${n}`, { disk: "process" });
+  }
+
+  /** Number of the server whose Manager leads. */
+  get leader(): number | undefined {
+    return [...this.managers].find(([, manager]) => manager.pipeline.isLeading)?.[0];
+  }
+
+  /** Members as the leader has them, such as "1 2 3 (4)" with a learner in brackets. */
+  get members(): string {
+    const { members } = this.managers.get(this.leader!)!.raftStatus();
+    return members.map(({ id, role }) => (role === "voter" ? String(id) : `(${id})`)).join(" ");
+  }
+
+  /** Runs `ananta WORDS`, and returns all that it prints. */
+  async ananta(words: string): Promise<string> {
+    const env = this.world.env("desk");
+    let printed = "";
+    const terminal = { write: (text: string) => void (printed += text), isTty: false };
+    const joinedServer = () => ({ endpoints: this.#endpoints(), operator: () => ({ tls: "off" as const }) });
+    const shell = { env, joinedServer, variables: {}, out: terminal, err: terminal, version: "test" };
+    const whole = { ...shell, interrupted: new AbortController().signal } as unknown as Parameters<typeof runCli>[1];
+    await this.world.run(runCli(words.split(" "), whole, allCommands), 60_000);
+    return printed;
+  }
+
+  #endpoints(): readonly string[] {
+    return [...this.managers.values()].map(({ address }) => address);
+  }
+
+  #authorityOf(n: number): SiteAuthority {
+    const publicKey = keyText(createPublicKey(this.keyOf(n)));
+    return {
+      ...{ pin: PIN, certificate: "authority", key: "its key", setup: "choices" },
+      ...{ certificateSeconds: 3_600, clockToleranceMs: 300_000 },
+      own: { name: `web${n}`, address: `10.0.0.${n}`, roles: SERVER_ROLES, nodeId: n, publicKey },
+      issue: ({ name, roles }) => Promise.resolve(roles.map((role) => ({ role, pem: `${role}/${name}` }))),
+      revoke: (keys) => void this.refused.get(n)!.push(...keys.values()),
+    };
+  }
+}

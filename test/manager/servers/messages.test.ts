@@ -1,0 +1,95 @@
+/** Provokes each message of docs/messages.md about tokens and servers. */
+import { enrolment, servers } from "../../../lib/client/methods.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { parseToken } from "../../../lib/core/join-token.js";
+import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { VirtualWorld } from "../../kit/virtual-world.js";
+import { VirtualManagers } from "../../site/virtual-managers.js";
+import { provokeAll } from "../messages/document.js";
+import { JoinedSite, PIN } from "./joined-site.js";
+
+const NEW_TOKEN = "make a new one on a server of the site: ananta token create";
+const ID = "00c0de";
+
+const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknown>>> = {
+  "the token is cut off or mistyped; copy all its 72 characters, or make a new one with: ananta token create":
+    async () => parseToken("3fa91c.5e5e"),
+  [`the site does not know this token; copy it again, or ${NEW_TOKEN}`]: (site) => site.join(2, { tokenSecret: "0" }),
+  [`token 3fa91c has expired; ${NEW_TOKEN}`]: (site) => {
+    site.world.jumpClock("web1", { wallMs: 3_600_000 });
+    return site.join(2);
+  },
+  [`token ${ID} is used up; ${NEW_TOKEN}`]: async (site) => {
+    await site.token(ID, { usesMax: 1 });
+    await site.join(2, { tokenId: ID });
+    return site.join(3, { tokenId: ID });
+  },
+  [`token 3fa91c was revoked; ${NEW_TOKEN}`]: async (site) => {
+    await site.call(servers.revokeToken, { id: "3fa91c" });
+    return site.join(2);
+  },
+  [`token ${ID} grants only the roles mux,host; join with these, or ${NEW_TOKEN}`]: async (site) => {
+    await site.token(ID, { roles: ["mux", "host"] });
+    return site.join(2, { tokenId: ID, roles: ["manager", "mux"] });
+  },
+  "the clock of this server is 24 hours ahead of that of the site; set the wrong one, for example with: timedatectl set-ntp true":
+    (site) => {
+      site.world.jumpClock("desk", { wallMs: 86_400_000 });
+      return site.join(2);
+    },
+  "the server at 10.0.0.1 is named web1; choose another --name, or if that server is gone: ananta server remove web1": (
+    site,
+  ) => site.join(2, { name: "web1" }),
+  "server web1 has the address 10.0.0.1; if that server is gone: ananta server remove web1": (site) =>
+    site.join(2, { address: "10.0.0.1" }),
+  "this server has joined as web1 at 10.0.0.1 with the roles manager,mux,host; to change that, first: ananta leave": (
+    site,
+  ) => site.join(1, { name: "web9" }),
+  "the site has its 5 Managers; join with the role mux or host": async (site) => {
+    for (const n of [2, 3, 4, 5]) await site.join(n);
+    return site.join(6, { roles: ["manager"] });
+  },
+  'roles: "operator" is no role; use manager, mux or host': (site) => site.join(2, { roles: ["operator"] }),
+  'address: "127.0.0.1" is no address of a server': (site) => site.join(2, { address: "127.0.0.1" }),
+  "server web2 was removed from the site; run ananta leave there, and join again": async (site) => {
+    await site.join(2);
+    await site.call(servers.removeServer, { name: "web2" });
+    return site.call(enrolment.renew, { proof: proofOf(site.keyOf(2), "renew", PIN) });
+  },
+  "the site does not know the key of this server; join again with a new token": (site) =>
+    site.call(enrolment.renew, { proof: proofOf(site.keyOf(2), "renew", PIN) }),
+  "no server is named web9; ananta server list shows them": (site) => site.call(servers.removeServer, { name: "web9" }),
+  "web1 runs the only Manager of the site; first let another server join with the role manager": (site) =>
+    site.call(servers.removeServer, { name: "web1" }),
+  "without web1 no Manager would work; first start web2, or let another server join with the role manager": async (
+    site,
+  ) => {
+    await site.join(2);
+    return site.call(servers.removeServer, { name: "web1" });
+  },
+  "the Managers have no majority; start most of 10.0.0.1:7400 again, or restore a backup: ananta cluster snapshot restore":
+    async (site) => {
+      await site.add(2);
+      site.kill(1);
+      return site.call(servers.removeServer, { name: "web1" });
+    },
+  [`no token has the id ${ID}; ananta token list shows them`]: (site) => site.call(servers.revokeToken, { id: ID }),
+  "256 tokens are valid; first: ananta token revoke ID": async (site) => {
+    for (let count = 0; count < 256; count++) await site.token(String(count).padStart(6, "0"));
+  },
+  '--uses: "0" is not a number from 1 to 999999': async (site) => {
+    throw new Error((await site.ananta("token create --uses 0")).replace("error: ", "").trim());
+  },
+  "this site was not founded by ananta init; its servers get their certificates from ananta certs": async () => {
+    const managers = new VirtualManagers(new VirtualWorld({ seed: 1 }), { count: 1 });
+    await managers.startAll();
+    return managers.call(1, servers.createToken, {});
+  },
+};
+
+provokeAll("Tokens and servers", PROVOCATIONS, async (provoke) =>
+  provoke(await new JoinedSite("messages").found()).then(
+    () => [],
+    (caught: unknown) => [AnantaError.from(caught).message],
+  ),
+);

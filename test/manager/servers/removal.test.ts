@@ -1,0 +1,107 @@
+/** Servers leave a site or are removed from it, alive or dead. */
+import { expect, test } from "vitest";
+import { createAgent } from "../../../agent/agent.js";
+import { agentConfig } from "../../../agent/config.js";
+import { enrolment, servers } from "../../../lib/client/methods.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { muxConfig } from "../../../mux/config.js";
+import { createMux } from "../../../mux/mux.js";
+import { CLUSTER_ID } from "../../site/virtual-managers.js";
+import { AGENT_LAYOUT, MUX_LAYOUT } from "../../site/whole-site.js";
+import { JoinedSite, newKey, PIN } from "./joined-site.js";
+
+/** Starts MUX and agent of a server, which know only the first Manager. Returns the lists that the MUX remembers. */
+async function startRoles({ world }: JoinedSite, n: number): Promise<string[]> {
+  const remembered: string[] = [];
+  const common = { name: `web${n}`, clusterId: CLUSTER_ID, managers: ["10.0.0.1:7400"], dataFolder: "/data" };
+  const address = `10.0.0.${n}` as IpAddress;
+  const io = (port: number) => ({ kind: "fabric", listen: `${address}:${port}`, router: "10.0.0.254:1" }) as const;
+  const mux = createMux(
+    { ...world.env(`mux${n}`), rememberManagers: ({ addresses }) => void remembered.push(addresses!.join()) },
+    muxConfig({ ...common, address, io: io(1), capacity: { rules: 256, snatRanges: 16_384 } }),
+    { layout: MUX_LAYOUT },
+  );
+  const agent = createAgent(
+    world.env(`host${n}`),
+    agentConfig({ ...common, dips: [{ address }], io: { ...io(2), vmListen: `${address}:3` } }),
+    { failed: (error) => expect.fail(error.message), layout: AGENT_LAYOUT },
+  );
+  await world.run(Promise.all([mux.start(), agent.start()]));
+  await world.advance(2_000);
+  return remembered;
+}
+
+const survives = async (site: JoinedSite): Promise<string | undefined> =>
+  /^Survives: +(.*)$/m.exec(await site.ananta("status"))?.[1];
+
+test("the first server dies and is removed: its replica, MUX, host and key go, and its name is free", async () => {
+  const site = await new JoinedSite("dead").found();
+  const remembered = await startRoles(site, 1);
+  expect(await survives(site)).toBe("traffic: not the loss of web1; changes: not the loss of web1");
+  await site.add(2);
+  await startRoles(site, 2);
+  expect(await survives(site)).toBe("traffic: the loss of any one server; changes: not the loss of web1");
+  await site.add(3);
+  await startRoles(site, 3);
+  expect(await survives(site)).toBe("the loss of any one server");
+  expect(remembered.at(-1)).toBe("10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400");
+
+  site.kill(1);
+  for (const name of ["mux1", "host1"]) site.world.crash(name);
+  await site.world.advance(6_000);
+  expect(await survives(site)).toBe("traffic: the loss of any one server; changes: not the loss of web2, web3");
+  expect(await site.ananta("server list")).toMatch(/web1 +10\.0\.0\.1 +1 +voter, unreachable +lost +not connected/);
+  const voters = `voters: web${site.leader}\n`;
+  expect(await site.ananta("server remove web1 --dry-run")).toBe(`server/web1 removed (dry run); ${voters}`);
+  expect(site.members).toBe("1 2 3");
+  expect(await site.ananta("server remove web1")).toContain(`server/web1 removed; ${voters}`);
+
+  const proof = proofOf(newKey(), "join", PIN);
+  expect((await site.join(1, { proof, address: "10.0.0.9" })).server).toMatchObject({ name: "web1", nodeId: 4 });
+  const { state } = site.managers.get(site.leader!)!;
+  expect([...state.muxes(), ...state.hosts()].map(({ name }) => name)).toEqual(["web2", "web3", "web2", "web3"]);
+  expect([site.refused.get(2), site.refused.get(3)]).toEqual([["web1"], ["web1"]]);
+  expect(site.failures).toEqual([]);
+});
+
+test.each([
+  [2, "2"],
+  [3, "2 (3)"],
+  [4, "2 3 4"],
+  [5, "2 3 4 (5)"],
+])("the leader of %i servers leaves, and the voters are %s", async (count, members) => {
+  const site = await new JoinedSite(`leave ${count}`).found(count);
+  const proof = proofOf(site.keyOf(1), "leave", PIN);
+  await site.call(enrolment.leave, { proof });
+  site.kill(1);
+  await site.world.advance(4_000);
+  expect(site.members).toBe(members);
+  expect(await site.ananta("server list -o name")).not.toContain("web1");
+  expect((await site.call(enrolment.leave, { proof })).server!.name).toBe("web1");
+  expect(site.failures).toEqual([]);
+});
+
+// The only voter is the worst case: nothing can be committed without it.
+test.each([20, 60, 110, 130, 210, 230, 310, 330, 420])(
+  "a removal goes on when the leaving leader restarts after %i ms",
+  async (ms) => {
+    const site = await new JoinedSite(`restart ${ms}`).found(2);
+    const asked = site.ask(servers.removeServer, { name: "web1" });
+    await site.world.advance(ms);
+    site.kill(1);
+    await site.start(1);
+    expect((await site.world.run(asked, 11_000)).voters).toEqual(["web2"]);
+    await site.world.advance(1_000);
+    expect(site.members).toBe("2");
+    expect(site.failures).toEqual([]);
+  },
+);
+
+test("a spare server gets the Manager of a removed one when it joins again", async () => {
+  const site = await new JoinedSite("spare").found(6);
+  expect(await site.ananta("server list")).toMatch(/web6 +10\.0\.0\.6 +- +spare/);
+  await site.call(servers.removeServer, { name: "web3" });
+  await site.add(6);
+  expect(site.members).toBe("1 2 4 5 6");
+});
