@@ -5,11 +5,14 @@
 import type { CreateCommand } from "./program.js";
 
 const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
+  expose: async () => (await import("./commands/expose.js")).exposeCommand,
   apply: async () => (await import("./commands/apply.js")).applyCommand,
   plan: async () => (await import("./commands/plan.js")).planCommand,
   diff: async () => (await import("./commands/plan.js")).diffCommand,
   get: async () => (await import("./commands/get.js")).getCommand,
   describe: async () => (await import("./commands/describe.js")).describeCommand,
+  edit: async () => (await import("./commands/edit.js")).editCommand,
+  wait: async () => (await import("./commands/wait.js")).waitCommand,
   delete: async () => (await import("./commands/delete.js")).deleteCommand,
   status: async () => (await import("./commands/status.js")).statusCommand,
   cluster: async () => (await import("./commands/cluster.js")).clusterCommand,
@@ -29,6 +32,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   capture: async () => (await import("./commands/capture.js")).captureCommand,
   explain: async () => (await import("./commands/explain.js")).explainCommand,
   history: async () => (await import("./commands/history.js")).historyCommand,
+  rollback: async () => (await import("./commands/rollback.js")).rollbackCommand,
   site: async () => (await import("./commands/site.js")).siteCommand,
   start: async () => (await import("./commands/start.js")).startCommand,
   version: async () => (await import("./commands/version.js")).versionCommand,

@@ -119,6 +119,7 @@ const shell: Shell = {
   out: terminal(process.stdout),
   err: terminal(process.stderr),
   files,
+  edit: async (name, text) => (await import("./terminal/editor.js")).runEditor(process.env, name, text),
   interrupted: interrupt.signal,
   version: ownPackage().version,
   startSite: async (args) => {

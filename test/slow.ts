@@ -60,6 +60,8 @@ export const SLOW: readonly string[] = [
   "site/drain",
   "site/edits/edits-under-traffic",
   "site/edits/pool-switch",
+  "site/everyday",
+  "site/everyday-races",
   "site/fastpath",
   "site/guarded",
   "site/hosts-without-managers",

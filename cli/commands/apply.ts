@@ -7,7 +7,7 @@ import { lacksAddress } from "../../lib/objects/chosen-address.js";
 import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { EXIT } from "../terminal/exit-codes.js";
+import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import {
   collect,
   printOutcomes,
@@ -16,14 +16,19 @@ import {
   printWarnings,
   waitInForce,
 } from "../objects/changing.js";
+import { ChangeOutput, outputOption } from "../objects/change-output.js";
+import { prunable, prune } from "../objects/pruning.js";
+import { SELECTOR_FLAGS } from "../objects/selecting.js";
 import { stepsOf } from "../objects/apply-steps.js";
-import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
+import { type CheckedFiles, checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
 import { operator } from "../../lib/client/methods.js";
 
 interface ApplyOptions {
   readonly filename: readonly string[];
   readonly dryRun?: boolean;
   readonly inSteps?: boolean;
+  readonly prune?: boolean;
+  readonly selector?: string;
   readonly wait: boolean;
   readonly tenant?: string;
 }
@@ -34,17 +39,34 @@ export function applyCommand(context: Context): Command {
     .requiredOption("-f, --filename <file>", 'file or folder, "-" for standard input; may be repeated', collect, [])
     .option("--dry-run", "check everything, change nothing")
     .option("--in-steps", "apply a large set in several requests; a refused one leaves the earlier ones in force")
+    .option("--prune", "then delete objects that match --selector and are not in the files")
+    .option(SELECTOR_FLAGS, "with --prune: labels of all objects that these files manage")
     .option("--no-wait", "do not wait until every live MUX uses the change")
     .option("-t, --tenant <tenant>", "tenant of objects that name none")
+    .addOption(outputOption())
     .action(context.action((_options: unknown, command: Command) => apply(context, command), { isChange: true }));
 }
 
 async function apply(context: Context, command: Command) {
   const options = command.opts<ApplyOptions>();
+  const { selector } = options;
+  if ((options.prune === true) !== (selector !== undefined))
+    throw new UsageError("--prune and --selector go together, as in --prune -l app=shop");
   const client = context.client(command);
-  let startMs = client.clock.nowMs();
   const files = await readCheckedFiles(context, options, "nothing was applied");
   await checkFeatureLevel(context, command, files);
+  const surplus = selector === undefined ? [] : await prunable(client, files.objects, selector);
+  const applied = await applyFiles(context, command, files);
+  new ChangeOutput(context, command).objects(files.objects);
+  const pruned = await prune(context, command, surplus, options);
+  return applied || pruned;
+}
+
+async function applyFiles(context: Context, command: Command, files: CheckedFiles) {
+  const options = command.opts<ApplyOptions>();
+  const client = context.client(command);
+  const output = new ChangeOutput(context, command);
+  let startMs = client.clock.nowMs();
   const dryRun = options.dryRun === true;
   const steps = options.inSteps === true ? stepsOf(files.objects) : [[...files.objects.keys()]];
   const awaited: ObjectRef[] = [];
@@ -63,13 +85,13 @@ async function apply(context: Context, command: Command) {
     });
     printWarnings(context, response.warnings);
     if (dryRun) {
-      for (const { ref } of objects) context.print(`${shortName(ref)} would be accepted (dry run)\n`);
-      printChosenAddresses(context, objects, response.addresses, "would have");
+      for (const { ref } of objects) output.say(`${shortName(ref)} would be accepted (dry run)`);
+      printChosenAddresses(output, objects, response.addresses, "would have");
       if (steps.length > 1) context.notify("later steps need the first one, so only their text was checked");
       return EXIT.ok;
     }
-    const changed = printOutcomes(context, response.outcomes);
-    printChosenAddresses(context, objects, response.addresses, "has");
+    const changed = printOutcomes(output, response.outcomes);
+    printChosenAddresses(output, objects, response.addresses, "has");
     if (!response.inForce) awaited.push(...changed);
     index = response.index;
   }
@@ -83,7 +105,7 @@ async function apply(context: Context, command: Command) {
 
 /** Prints the addresses of the Vips that state none. */
 function printChosenAddresses(
-  context: Context,
+  output: ChangeOutput,
   objects: readonly ApplyObject[],
   addresses: readonly ananta.v1.VipAddress[],
   verb: string,
@@ -91,7 +113,7 @@ function printChosenAddresses(
   objects
     .filter(({ ref }) => ref.kind === "Vip")
     .forEach((vip, at) => {
-      if (lacksAddress(vip)) context.print(`${shortName(vip.ref)} ${verb} the address ${addresses[at]?.address}\n`);
+      if (lacksAddress(vip)) output.say(`${shortName(vip.ref)} ${verb} the address ${addresses[at]?.address}`);
     });
 }
 

@@ -1,8 +1,6 @@
-/** `ananta delete TYPE NAME...` or `ananta delete -f FILE`: deletes all of the objects, or none. */
-import { Command } from "commander";
-import { AnantaError } from "../../lib/core/errors.js";
-import { formatProblem } from "../../lib/objects/problems.js";
-import { DEFAULT_TENANT, isKind, KIND_WORDS, type ObjectRef } from "../../lib/objects/kinds.js";
+/** `ananta delete TYPE NAME...`, `TYPE -l SELECTOR` or `-f FILE`: deletes all of the objects, or none. */
+import { Command, Option } from "commander";
+import { DEFAULT_TENANT, isKind, KIND_WORDS } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import {
@@ -14,43 +12,30 @@ import {
   readManifests,
   type ManifestObject,
   type ProblemLine,
-  type Source,
 } from "../objects/manifests.js";
-import { operator } from "../../lib/client/methods.js";
+import { ChangeOutput, outputOption } from "../objects/change-output.js";
+import { collect } from "../objects/changing.js";
+import { deleteAll, type Deletion, type DeletionOptions } from "../objects/deleting.js";
 import { objectType, parseTargets } from "../objects/resource-types.js";
-import { serverProblems } from "../objects/server-problems.js";
-import {
-  collect,
-  printOutcomes,
-  printWarnings,
-  reportNotInForce,
-  shortName,
-  waitInForce,
-} from "../objects/changing.js";
+import { select, selectedKinds, SELECTOR_FLAGS } from "../objects/selecting.js";
 
-interface DeleteOptions {
+interface DeleteOptions extends DeletionOptions {
   readonly filename: readonly string[];
-  readonly dryRun?: boolean;
-  readonly wait: boolean;
-  readonly ignoreNotFound?: boolean;
+  readonly selector?: string;
   readonly tenant?: string;
-}
-
-interface Deletion {
-  readonly ref: ObjectRef;
-  /** File of the object; null: it was named on the command line. */
-  readonly source: Source | null;
 }
 
 export function deleteCommand(context: Context): Command {
   return new Command("delete")
-    .description("delete objects by name or from files, all or none")
-    .argument("[target...]", "TYPE NAME..., or TYPE/NAME...")
+    .description("delete objects by name, by labels or from files, all or none")
+    .argument("[target...]", "TYPE NAME..., TYPE/NAME..., or TYPE,TYPE... with --selector")
     .option("-f, --filename <file>", 'file or folder, "-" for standard input; may be repeated', collect, [])
+    .addOption(new Option(SELECTOR_FLAGS, "all objects of the types whose labels match").conflicts("filename"))
     .option("--dry-run", "check everything, name the connections that would end, delete nothing")
     .option("--ignore-not-found", "a missing object counts as deleted")
     .option("--no-wait", "do not wait until no MUX uses them any more")
     .option("-t, --tenant <tenant>", "tenant of the objects", undefined)
+    .addOption(outputOption())
     .action(
       context.action(
         (words: readonly string[], _options: unknown, command: Command) => remove(context, words, command),
@@ -61,50 +46,21 @@ export function deleteCommand(context: Context): Command {
 
 async function remove(context: Context, words: readonly string[], command: Command) {
   const options = command.opts<DeleteOptions>();
-  const client = context.client(command);
-  const startMs = client.clock.nowMs();
-  let deletions =
-    options.filename.length > 0
-      ? await fromFiles(context, options, words)
-      : fromWords(words, options.tenant ?? DEFAULT_TENANT);
-  for (;;) {
-    try {
-      if (deletions.length === 0) return EXIT.ok;
-      const request = { refs: deletions.map(({ ref }) => ref) };
-      if (options.dryRun === true) {
-        const { response } = await client.read(operator.checkDelete, request);
-        printWarnings(context, response.warnings);
-        for (const { ref } of deletions) context.print(`${shortName(ref)} would be deleted (dry run)\n`);
-        return EXIT.ok;
-      }
-      const { response } = await client.change(operator.delete, request);
-      printWarnings(context, response.warnings);
-      const changed = printOutcomes(context, response.outcomes);
-      if (!options.wait || response.inForce) return EXIT.ok;
-      const left = await waitInForce(client, changed, {
-        untilMs: startMs + client.timeoutMs,
-        waiting: (count) => context.progress.show(`waiting for the MUXes to drop ${count} objects`),
-      });
-      return reportNotInForce(context, left, response.index, client.timeoutMs);
-    } catch (caught) {
-      const error = AnantaError.from(caught);
-      const problems = serverProblems(error);
-      const missing = new Set(problems.filter(({ code }) => code === "NOT_FOUND").map(({ object }) => object));
-      if (options.ignoreNotFound === true && missing.size > 0 && missing.size === problems.length) {
-        deletions = deletions.filter((_, position) => !missing.has(position)); // each round removes at least one item
-        continue;
-      }
-      if (problems.length === 0) throw error;
-      for (const problem of problems) {
-        const source = deletions[problem.object]?.source ?? null;
-        context.notify(
-          source === null ? formatProblem({ path: "", message: problem.message }) : problemLine(source, problem),
-        );
-      }
-      context.notify(`${context.paintError("error:")} nothing was deleted`);
-      throw new ReportedError(EXIT.refused);
-    }
-  }
+  const { selector, tenant = DEFAULT_TENANT } = options;
+  let deletions: readonly Deletion[];
+  if (selector !== undefined) {
+    const selected = await select(context.client(command), selectedKinds(words, "deleted"), { tenant, selector });
+    if (selected.length === 0) context.notify(`no object in tenant "${tenant}" has the labels ${selector}`);
+    deletions = selected.map(({ ref }) => ({ ref, source: null }));
+  } else deletions = options.filename.length > 0 ? await fromFiles(context, options, words) : fromWords(words, tenant);
+  const { deleted, exitCode } = await deleteAll(context, command, deletions, {
+    ...options,
+    // Somebody else may delete a selected object first.
+    ignoreNotFound: options.ignoreNotFound === true || selector !== undefined,
+    outcome: "nothing was deleted",
+  });
+  new ChangeOutput(context, command).refs(deleted);
+  return exitCode;
 }
 
 function fromWords(words: readonly string[], tenant: string): readonly Deletion[] {

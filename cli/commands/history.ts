@@ -2,9 +2,11 @@
 import { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
+import type { FieldChange } from "../../lib/objects/differences.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
+import { fieldLines } from "../objects/field-lines.js";
 import { RESOURCE_TYPES, parseTargets, type Target } from "../objects/resource-types.js";
 import { STALE, reportAge } from "../reading.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
@@ -82,7 +84,7 @@ async function history(context: Context, words: readonly string[], options: Hist
   const { read, endpoint, gaps } = answers[0]!; // there is at least one target
   if (stale) reportAge(context, endpoint, read);
   if (isStructured(output)) context.print(serialize(listDocument(shown.map(documentOf), read, stale), output));
-  else if (shown.length > 0) context.print(createTable(HEADER, context.paint).render(shown.map(rowOf)));
+  else if (shown.length > 0) context.print(tableOf(context, shown));
   else context.notify("no change is recorded");
   const isCut = found.length > limit || answers.some(({ hasMore }) => hasMore);
   if (isCut) context.notify(`these are the newest ${limit}; --limit shows more`);
@@ -130,6 +132,17 @@ function objectText({ kind, name }: Change): string {
   return `${type}/${name}`;
 }
 
+/** Each change has one row, and its fields below it. */
+function tableOf(context: Context, changes: readonly Change[]): string {
+  const [header = "", ...rows] = createTable(HEADER, context.paint).render(changes.map(rowOf)).split("\n");
+  const lines = changes.flatMap((change, at) => [rows[at] ?? "", ...fieldLines(fieldsOf(change), change.moreFields)]);
+  return [header, ...lines, ""].join("\n");
+}
+
+const valueOf = (json: string): unknown => (json === "" ? undefined : JSON.parse(json));
+const fieldsOf = ({ fields }: Change): readonly FieldChange[] =>
+  fields.map(({ path, before, after }) => ({ path, before: valueOf(before), after: valueOf(after) }));
+
 const rowOf = (change: Change): readonly (string | number)[] => [
   timeText(change.atMs).replace(/\.\d+/, ""),
   change.actor ? change.actor : "not recorded",
@@ -150,4 +163,14 @@ const documentOf = (change: Change): Document => ({
   generation: change.generation ? change.generation : null,
   reason: change.reason,
   index: change.index,
+  ...(change.fields.length + change.moreFields === 0
+    ? {}
+    : {
+        fields: fieldsOf(change).map(({ path, before, after }) => ({
+          path,
+          before: before ?? null,
+          after: after ?? null,
+        })),
+        moreFields: change.moreFields,
+      }),
 });

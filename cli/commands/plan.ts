@@ -5,7 +5,6 @@
  * for people: it also shows which DIPs are added, drained or removed, and the SNAT ports per DIP afterwards. `diff` is
  * for scripts: it shows fields only, and has its own exit code for differences.
  */
-import { stringify } from "yaml";
 import { Command } from "commander";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
@@ -21,6 +20,7 @@ import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
 import type { ApiObject } from "../../lib/client/object-client.js";
+import { fieldLine } from "../objects/field-lines.js";
 import { objectChange, type ObjectChange } from "../objects/object-changes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { snatPlans, type SnatPlan } from "../objects/snat-plan.js";
@@ -135,14 +135,9 @@ const CHANGE_TEXT = {
 } as const;
 
 function changeText({ wanted, change, fields }: ObjectChange, more: readonly string[]): string {
-  const lines = fields.map(({ path, before, after }) => {
-    if (before === undefined) return `+ ${path}: ${flowText(after)}`;
-    if (after === undefined) return `- ${path}: ${flowText(before)}`;
-    return `~ ${path}: ${flowText(before)} -> ${flowText(after)}`;
-  });
   return [
     `${shortName(wanted.ref)} ${CHANGE_TEXT[change]}`,
-    ...[...lines, ...more].map((line) => `  ${line}`),
+    ...[...fields.map(fieldLine), ...more].map((line) => `  ${line}`),
     "",
   ].join("\n");
 }
@@ -212,9 +207,4 @@ function planDocument(changes: readonly ObjectChange[], snat: readonly SnatPlan[
       vipsNeeded: Number.isFinite(after.vipsNeeded) ? Math.max(1, after.vipsNeeded) : null,
     })),
   };
-}
-
-/** Writes a value on one line in YAML's flow style: {dip: 10.1.0.4, weight: 100}. */
-function flowText(value: unknown): string {
-  return stringify(value, { collectionStyle: "flow", lineWidth: 0, flowCollectionPadding: false }).trimEnd();
 }

@@ -1,4 +1,4 @@
-/** `ananta pool health`: shows the state of pool members, and its reason. */
+/** `ananta pool`, and `pool health`, which shows the state of pool members with its reason. */
 import { Command } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
@@ -10,6 +10,7 @@ import { formatOption, isStructured, listDocument, serialize, type Format, type 
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../message-parts.js";
+import { addMemberCommands } from "./pool-members.js";
 
 interface HealthOptions {
   readonly output: Format;
@@ -19,7 +20,8 @@ interface HealthOptions {
 }
 
 export function poolCommand(context: Context): Command {
-  const pool = new Command("pool").description("backend pools");
+  const pool = new Command("pool").description("backend pools: the health of members, and changes of one");
+  pool.configureHelp({ subcommandTerm: (command) => command.name() }); // with arguments, they leave no room for the text
   pool
     .command("health")
     .description("the state of each member with its reason; exits 3 when one is neither up nor draining")
@@ -33,6 +35,7 @@ export function poolCommand(context: Context): Command {
         health(context, names, options, command),
       ),
     );
+  addMemberCommands(context, pool);
   return pool;
 }
 

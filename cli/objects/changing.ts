@@ -48,9 +48,12 @@ async function isSettled(client: Client, ref: ObjectRef, timeoutMs: number): Pro
 }
 
 /** Prints "vip/web created" for each object. Returns those that really changed. */
-export function printOutcomes(context: Context, outcomes: readonly ananta.v1.Outcome[]): readonly ObjectRef[] {
+export function printOutcomes(
+  output: { say(line: string): void },
+  outcomes: readonly ananta.v1.Outcome[],
+): readonly ObjectRef[] {
   return outcomes.flatMap(({ kind, tenant, name, change }) => {
-    context.print(`${kind.toLowerCase()}/${name} ${change}\n`);
+    output.say(`${kind.toLowerCase()}/${name} ${change}`);
     if (!isKind(kind) || change === "unchanged") return [];
     return [{ kind, tenant, name }];
   });

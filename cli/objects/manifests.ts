@@ -183,7 +183,7 @@ export function checkManifests(objects: readonly ManifestObject[], tenant: strin
   return { objects: checked, problems };
 }
 
-function statesMaxPorts(document: unknown): boolean {
+export function statesMaxPorts(document: unknown): boolean {
   let value = document;
   for (const key of ["spec", "outbound", "maxPorts"]) value = isRecord(value) ? value[key] : null;
   return typeof value === "number";

@@ -70,6 +70,14 @@ export function parseTargets(words: readonly string[]): readonly Target[] {
   return [...targets.values()];
 }
 
+/** Parses the words of a command that takes one object. `verb` is the participle of `command`. */
+export function oneObject(words: readonly string[], command: string, verb: string) {
+  const [{ type, name }, ...others] = parseTargets(words) as [Target, ...Target[]];
+  const { kind } = objectType(type, verb);
+  if (name === null || others.length > 0) throw new UsageError(`name one object: ananta ${command} ${type.name} NAME`);
+  return { kind, name };
+}
+
 function targetsIn(words: readonly string[]): readonly Target[] {
   const [first, ...rest] = words;
   if (first === undefined) throw new UsageError(`name a type: one of ${TYPE_WORDS}`);

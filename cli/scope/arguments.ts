@@ -41,8 +41,8 @@ export async function refuseMembers(
   throw new ReportedError(EXIT.refused);
 }
 
-export function wholeNumber(text: string, most: number, where: string): number {
-  const value = /^[0-9]{1,5}$/.test(text) ? Number(text) : 0;
-  if (value >= 1 && value <= most) return value;
-  throw new UsageError(`${where}: "${text}" is not a number from 1 to ${most}`);
+export function wholeNumber(text: string, most: number, where: string, least = 1): number {
+  const value = /^[0-9]{1,5}$/.test(text) ? Number(text) : -1;
+  if (value >= least && value <= most) return value;
+  throw new UsageError(`${where}: "${text}" is not a number from ${least} to ${most}`);
 }

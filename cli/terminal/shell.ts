@@ -26,6 +26,8 @@ export interface Shell {
   /** Standard error, for errors, warnings and progress. */
   readonly err: Terminal;
   readonly files: Files;
+  /** Opens the text in the user's editor, as a file of this name. Resolves when the editor has ended. */
+  edit(name: string, text: string): Promise<Draft>;
   /** Aborted by Ctrl-C, or with the reason `OUTPUT_LOST`. */
   readonly interrupted: AbortSignal;
   readonly version: string;
@@ -38,6 +40,12 @@ export interface JoinedServer {
   readonly endpoints: readonly string[];
   /** Throws FAILED_PRECONDITION if the server has no operator's identity. */
   operator(): TlsSettings;
+}
+
+/** An edited file. It stays until it is discarded. */
+export interface Draft {
+  readonly path: string;
+  discard(): Promise<void>;
 }
 
 export interface SecuredNetwork {

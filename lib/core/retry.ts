@@ -29,6 +29,8 @@ export const BACKOFF = {
   portRequest: { minMs: 200, maxMs: 30_000 },
   /** Renewal of a certificate. A process whose certificate has expired cannot work before it. */
   renewal: { minMs: 250, maxMs: 5_000 },
+  /** Conditional write of an object that another client has changed first. */
+  conflict: { minMs: 20, maxMs: 250, randomShare: 1 },
   /** BGP session with a router. */
   bgpSession: { minMs: 1_000, maxMs: 15_000, randomShare: 0.25 },
 } as const satisfies Readonly<Record<string, Backoff>>;

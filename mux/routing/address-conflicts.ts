@@ -11,6 +11,7 @@ const ROUND_MS = 60_000;
 /** Maximum number of VIPs in a round. Each costs two broadcasts. */
 const ROUND_VIPS_MAX = 256;
 const WARNINGS_MAX = 5;
+const DOUBTS_MAX = 64;
 
 export interface AddressConflictsOptions {
   readonly clock: Clock;
@@ -23,6 +24,8 @@ export class AddressConflicts {
   readonly #options: AddressConflictsOptions;
   /** The VIPs of this MUX, in the order in which they are asked for. */
   #queue: readonly IpAddress[] = [];
+  /** VIPs that were never asked for, the newest first. */
+  #unasked: readonly IpAddress[] = [];
   /** Answers in the last round. */
   #suspected: ReadonlyMap<IpAddress, string> = new Map();
   /** Answers in both of the last two rounds. */
@@ -39,11 +42,18 @@ export class AddressConflicts {
       .map(([vip, mac]) => `the machine ${mac} answers for the VIP ${vip}, too; give one of them another address`);
   }
 
+  /** VIPs that are not known to be this site's alone, with the other machine; "": it is not certain yet. */
+  get doubts(): Readonly<Record<string, string>> {
+    const vips = [...this.#suspected.keys(), ...this.#unasked.slice(0, DOUBTS_MAX)].slice(0, DOUBTS_MAX);
+    return Object.fromEntries(vips.map((vip) => [vip, this.#confirmed.get(vip) ?? ""]));
+  }
+
   /** Watches exactly these VIPs from now on. Without any, no timer remains. */
   watch(vips: readonly IpAddress[]): void {
     const [before, now] = [new Set(this.#queue), new Set(vips)];
     const gained = vips.filter((vip) => !before.has(vip));
     this.#queue = [...gained, ...this.#queue.filter((vip) => now.has(vip))];
+    this.#unasked = [...gained, ...this.#unasked.filter((vip) => now.has(vip))];
     this.#suspected = new Map([...this.#suspected].filter(([vip]) => now.has(vip)));
     this.#confirmed = new Map([...this.#confirmed].filter(([vip]) => now.has(vip)));
     if (vips.length === 0) this.#cancel();
@@ -74,6 +84,7 @@ export class AddressConflicts {
     const confirmed = found.filter(([vip, mac]) => this.#suspected.get(vip) === mac);
     for (const [vip, mac] of confirmed)
       if (!this.#confirmed.has(vip)) log.warn("another machine answers for a VIP", { vip, mac });
+    this.#unasked = this.#unasked.filter((vip) => !asked.has(vip));
     this.#suspected = new Map(found);
     this.#confirmed = new Map(confirmed);
     if (own.size > 0) this.#askWithin(found.length > 0 ? SOON_MS : ROUND_MS);

@@ -69,6 +69,10 @@ export class Layer2Announcer implements RouteAnnouncer {
     this.#options = options;
   }
 
+  get doubts(): Readonly<Record<string, string>> {
+    return this.#conflicts?.doubts ?? {};
+  }
+
   get warnings(): readonly string[] {
     return this.#conflicts?.warnings ?? [];
   }

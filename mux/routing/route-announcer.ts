@@ -25,6 +25,8 @@ export interface RouteAnnouncer {
   readonly problem: string | null;
   /** Faults that do not keep the VIPs from being announced, each with a remedy. */
   readonly warnings?: readonly string[];
+  /** See `doubted_vips` in `proto/ananta/v1/mux.proto`. */
+  readonly doubts?: Readonly<Record<string, string>>;
   /** BGP sessions of this process. */
   readonly sessions: readonly RouterSessionStatus[];
 }

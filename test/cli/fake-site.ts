@@ -31,6 +31,8 @@ export interface RunOptions {
   readonly files?: Record<string, string>;
   readonly variables?: Readonly<Record<string, string>>;
   readonly isTty?: boolean;
+  /** Changes in the editor. Default: none. */
+  readonly edit?: (text: string) => string;
   /** Time in ms after which Ctrl-C is sent. */
   readonly interruptAfterMs?: number;
 }
@@ -179,6 +181,10 @@ export class FakeSite {
             delete files[path];
             return Promise.resolve();
           },
+        },
+        edit: (path, text) => {
+          files[path] = options.edit?.(text) ?? text;
+          return Promise.resolve({ path, discard: () => Promise.resolve(void delete files[path]) });
         },
         interrupted: interrupt.signal,
         version: "1.2.3",

@@ -38,6 +38,9 @@ const LINES: readonly string[] = [
 const WITHOUT_SITE =
   /^(flow diff|certs|site|snapshot|cluster snapshot|explain|completion|start|console|scope udp)( |$)/;
 
+/** Commands that need real Managers and hosts: test/site/everyday.test.ts tries their options. */
+const ON_WHOLE_SITE = /^(expose|edit|wait|rollback|pool (add|remove|weight|drain|undrain))$/;
+
 /** Values by option. They differ from the defaults, and from what LINES ask for. */
 const VALUES: Readonly<Record<string, string>> = {
   "--at": "5m",
@@ -106,6 +109,7 @@ test("the lines below have every command that talks to a site and has options", 
     ([path, command]) =>
       command.options.length > 0 &&
       !WITHOUT_SITE.test(path) &&
+      !ON_WHOLE_SITE.test(path) &&
       !LINES.some((line) => `${line} `.startsWith(`${path} `)),
   );
   expect(missing.map(([path]) => path)).toEqual([]);

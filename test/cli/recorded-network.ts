@@ -1,7 +1,11 @@
-/** A network that keeps the requests of its user, as "method JSON". */
+/** A network that keeps the requests of its user, as "method JSON". A call waits for what `hold` returns for it. */
 import type { Network } from "../../lib/runtime/env.js";
 
-export function recordedNetwork(network: Network, requests: string[]): Network {
+export function recordedNetwork(
+  network: Network,
+  requests: string[],
+  hold?: (path: string) => Promise<unknown>,
+): Network {
   const record = ({ path }: { readonly path: string }, request: unknown): void =>
     void requests.push(`${path} ${JSON.stringify(request)}`);
   return {
@@ -13,7 +17,8 @@ export function recordedNetwork(network: Network, requests: string[]): Network {
         address: channel.address,
         call: (method, request, options) => {
           record(method, request);
-          return channel.call(method, request, options);
+          const send = () => channel.call(method, request, options);
+          return hold?.(method.path).then(send) ?? send();
         },
         open: (method) => channel.open(method),
         subscribe: (method, request) => {

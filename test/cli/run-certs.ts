@@ -27,6 +27,7 @@ export async function certs(words: string): Promise<Run> {
       interrupted: new AbortController().signal,
       version: "1.2.3",
       joinNetwork: () => Promise.reject(new Error("not used")),
+      edit: () => Promise.reject(new Error("not used")),
       startSite: () => Promise.reject(new Error("not used")),
     },
     allCommands,

@@ -129,6 +129,18 @@ describe("MUXes on a local network", () => {
     expect(warnings()).toEqual([expect.stringContaining("203.0.113.6")]);
   });
 
+  it("doubt a new VIP until they have asked the network for it", async () => {
+    const { time, strangers, announcers } = network(["mux-1"]);
+    const doubts = () => announcers.get("mux-1")?.doubts;
+    strangers.set(VIPS[0]!, "02:00:00:00:00:99");
+    await time.advance(2_500);
+    expect(doubts()).toMatchObject({ [VIPS[0]!]: "", [VIPS[1]!]: "" });
+    await time.advance(2_500);
+    expect(doubts()).toEqual({ [VIPS[0]!]: "" });
+    await time.advance(3_000);
+    expect(doubts()).toEqual({ [VIPS[0]!]: "02:00:00:00:00:99" });
+  });
+
   it("do not report each other while they hand VIPs over", async () => {
     const { time, start, warnings } = network(["mux-1"]);
     for (let step = 1; step <= 200; step++) {

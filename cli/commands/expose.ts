@@ -1,0 +1,156 @@
+/** `ananta expose NAME --port 80 --to web1,web2`: gives machines one address, and says whether it works. */
+import { Command } from "commander";
+import { parseIpAddress } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { given } from "../../lib/core/present.js";
+import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
+import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { clusterView } from "../cluster-view.js";
+import type { Context } from "../context.js";
+import { isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
+import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
+import { parsePort, urlOf } from "../expose/ports.js";
+import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
+import { ChangeOutput } from "../objects/change-output.js";
+import { machinesOf } from "../objects/machines.js";
+import { poll } from "../objects/polling.js";
+import { finish, type Plan, readStored, type Update, update, withUpdateOptions } from "../objects/updating.js";
+import { poolSpecIn, vipSpecIn } from "../objects/written.js";
+import { survivalOf } from "../survival.js";
+import { parseDuration } from "../terminal/durations.js";
+import { EXIT, UsageError } from "../terminal/exit-codes.js";
+
+interface ExposeOptions {
+  readonly port?: readonly string[];
+  readonly outbound?: boolean;
+  readonly to?: readonly string[];
+  readonly pool?: string;
+  readonly probe?: string;
+  readonly address?: string;
+  readonly within: string;
+  readonly tenant: string;
+}
+
+const LOOK_MS = 500;
+/** MUXes report their state once a second. */
+const REPORT_MS = 1_200;
+
+const EXAMPLES = `
+Examples:
+  ananta expose web --port 80 --to web1,web2,web3
+  ananta expose web --port 443:8443
+  ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
+  ananta expose web --outbound
+  ananta expose web --port 80,443 --pool green --to web4,web5`;
+
+const commaList = (text: string, before: readonly string[] = []): readonly string[] => [...before, ...text.split(",")];
+
+export function exposeCommand(context: Context): Command {
+  const command = new Command("expose")
+    .description("give machines one address: makes or extends a Vip and its pool, and checks that they work")
+    .argument("<vip>", "name of the Vip")
+    .option("--port <ports>", "PORT[:BACKEND-PORT][/udp], with commas between", commaList)
+    .option("--outbound", "the machines open connections from this address")
+    .option("--to <machines>", "names of servers, or addresses, with commas between", commaList)
+    .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
+    .option("--probe <probe>", 'health probe: "tcp", a path for HTTP, or "none"; default: tcp')
+    .option("--address <address>", "an address, or the name of an AddressPool; default: any free one")
+    .option("--within <span>", "longest time to wait for the machines", "10s")
+    .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
+    .addHelpText("after", EXAMPLES);
+  return withUpdateOptions(command).action(
+    context.action((name: string, options: ExposeOptions) => expose(context, name, options, command), {
+      isChange: true,
+    }),
+  );
+}
+
+async function expose(context: Context, name: string, options: ExposeOptions, command: Command) {
+  const exposure = exposureOf(name, options);
+  const withinMs = parseDuration(options.within, "--within");
+  const done = await update(context, command, planOf(context, command, exposure, options));
+  // Older Managers return no addresses, and choose none.
+  const address = (done.response.addresses[0]?.address ?? addressOf(done.changes[1]!.wanted)) as IpAddress;
+  const changes = done.changes.map((change) => ({ ...change, wanted: withAddress(change.wanted, address) }));
+  const exitCode = await finish(context, command, done.isDryRun ? done : { ...done, changes });
+  const output = new ChangeOutput(context, command);
+  if (done.isDryRun) output.say(`its address would be ${address}`);
+  if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
+  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs });
+  if (!isProbed) {
+    context.notify(`${address} is in force, but its checks take longer than ${options.within}; repeat the command`);
+    return EXIT.unhealthy;
+  }
+  for (const line of services.flatMap(serviceLines)) output.say(line);
+  return services.every(isWhole) ? EXIT.ok : EXIT.unhealthy;
+}
+
+function exposureOf(name: string, { port = [], outbound = false, probe, address, tenant }: ExposeOptions): Exposure {
+  if (port.length === 0 && !outbound) throw new UsageError("name what to expose: --port 80, or --outbound");
+  if (probe !== undefined && !/^(tcp|none|\/.*)$/.test(probe))
+    throw new UsageError(`--probe: "${probe}" is not a probe; use tcp, none, or a path as in /healthz`);
+  // Names have neither dots nor colons, so a mistyped address is reported as an address.
+  const fields = /[.:]/.test(address ?? "")
+    ? given({ address: parseIpAddress(address ?? "") ?? address })
+    : given({ addressPool: address });
+  const ports = [...new Set(port)].map(parsePort);
+  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe: probe ?? null };
+}
+
+/** The plan returns the pool, then the Vip. */
+function planOf(context: Context, command: Command, exposure: Exposure, { to, pool, tenant }: ExposeOptions): Plan {
+  return async (reader) => {
+    const storedVip = await reader.find(exposure.vip);
+    const ref = { kind: "BackendPool", tenant, name: pool ?? defaultPool(exposure, vipSpecIn(storedVip)) } as const;
+    const vip = exposedVip(exposure, storedVip, ref.name);
+    const stored = await reader.find(ref);
+    const members = poolSpecIn(stored)?.members.map(({ dip }) => dip) ?? [];
+    const near = [...members, vipSpecIn(vip)?.address].flatMap((address) => address || []);
+    const dips = to === undefined ? null : await machinesOf(context.client(command), to, { tenant, near });
+    return [exposedPool(exposure, { ref, stored }, dips, vip), vip];
+  };
+}
+
+interface Watched {
+  readonly exposure: Exposure;
+  readonly done: Update;
+  readonly address: IpAddress;
+  readonly withinMs: number;
+}
+
+/** Looks at the services until their state is settled. */
+function watchServices(context: Context, command: Command, { exposure, done, address, withinMs }: Watched) {
+  const client = context.client(command);
+  const poolObject = done.changes[0]!.wanted; // see `planOf`
+  const isChanged = done.changes.some(({ change }) => change !== "unchanged");
+  const isNew = done.changes[1]?.change === "created";
+  const probedAtMs =
+    client.clock.nowMs() +
+    Math.max(isChanged && exposure.ports.length > 0 ? verdictMs(poolObject) : 0, isNew ? REPORT_MS : 0);
+  return poll(context, { withinMs, everyMs: LOOK_MS }, async () => {
+    const isDue = client.clock.nowMs() >= probedAtMs;
+    const [vip, pool] = await Promise.all([readStored(client, exposure.vip), readStored(client, poolObject.ref)]);
+    const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
+    const isProbed = isDue && !isInDoubt(address, view);
+    const { traffic } = survivalOf(view);
+    const common = {
+      unreachable: unreachable(vip, view) ?? (traffic === null ? "no MUX announces it" : null),
+      onlyMuxes: traffic ?? [],
+    };
+    const services: Service[] = [];
+    for (const port of [...exposure.ports, ...(exposure.isOutbound ? [null] : [])]) {
+      const machines = await machinesAt(client, view, pool, { address, port });
+      services.push({ ...common, url: port ? urlOf(address, port) : address, isOutbound: port === null, machines });
+    }
+    const isOver = isProbed && services.every(isSettled);
+    return { services, isProbed, awaited: isOver ? null : "checking the address and the machines" };
+  });
+}
+
+/** Time in ms after which a new probe has judged all members. 0: the hosts' own connections to them show as much. */
+function verdictMs(pool: ApplyObject): number {
+  const probe = poolSpecIn(pool)?.probe ?? null;
+  if (probe === null || (probe.protocol === "tcp" && probe.port === 0)) return 0;
+  // The first probe starts within a second, and its result needs a moment to reach the log.
+  return (1.5 + (probe.unhealthyThreshold - 1) * probe.intervalSeconds + probe.timeoutSeconds) * 1_000;
+}

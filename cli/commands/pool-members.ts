@@ -1,0 +1,137 @@
+/** `ananta pool add`, `remove`, `weight`, `drain` and `undrain`: change one member, and leave the others alone. */
+import type { Command } from "commander";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { given } from "../../lib/core/present.js";
+import type { PoolMember } from "../../lib/objects/backend-pool.js";
+import { DEFAULT_TENANT, type ObjectRef } from "../../lib/objects/kinds.js";
+import type { Context } from "../context.js";
+import { machinesOf } from "../objects/machines.js";
+import { finish, type Stored, update, withUpdateOptions } from "../objects/updating.js";
+import { objectOf, poolSpecIn } from "../objects/written.js";
+import { wholeNumber } from "../scope/arguments.js";
+import type { ExitCode } from "../terminal/exit-codes.js";
+
+const WEIGHT_MAX = 1_000;
+const WEIGHT_DEFAULT = 100;
+
+interface MemberOptions {
+  readonly tenant: string;
+  readonly dryRun?: boolean;
+  readonly force?: boolean;
+  readonly weight?: string;
+  readonly port?: string;
+  readonly backup?: boolean;
+}
+
+/** Fields that are left out get their defaults. */
+type Member = Partial<Omit<PoolMember, "port">> & { readonly port?: number };
+
+/** Returns the member as it should be; null: none. `present` is null if the machine is no member. */
+type MemberChange = (present: PoolMember | null, at: Place) => Member | null | Promise<Member>;
+
+export function addMemberCommands(context: Context, pool: Command): void {
+  const verb = (name: string, description: string, run: (command: Command) => Promise<ExitCode>): Command => {
+    const command = withUpdateOptions(pool.command(name))
+      .description(description)
+      .argument("<backendpool>", "name of the pool")
+      .argument("<machine>", "name of its server, or its address")
+      .option("-t, --tenant <tenant>", "tenant of the pool", DEFAULT_TENANT);
+    return command.action(context.action(() => run(command), { isChange: true }));
+  };
+  const change = async (command: Command, how: MemberChange) => (await changeMember(context, command, how)).exitCode;
+  const force = ["--force", "also if no other member is up"] as const;
+
+  verb("add", "add a machine to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
+    .option("--weight <weight>", `share of new connections, 0 to ${WEIGHT_MAX}; default ${WEIGHT_DEFAULT}`)
+    .option("--port <port>", "port on this machine; default: that of each rule")
+    .option("--backup", "it serves only when the others are down");
+  verb("remove", "take a machine out of a pool; its open connections go on", (command) =>
+    change(command, () => null),
+  ).option(...force);
+  verb("weight", "set a member's share of new connections", (command) => {
+    const weight = wholeNumber(command.args[2] ?? "", WEIGHT_MAX, "weight", 0);
+    return change(command, (present, at) => ({ ...memberOf(present, at), weight }));
+  })
+    .argument("<weight>", `0 to ${WEIGHT_MAX}; others have ${WEIGHT_DEFAULT} by default`)
+    .option(...force);
+  verb("drain", "give a member no new connections: its weight becomes 0", (command) => drain(context, command)).option(
+    ...force,
+  );
+  verb("undrain", "give a drained member the weight that it had", (command) =>
+    change(command, async (present, at) => {
+      const member = memberOf(present, at);
+      return { ...member, weight: member.weight || (await formerWeight(context, context.client(command), at)) };
+    }),
+  );
+}
+
+function adding({ weight, port, backup }: MemberOptions): MemberChange {
+  const fields = given({
+    weight: weight === undefined ? null : wholeNumber(weight, WEIGHT_MAX, "--weight", 0),
+    port: port === undefined ? null : wholeNumber(port, 65_535, "--port"),
+    role: backup === true ? "backup" : null,
+  });
+  return (present, { dip }) => ({ ...present, dip, ...fields });
+}
+
+function memberOf(present: PoolMember | null, { pool, dip }: Place): PoolMember {
+  if (present !== null) return present;
+  throw new AnantaError("NOT_FOUND", `${dip} is no member of pool "${pool.name}"; ananta pool health lists them`);
+}
+
+interface Place {
+  readonly pool: ObjectRef;
+  readonly dip: PoolMember["dip"];
+}
+
+async function drain(context: Context, command: Command): Promise<ExitCode> {
+  return (await changeMember(context, command, (present, at) => ({ ...memberOf(present, at), weight: 0 }))).exitCode;
+}
+
+async function changeMember(context: Context, command: Command, change: MemberChange) {
+  const { tenant, force = false } = command.opts<MemberOptions>();
+  const [name = "", machine = ""] = command.args;
+  const pool = { kind: "BackendPool", tenant, name } as const;
+  let place!: Place; // the plan runs at least once
+  const done = await update(context, command, async (reader) => {
+    const stored = await reader.get(pool);
+    const spec = poolSpecIn(stored);
+    const old = spec?.members ?? [];
+    const [dip] = await machinesOf(context.client(command), [machine], { tenant, near: old.map((one) => one.dip) });
+    place = { pool, dip: dip! }; // one for each word
+    const present = old.find((one) => one.dip === dip) ?? null;
+    const wanted = await change(present, place);
+    if (present === null && wanted === null) context.notify(`${place.dip} is no member of pool "${name}"`);
+    if (present !== null && (wanted?.weight ?? 0) === 0 && !force) checkOthersAreUp(stored, place);
+    const members = present === null ? [...old, wanted] : old.map((one) => (one === present ? wanted : one));
+    return [objectOf(pool, stored, { ...spec, members: members.filter((one) => one !== null) })];
+  });
+  return { exitCode: await finish(context, command, done), place };
+}
+
+/** The write depends on the generation, so two operators cannot each take out one of the last two members. */
+function checkOthersAreUp({ status }: Stored, { pool, dip }: Place): void {
+  const up = status.members.filter(({ health }) => health === "up");
+  if (up.length !== 1 || up[0]?.dip !== dip) return;
+  const message = `${dip} is the last member of pool "${pool.name}" that is up; add another one first, or use --force`;
+  throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+/** Reads the weight before the drain from the history of changes. */
+async function formerWeight(context: Context, client: Client, { pool, dip }: Place): Promise<number> {
+  const member = `spec.members[${dip}]`;
+  let page = "";
+  search: do {
+    const { response } = await client.read(operator.history, { ...pool, page });
+    for (const { action, fields } of response.changes) {
+      const field = fields.find(({ path }) => path === `${member}.weight` || path === member);
+      if (action === "created" || field?.path === member) break search; // it came with weight 0
+      if (field !== undefined) return Number(field.after) || Number(field.before);
+    }
+    page = response.nextPage;
+  } while (page !== "");
+  context.notify(`warning: no earlier weight of ${dip} is recorded; ananta pool weight sets another one`);
+  return WEIGHT_DEFAULT;
+}

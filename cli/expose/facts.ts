@@ -1,0 +1,123 @@
+/** Finds out which machines serve an exposed port. A member is "up" before its first probe, so its host is asked. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { addressOf } from "../../lib/objects/chosen-address.js";
+import { protocolNumber } from "../../lib/objects/vip.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import type { ClusterView } from "../cluster-view.js";
+import type { Stored } from "../objects/updating.js";
+import { poolSpecIn } from "../objects/written.js";
+import type { ExposedPort } from "./ports.js";
+
+/** Hosts answer within 5 s. */
+const CHECK_LIMITS = { timeoutMs: 10_000, hedgeMs: 5_000 };
+/** Clients from the ranges for documentation. Hosts only say what they would do with their packets. */
+const CLIENTS = { ipv4: "192.0.2.200", ipv6: "2001:db8::200" };
+
+export interface Machine {
+  readonly dip: string;
+  /** Empty: no host runs it. */
+  readonly host: string;
+  /**
+   *   serving      it gets new flows, and its service was seen to take them
+   *   unchecked    it gets new flows, and nothing shows whether its service runs
+   *   draining     an operator keeps new flows from it
+   *   out          it gets no new flows, and cannot serve
+   *   unsettled    MUXes and host disagree, such as before the probe has noticed that the service is down
+   */
+  readonly state: "serving" | "unchecked" | "draining" | "out" | "unsettled";
+  /** Empty if it gets new flows. */
+  readonly reason: string;
+}
+
+/** Answer of a host about its machine. */
+type Finding = "serving" | "unchecked" | { readonly fault: string };
+
+/** State of each member. `port` null: for outbound flows, which need no service. */
+export async function machinesAt(
+  client: Client,
+  view: ClusterView,
+  pool: Stored,
+  target: { readonly address: IpAddress; readonly port: ExposedPort | null },
+): Promise<readonly Machine[]> {
+  const { address, port } = target;
+  const findings = port === null ? null : await askHosts(client, pool.ref.tenant, address, port);
+  const spec = poolSpecIn(pool);
+  const members = new Set<string>(spec?.members.map(({ dip }) => dip));
+  const hosts = new Map(view.hosts.map(({ host }) => [host.name, host]));
+  return pool.status.members
+    .filter(({ dip }) => members.has(dip))
+    .map(({ dip, host, health, reason }): Machine => {
+      const is = (state: Machine["state"], why = ""): Machine => ({ dip, host, state, reason: why });
+      if (health === "no-host" || health === "silent") return is("out", reason);
+      const trouble = troubleOf(hosts.get(host), port === null ? dip : null);
+      if (trouble !== "") return is("unsettled", trouble);
+      if (findings === null) return is("serving");
+      if (health === "draining" || health === "drained") return is("draining", reason);
+      const finding = findings.get(dip) ?? "unchecked";
+      if (health !== "up") return is(finding === "serving" ? "unsettled" : "out", reason);
+      if (typeof finding !== "object") return is(finding);
+      return is(spec?.probe ? "unsettled" : "out", finding.fault);
+    });
+}
+
+/** `dip`: a machine that needs SNAT ports, or null. */
+function troubleOf(host: ananta.v1.HostStatus | undefined, dip: string | null): string {
+  return host?.problem || host?.unreached || host?.portShortages.find((one) => one.dip === dip)?.text || "";
+}
+
+/** Findings by DIP, for the first 64 members: the Managers check no more. */
+async function askHosts(
+  client: Client,
+  tenant: string,
+  destination: IpAddress,
+  { protocol, port }: ExposedPort,
+): Promise<ReadonlyMap<string, Finding>> {
+  const source = { source: CLIENTS[familyOf(destination)], sourcePort: 40_000 };
+  const flow = { protocol: protocolNumber(protocol), ...source, destination, destinationPort: port };
+  const { response } = await client.read(operator.checkMembers, { flow }, CHECK_LIMITS);
+  const findingOf = async (member: ananta.v1.MemberCheck): Promise<Finding> => {
+    if (!member.answered) return { fault: "its host does not answer" };
+    // Security groups and `reach` may well refuse the imagined client, and let the real ones in.
+    if (!["", "security_group", "outside_region"].includes(member.drop))
+      return { fault: `its host drops new flows: ${member.drop}` };
+    return protocol === "tcp" ? tcpFinding(member) : udpFinding(client, tenant, member);
+  };
+  return new Map(await Promise.all(response.members.map(async (one) => [one.dip, await findingOf(one)] as const)));
+}
+
+function tcpFinding({ port, ports: [connection] }: ananta.v1.MemberCheck): Finding {
+  if (connection?.result === "refused") return { fault: `nothing listens on port ${port}` };
+  if (connection?.result === "silent") return { fault: `port ${port} does not answer` };
+  return connection?.result === "open" ? "serving" : "unchecked";
+}
+
+async function udpFinding(client: Client, tenant: string, { dip, port }: ananta.v1.MemberCheck): Promise<Finding> {
+  const { sockets } = (await client.read(operator.dipSockets, { tenant, dip }, CHECK_LIMITS)).response;
+  if (!sockets || sockets.hiddenBecause !== "") return "unchecked";
+  const listens = sockets.sockets.some(
+    (one) => one.protocol === protocolNumber("udp") && one.port === port && ["*", dip].includes(one.address),
+  );
+  return listens ? "serving" : { fault: `nothing listens on port ${port}` };
+}
+
+/** Reason why packets for the Vip do not arrive at a MUX; null: they do. */
+export function unreachable(vip: Stored, view: ClusterView): string | null {
+  const failed = vip.status.conditions.find(
+    ({ type, status }) => !status && ["Ready", "Announced", "RulesInForce"].includes(type),
+  );
+  if (failed !== undefined) return failed.message;
+  const muxes = view.muxes.map(({ mux }) => mux).filter(({ state, drain }) => state === "live" && !drain);
+  const address = addressOf(vip) ?? "";
+  const rival = muxes.map(({ counters }) => counters?.doubtedVips[address]).find(Boolean);
+  if (rival !== undefined)
+    return `the machine ${rival} has ${address} too; delete the Vip, and expose it with another --address`;
+  const lacks = muxes.map(({ name, counters }) => (counters?.notReady ?? []).map((why) => `MUX ${name}: ${why}`));
+  return lacks.length > 0 && lacks.every(({ length }) => length > 0) ? lacks.flat().join("; ") : null;
+}
+
+/** True while a MUX asks its local network whether another machine has the address. */
+export const isInDoubt = (address: IpAddress, view: ClusterView): boolean =>
+  view.muxes.some(({ mux }) => mux.state === "live" && mux.counters?.doubtedVips[address] === "");

@@ -1,0 +1,43 @@
+/** Finds machines that are given on the command line by their address, or by the name of their server. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { familyOf, parseIpAddress } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { listed } from "../../lib/core/listed.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import type { ananta } from "../../proto/gen/wire.js";
+
+export interface MachineChoice {
+  readonly tenant: string;
+  /** Addresses of the pool or the Vip. Of a server's machines, one of these is preferred, then one of their family. */
+  readonly near: readonly IpAddress[];
+}
+
+/** Returns one address for each word. Throws NOT_FOUND or INVALID_ARGUMENT for a name that does not lead to one. */
+export async function machinesOf(
+  client: Client,
+  words: readonly string[],
+  choice: MachineChoice,
+): Promise<readonly IpAddress[]> {
+  const hasNames = words.some((word) => parseIpAddress(word) === null);
+  const hosts = hasNames ? (await client.read(operator.clusterStatus, {})).response.hosts : [];
+  return words.map((word) => parseIpAddress(word) ?? machineOf(word, hosts, choice));
+}
+
+function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], { tenant, near }: MachineChoice): IpAddress {
+  const host = hosts.find((one) => one.name === name);
+  if (host === undefined)
+    throw new AnantaError("NOT_FOUND", `"${name}" is neither an address nor a host; ananta get hosts lists them`);
+  const all = host.dips.filter((_, at) => (host.dipTenants[at] ?? DEFAULT_TENANT) === tenant) as IpAddress[];
+  const family = near[0] === undefined ? "ipv4" : familyOf(near[0]);
+  const preferences = [all.filter((dip) => near.includes(dip)), all.filter((dip) => familyOf(dip) === family), all];
+  const [only, ...others] = preferences.find(({ length }) => length > 0) ?? [];
+  if (only === undefined) throw new AnantaError("NOT_FOUND", `host ${name} runs no machine of tenant "${tenant}"`);
+  if (others.length === 0) return only;
+  const addresses = listed([only, ...others]);
+  throw new AnantaError(
+    "INVALID_ARGUMENT",
+    `host ${name} runs several machines; name one by its address: ${addresses}`,
+  );
+}

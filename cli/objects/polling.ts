@@ -1,0 +1,35 @@
+/** Waiting for a state of the site, for `wait`, `expose` and `pool drain --wait`. */
+import { sleep } from "../../lib/client/watch.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { isTransient } from "../../lib/core/retry.js";
+import type { Context } from "../context.js";
+import { isInterrupted } from "../terminal/interruption.js";
+
+export interface Look {
+  /** Text about the missing state, for people; null: the wait is over. */
+  readonly awaited: string | null;
+}
+
+/**
+ * Calls `look` until the wait is over, the time is up or Ctrl-C is pressed, and returns its last result. Managers that
+ * cannot be reached are an error only at the end.
+ */
+export async function poll<Result extends Look>(
+  context: Context,
+  { withinMs, everyMs }: { readonly withinMs: number; readonly everyMs: number },
+  look: () => Promise<Result>,
+): Promise<Result> {
+  const { clock } = context.shell.env;
+  const untilMs = clock.nowMs() + withinMs;
+  const isOver = (): boolean => clock.nowMs() >= untilMs || isInterrupted(context.shell.interrupted);
+  for (;;) {
+    try {
+      const result = await look();
+      if (result.awaited === null || isOver()) return result;
+      context.progress.show(result.awaited);
+    } catch (caught) {
+      if (isOver() || !isTransient(AnantaError.from(caught).code)) throw caught;
+    }
+    await sleep(clock, Math.min(everyMs, Math.max(0, untilMs - clock.nowMs())));
+  }
+}

@@ -1,0 +1,43 @@
+/** Finds objects by their labels, for `delete -l`, `apply --prune` and `wait -l`. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { DecodedObject } from "../../lib/client/object-client.js";
+import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import { metadataOf } from "../message-parts.js";
+import { UsageError } from "../terminal/exit-codes.js";
+import { parseLabelSelector } from "./label-selector.js";
+import { objectType, parseTargets } from "./resource-types.js";
+
+export const SELECTOR_FLAGS = "-l, --selector <selector>";
+
+export interface Selected {
+  /** With the generation that had the labels. */
+  readonly ref: ObjectRef & { readonly generation: number };
+  readonly object: DecodedObject;
+}
+
+/** Kinds that the words of a command with `--selector` name. `verb` is a participle, such as "deleted". */
+export function selectedKinds(words: readonly string[], verb: string): readonly ObjectKind[] {
+  return parseTargets(words).map(({ type, name }) => {
+    if (name !== null) throw new UsageError("--selector chooses by labels: give no names with it");
+    return objectType(type, verb).kind;
+  });
+}
+
+/** The labels are compared here, because older Managers know no selectors and return everything. */
+export async function select(
+  client: Client,
+  kinds: readonly ObjectKind[],
+  { tenant, selector }: { readonly tenant: string; readonly selector: string },
+): Promise<readonly Selected[]> {
+  const selects = parseLabelSelector(selector);
+  const found: Selected[] = [];
+  for (const kind of kinds) {
+    const { pages } = await client.readPages(operator.list, { kind, tenant });
+    for (const object of pages.flatMap(({ objects }) => objects)) {
+      const { tenant: own, name, labels, generation } = metadataOf(object);
+      if (selects(labels)) found.push({ ref: { kind, tenant: own, name, generation }, object });
+    }
+  }
+  return found;
+}

@@ -1,0 +1,28 @@
+/** [pure] Objects that commands put together from their arguments. They get the checks and defaults of files. */
+import { AnantaError } from "../../lib/core/errors.js";
+import { validateDocument } from "../../lib/documents/schema.js";
+import { documentFromWire, wireSpec } from "../../lib/documents/wire.js";
+import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
+import type { ApplyObject, ObjectRef, ObjectSpec } from "../../lib/objects/kinds.js";
+import { NOT_STATED, withMaxPorts } from "../../lib/objects/port-limit.js";
+import { formatProblem } from "../../lib/objects/problems.js";
+import type { VipSpec } from "../../lib/objects/vip.js";
+import { shortName } from "./changing.js";
+import { statesMaxPorts } from "./manifests.js";
+
+export const vipSpecIn = (vip: ApplyObject | null): VipSpec | null =>
+  vip?.object.kind === "Vip" ? vip.object.spec : null;
+export const poolSpecIn = (pool: ApplyObject | null): BackendPoolSpec | null =>
+  pool?.object.kind === "BackendPool" ? pool.object.spec : null;
+
+/** `spec` is a stored spec in which fields may be missing. The labels are those of `stored`. Throws INVALID_ARGUMENT. */
+export function objectOf(ref: ObjectRef, stored: ApplyObject | null, spec: object): ApplyObject {
+  const { kind, name, tenant } = ref;
+  const document = {
+    ...documentFromWire(wireSpec({ kind, spec } as ObjectSpec)),
+    metadata: { name, tenant, labels: stored?.labels ?? {} },
+  };
+  const result = validateDocument(document);
+  if ("ok" in result) return statesMaxPorts(document) ? result.ok : withMaxPorts(result.ok, NOT_STATED);
+  throw new AnantaError("INVALID_ARGUMENT", `${shortName(ref)}: ${result.problems.map(formatProblem).join("; ")}`);
+}

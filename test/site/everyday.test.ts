@@ -1,0 +1,194 @@
+/** The everyday verbs on a whole site, with traffic. */
+import { readFileSync } from "node:fs";
+import { afterEach, describe, expect, test } from "vitest";
+import type { FlowGenerator } from "../../cli/start/flow-generator.js";
+import type { Port } from "../../lib/core/brands.js";
+import { OPERATOR_GET, operator } from "../../manager/api/methods.js";
+import { type EverydaySite, everydaySite } from "./everyday-site.js";
+import { destination, type WholeSiteOptions } from "./whole-site.js";
+
+const SURVIVES = "and survives the loss of any one server";
+const BLUE = ["10.0.0.11", "10.0.0.12", "10.0.0.13"];
+const GREEN = ["10.0.0.14", "10.0.0.15"];
+
+let made: EverydaySite;
+const begin = async (name: string, options?: Partial<WholeSiteOptions>) => (made = await everydaySite(name, options));
+afterEach(() => made.site.stop());
+
+/** Opens 40 connections to the first address, which stay open. */
+async function connections(): Promise<FlowGenerator> {
+  const flows = made.site.flows({ flows: 40, requestIntervalMs: 500, destinations: [destination("10.0.0.50", 80)] });
+  await made.site.untilOpen(flows, 40);
+  return flows;
+}
+const answerers = (flows: FlowGenerator): readonly string[] => [...flows.statistics().spread.keys()].sort();
+const lastLines = (text: string, count = 1): readonly string[] => text.trimEnd().split("\n").slice(-count);
+
+test("the examples of docs/everyday.md print what the page shows", async () => {
+  const { run } = await begin("examples");
+  const page = readFileSync(new URL("../../docs/everyday.md", import.meta.url), "utf8").replaceAll(
+    /web(\d)/g,
+    "host-$1",
+  );
+  const files = { "shop.yaml": /```yaml\n(.*?)```/s.exec(page)?.[1] ?? "" };
+  const examples = [...page.matchAll(/^\$ ananta (.*?)( 2>\/dev\/null)?\n((?:[^$`].*\n)*)/gm)];
+  expect(examples.length).toBeGreaterThan(12);
+  const timeless = (text: string): string => text.replaceAll(/^\S+Z /gm, "TIME ");
+  for (const [, line = "", isSilenced, shown = ""] of examples) {
+    const { code, out, err } = await run(line, { files });
+    expect({ line, code, text: timeless(isSilenced ? out : out + err) }).toEqual({
+      line,
+      code: 0,
+      text: timeless(shown),
+    });
+  }
+});
+
+test("a blue-green switch and its rollback move new connections, and break no open one", async () => {
+  const { site, ok } = await begin("blue-green");
+  await ok("expose web --port 80 --pool blue --to host-1,host-2,host-3");
+  const before = await connections();
+  await ok("expose web --port 80 --pool green --to host-4,host-5");
+  const switched = await connections();
+  await ok("rollback vip web");
+  const back = await connections();
+  await site.advance(2_000);
+  expect([before, switched, back].map(answerers)).toEqual([BLUE, GREEN, BLUE]);
+  for (const flows of [before, switched, back]) expect(flows.statistics()).toMatchObject({ open: 40, brokenCount: 0 });
+});
+
+test("every replica has the generations, and rolls back once for a repeated request", async () => {
+  const { site, ok } = await begin("generations");
+  await ok("expose web --port 80 --to host-1,host-2");
+  for (let weight = 1; weight <= 10; weight++) await ok(`pool weight web host-1 ${weight}`);
+  const ref = { kind: "BackendPool", name: "web" };
+  const request = { origin: { session: "a".repeat(32), sequence: 1 }, ref, toGeneration: 1 };
+  const outdated = { origin: { session: "b".repeat(32), sequence: 1 }, ref: { ...ref, generation: 3 } };
+  expect((await site.managers.refusal(1, operator.rollback, outdated)).code).toBe("GENERATION_CONFLICT");
+  await site.managers.call(1, operator.rollback, { ...request, dryRun: true });
+  for (const id of [1, 2, 3]) {
+    expect((await site.managers.call(id, operator.rollback, request)).outcomes).toMatchObject([{ generation: 12 }]);
+    const { object, kept } = await site.managers.call(id, operator.getGeneration, { ref: { ...ref, generation: 4 } });
+    expect([object?.backendPool?.members?.[0]?.weight, kept?.at(0), kept?.at(-1)]).toEqual([3, 12, 2]);
+  }
+  expect((await site.managers.call(1, OPERATOR_GET, { ref })).object?.backendPool?.members?.[0]?.weight).toBe(100);
+  expect(JSON.parse(await ok("history pool/web -o json --limit 1"))).toMatchObject({
+    items: [{ fields: [{ path: "spec.members[10.0.0.11].weight", before: 10, after: 100 }], moreFields: 0 }],
+  });
+});
+
+describe("expose", () => {
+  test("adds ports and machines, and keeps what others have set", async () => {
+    const { ok } = await begin("twice");
+    await ok("expose web --port 80 --to host-1,host-2");
+    await ok("pool weight web host-1 7");
+    expect(await ok("expose web --port 80 --to host-1,host-2")).toBe(
+      `backendpool/web unchanged\nvip/web unchanged\nhttp://10.0.0.50/ is served by 2 of 2 machines, ${SURVIVES}\n`,
+    );
+    expect(
+      lastLines(await ok("expose web --port 443:8080,53:5353/udp --outbound --to host-1,host-2,host-3"), 4),
+    ).toEqual([
+      `https://10.0.0.50/ is served by 3 of 3 machines, ${SURVIVES}`,
+      `udp://10.0.0.50:53 leads to 3 of 3 machines, ${SURVIVES}`,
+      "  not checked whether the service runs: 10.0.0.11, 10.0.0.12, 10.0.0.13",
+      `10.0.0.50 is the outbound address of 3 of 3 machines, ${SURVIVES}`,
+    ]);
+    const files = { "web.yaml": await ok("expose web --port 80 -o yaml") };
+    expect(files["web.yaml"]).toMatch(/weight: 7\n[^]*address: 10.0.0.50/);
+    expect(await ok("diff -f web.yaml", { files }), "the file is what is stored").toBe("");
+  });
+
+  test("names the machines that do not serve, when their probe has taken them out", async () => {
+    const { site, run } = await begin("not served");
+    site.machine(2).unlisten(80 as Port);
+    const { code, out } = await run("expose web --port 80 --to host-1,host-2,10.0.0.99");
+    expect([code, ...lastLines(out, 3)]).toEqual([
+      3,
+      "http://10.0.0.50/ is served by 1 of 3 machines, but does not survive the loss of host-1, which has all machines that work",
+      "  10.0.0.12 on host-2: connection refused",
+      "  10.0.0.99: no host has registered it",
+    ]);
+    const second = await run("expose web --port 81 --within 1s");
+    expect([second.code, ...lastLines(second.out, 4).slice(0, 2)]).toEqual([
+      3,
+      "tcp://10.0.0.50:81 is served by 0 of 3 machines",
+      "  10.0.0.11 on host-1: nothing listens on port 81",
+    ]);
+    const page = await run("expose page --port 80 --to host-3 --probe /healthz --within 5s");
+    expect([page.code, lastLines(page.out, 2)[0]], "the port is open, but speaks no HTTP").toEqual([
+      3,
+      "http://10.0.0.51/ is served by 0 of 1 machine",
+    ]);
+  });
+
+  test("says when one MUX carries everything, and when the address is not announced", async () => {
+    const { ok, run } = await begin("one MUX");
+    await ok("mux drain mux-2");
+    expect(lastLines(await ok("expose web --port 80 --to host-1,host-2 --address 10.0.0.55"))).toEqual([
+      "http://10.0.0.55/ is served by 2 of 2 machines, but does not survive the loss of mux-1, which has the only MUX",
+    ]);
+    await ok("vip withdraw web --reason test");
+    const { code, out } = await run("expose web --port 80 --within 1s");
+    expect([code, ...lastLines(out)]).toEqual([3, expect.stringMatching(/^http:..10.0.0.55. is not reachable: test/)]);
+  });
+});
+
+test("no verb changes anything with --dry-run", async () => {
+  const { ok } = await begin("dry run");
+  await ok("expose web --port 80 --to host-1,host-2,host-3");
+  await ok("pool drain web host-3");
+  const before = await ok("history");
+  const edit = (text: string): string => text.replace("hairpin: snat", "hairpin: drop");
+  const verbs = [
+    "add web host-4",
+    "remove web host-1",
+    "weight web host-1 5",
+    "drain web host-1",
+    "undrain web host-3",
+  ];
+  const lines = ["expose web --port 81", "edit vip web", "rollback pool web", "delete vips,pools -l !kept"];
+  for (const line of [...lines, ...verbs.map((words) => `pool ${words}`)]) {
+    expect(await ok(`${line} --dry-run`, { edit }), line).toMatch(/would be (configured|deleted) \(dry run\)/);
+    expect(JSON.parse(await ok(`${line} --dry-run -o json`, { edit })), line).toMatchObject({ kind: "List" });
+  }
+  expect(await ok("history")).toBe(before);
+});
+
+test("wait returns when the state is reached, or says what is missing", async () => {
+  const { site, ok, run, start } = await begin("wait");
+  expect(await run("wait vip web --within 1s")).toMatchObject({
+    code: 3,
+    err: "not ready within 1s: vip/web does not exist\n",
+  });
+  const created = start("wait vip web --for announced");
+  await ok("expose web --port 80 --to host-1");
+  expect((await site.world.run(created)).out).toBe("vip/web is announced\n");
+  site.machine(1).unlisten(80 as Port);
+  await site.advance(4_000);
+  expect((await run("wait pool web --for serving --within 1s")).err).toMatch(/backendpool.web: no member is up/);
+  expect((await run("wait vips -l app=shop --within 1s")).err).toMatch(/no object has the labels app=shop/);
+  expect((await run("wait vips -l !app --for deleted --within 1s")).err).toMatch(/vip.web still exists/);
+  const deleted = start("wait vip/web --for deleted -o name");
+  await ok("delete vip web");
+  expect(await site.world.run(deleted)).toMatchObject({ code: 0, out: "vip/web\n" });
+});
+
+test("options reach the objects, also in another tenant", async () => {
+  const hosts = [[{ dip: "10.0.0.11", tenant: "bank" }], [{ dip: "10.0.0.12", tenant: "bank" }]];
+  const { site, ok } = await begin("options", { hosts });
+  await site.apply({ metadata: { name: "inner" }, addressPool: { addresses: ["10.0.2.7"], automatic: false } });
+  const file = (line: string) => ok(`${line} -t bank -o yaml`);
+  expect(await file("expose web --port 80 --to host-1 --address inner --probe none")).toMatch(
+    /^(?![^]*probe)[^]*address: 10.0.2.7/,
+  );
+  expect(await file("expose web --port 80 --probe tcp")).toMatch(/probe:\s+protocol: tcp/);
+  expect(await file("pool add web host-2 --port 8080 --weight 3 --backup")).toMatch(/8080\s+weight: 3\s+role: backup/);
+  await file("pool remove web host-1");
+  expect(await file("pool weight web host-2 0 --force")).toContain("weight: 0");
+  expect(await file("pool undrain web host-2")).toContain("weight: 3");
+  expect(await file("pool remove web host-2 --force")).not.toContain("dip");
+  expect(await file("rollback pool/web --to 1")).toMatch(/members:\n {4}- dip: 10.0.0.11\n$/);
+  expect(await file("edit vip web")).toContain("tenant: bank");
+  expect(await file("wait vip web")).toContain("phase: Ready");
+  expect(await file("delete vips -l !app")).toContain("name: web");
+});
