@@ -15,6 +15,7 @@ const PROGRAMS = {
   chaos: { main: "dist/test/chaos/main.js", usage: "test/chaos" },
   lab: { main: "dist/test/lab/main.js", usage: "test/lab", cwd: root },
   "lab kernels": { main: "dist/test/lab/kernels/main.js", cwd: root },
+  "lab install": { main: "dist/test/lab/install/main.js", usage: "test/lab/install", cwd: root },
   diagnosis: { main: "dist/test/lab/diagnosis/main.js", usage: "test/lab/diagnosis", cwd: root },
   "upgrade-test": { main: "dist/test/upgrade/main.js", usage: "test/upgrade" },
   interface: { main: "dist/test/released/main.js", usage: "test/released" },

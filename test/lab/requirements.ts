@@ -40,13 +40,13 @@ const isInstalled = (program: string): boolean => PLACES.some((place) => existsS
 export const missingPackages = (packages = PACKAGES): readonly string[] =>
   Object.entries(packages).flatMap(([name, programs]) => (programs.every(isInstalled) ? [] : [name]));
 
-/** Returns the reason why the lab cannot run here, or null. `more`: needed beside those of the lab. */
-export function whyNot(more: Packages = {}): string | null {
+/** Returns the reason why the lab cannot run here, or null. `more`: needed beside `usual`. */
+export function whyNot(more: Packages = {}, usual = PACKAGES): string | null {
   if (process.platform !== "linux") return "the lab needs Linux: it is made of network namespaces";
   if (process.getuid?.() !== 0) return "the lab makes network namespaces and needs root; run it with sudo";
   if (spawnSync("unshare", ["--net", "--mount", "true"]).status !== 0)
     return "this machine does not allow network namespaces; a container needs more rights for them";
-  const missing = missingPackages({ ...PACKAGES, ...more });
+  const missing = missingPackages({ ...usual, ...more });
   return missing.length === 0
     ? null
     : `programs are missing; install them with: apt-get install -y ${missing.join(" ")}`;

@@ -1,0 +1,33 @@
+/** All checks, in an order in which most of them begin where the one before has ended. */
+import type { Check } from "../../checks/check.js";
+import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from "./bad-input.js";
+import { longAbsences, renewalUnderLoad } from "./certificates.js";
+import { bareSystems, installation, readmeCommands } from "./first-steps.js";
+import { leave, removeDead } from "./leaving.js";
+import { fromArchive, purge, removal, upgrade } from "./package-life.js";
+import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
+
+export const SHORT_CHECKS: readonly Check[] = [
+  bareSystems,
+  installation,
+  readmeCommands,
+  ...powerOfThree,
+  upgrade,
+  removal,
+];
+
+export const LONG_CHECKS: readonly Check[] = [
+  secondInit,
+  powerOfAll,
+  leave,
+  removeDead,
+  ...powerOfTwo,
+  ...refusedJoins,
+  takenAddress,
+  impostor,
+  ...disturbedJoins,
+  purge,
+  fromArchive,
+  renewalUnderLoad,
+  ...longAbsences,
+];

@@ -1,0 +1,92 @@
+/** Upgrades and removals of the packages on servers that serve. */
+import { type Check, expect } from "../../checks/check.js";
+import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
+import { Load } from "../load.js";
+import { expectBareNetwork } from "../network-state.js";
+import { archive, install, newerDebianPackage } from "../packages.js";
+import { given, leaves, typeCommands, untilServedBy } from "../sites.js";
+import type { System } from "../system.js";
+
+/** Returns the programs that the three units run. Linux appends " (deleted)" to one whose file is gone. */
+async function programsOf(system: System): Promise<readonly string[]> {
+  const lines = await system.run(`for role in manager mux agent; do
+    readlink /proc/$(systemctl show --property MainPID --value ananta-$role)/exe; done`);
+  return [...new Set(lines.trim().split("\n"))];
+}
+
+/** Throws unless all units run the current copy in `root`, which is not `former`, and the only one. */
+async function expectNewCopy(system: System, root: string, former: readonly string[]): Promise<void> {
+  const programs = (await programsOf(system)).join();
+  const copies = (await system.run(`echo ${root}/copy.*/node`)).trim();
+  expect(programs === copies && !former.includes(programs), `${system.name} runs ${programs}, and has ${copies}`);
+}
+
+async function expectNoFiles(system: System): Promise<void> {
+  const left = await system.run("find / -xdev -iname '*ananta*' ! -path '/root/*' ! -path '/var/log/*' -print -prune");
+  expect(left === "", `files are left:\n${left}`);
+}
+
+export const upgrade: Check = {
+  title: "A newer Debian package is installed on one server after the other under load",
+  async run() {
+    await given("three servers");
+    const file = await newerDebianPackage();
+    const load = await Load.begin();
+    for (const system of SYSTEMS) {
+      const former = await programsOf(system);
+      await system.run(`dpkg --unpack ${system.receive(file)}`);
+      const unpacked = (await programsOf(system)).join();
+      expect(unpacked === former.join(), `the files of running processes have changed: ${unpacked}`);
+      await system.run("dpkg --configure ananta");
+      await expectNewCopy(system, "/usr/lib/ananta", former);
+    }
+    await untilServedBy(SYSTEMS);
+    return (await load.endWithoutFailure()).summary;
+  },
+};
+
+export const removal: Check = {
+  title: "Removing the package leaves the network as it was, and installing it again brings the server back",
+  async run() {
+    await given("three servers");
+    await WEB1.run("dpkg --remove ananta; [ ! -e /usr/lib/ananta ]; [ -d /var/lib/ananta/manager ]");
+    const compared = await expectBareNetwork(WEB1);
+    await install(WEB1);
+    await untilServedBy(SYSTEMS);
+    return compared;
+  },
+};
+
+export const purge: Check = {
+  title: "Purging the package after a crash of its processes leaves no file and nothing in the network",
+  async run() {
+    await given("three servers");
+    leaves(null);
+    await WEB3.run(`systemctl kill --signal STOP ananta-mux ananta-agent
+      systemctl --no-block stop ananta-mux ananta-agent; systemctl kill --signal KILL ananta-mux ananta-agent || true
+      dpkg --purge ananta`);
+    await expectNoFiles(WEB3);
+    return expectBareNetwork(WEB3);
+  },
+};
+
+export const fromArchive: Check = {
+  title: "The archive installs, upgrades under load and removes Ananta as the Debian package does",
+  async run() {
+    await given("bare");
+    leaves(null);
+    const servers = [WEB1, WEB2];
+    const file = await archive();
+    await Promise.all(servers.map((system) => system.run(`tar -xf ${system.receive(file)}; ananta-*/install.sh`)));
+    await typeCommands(servers);
+    await untilServedBy(servers);
+    const load = await Load.begin();
+    const former = await programsOf(WEB1);
+    await WEB1.run("ananta-*/install.sh");
+    await expectNewCopy(WEB1, "/opt/ananta", former);
+    const { summary } = await load.endWithoutFailure();
+    await WEB2.run("ananta-*/install.sh --purge");
+    await expectNoFiles(WEB2);
+    return `${summary}; ${await expectBareNetwork(WEB2)}`;
+  },
+};

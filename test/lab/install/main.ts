@@ -1,0 +1,116 @@
+/**
+ * `npm run lab -- install`. Exit codes: 0 all checks passed, 1 some failed, 2 wrong arguments, 3 this machine cannot
+ * run the systems.
+ */
+import "./own-site.js";
+import { mkdirSync } from "node:fs";
+import { type Check, runChecks } from "../checks/check.js";
+import { missingPackages, whyNot } from "../requirements.js";
+import { CommandError, shell } from "../site/commands.js";
+import { FOLDER, inFolder, SITE } from "../site/plan.js";
+import { LONG_CHECKS, SHORT_CHECKS } from "./checks/all.js";
+import { fetchImage } from "./debian-image.js";
+import { figures } from "./figures.js";
+import { removeLan, saveJournals, systemNamed, SYSTEMS } from "./lan.js";
+import { debianPackage } from "./packages.js";
+import { PACKAGES, whatKernelLacks } from "./requirements.js";
+import { given, leaves } from "./sites.js";
+
+const VERBS = ["up", "check", "off", "boot", "down", "packages"] as const;
+const OPTIONS = ["--short", "--all"];
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+const say = (line: string): void => void process.stderr.write(`[lab] ${line}\n`);
+
+function end(code: number, problem: string): never {
+  process.stderr.write(`ananta: ${problem}\n`);
+  process.exit(code);
+}
+
+const args = process.argv.slice(2);
+const verb = VERBS.find((known) => known === args[0]) ?? null;
+const rest = args.slice(verb === null ? 0 : 1);
+const words = rest.filter((word) => !OPTIONS.includes(word));
+
+/** After a failure, the journals are kept, and the next check gets new systems. */
+const withJournals = (check: Check, index: number): Check => ({
+  ...check,
+  run: () =>
+    check.run().catch(async (caught: unknown) => {
+      leaves(null);
+      await saveJournals(`check${index + 1}`);
+      throw new Error(`the journals are ${inFolder("logs", `check${index + 1}-*`)}`, { cause: caught });
+    }),
+});
+
+async function prepare(): Promise<void> {
+  mkdirSync(inFolder("logs"), { recursive: true });
+  await fetchImage(say);
+}
+
+async function check(): Promise<boolean> {
+  const checks = [...SHORT_CHECKS, ...(rest.includes("--short") ? [] : LONG_CHECKS)]
+    .map(withJournals)
+    .filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
+  if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
+  await prepare();
+  const { passed, failed } = await runChecks(checks, {
+    siteStays: false,
+    idle: rest.includes("--all"),
+    untilMs: Infinity,
+  });
+  print(`${passed} passed, ${failed} failed`);
+  print(`RESULT ${JSON.stringify({ ...figures, passed, failed })}`);
+  return failed === 0;
+}
+
+async function up(): Promise<void> {
+  await prepare();
+  leaves(null);
+  const [file] = await Promise.all([debianPackage(), given("bare")]);
+  leaves(null); // a person changes the systems
+  for (const system of SYSTEMS) say(`${system.name} has ${system.receive(file)}; its shell: ${system.entrance}`);
+  say(`the shell of the client: ip netns exec ${SITE}-client bash`);
+}
+
+async function power(wantsOn: boolean): Promise<void> {
+  const system = rest.length === 1 ? systemNamed(rest[0] ?? "") : undefined;
+  if (system === undefined) end(2, "name one system: web1, web2 or web3");
+  if (system.isOn === wantsOn) end(1, `${system.name} is ${wantsOn ? "on" : "off"} already`);
+  leaves(null);
+  await (wantsOn ? system.boot() : system.switchOff());
+}
+
+/** The logs stay. */
+async function down(): Promise<void> {
+  leaves(null);
+  await removeLan();
+  await shell(`[ ! -d '${FOLDER}' ] || find '${FOLDER}' -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
+}
+
+async function checkAndRemove(): Promise<boolean> {
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
+    process.once(signal, () => void down().finally(() => process.exit(1)));
+  await down();
+  await shell(`rm -rf '${inFolder("logs")}'`);
+  return check().finally(down);
+}
+
+const wrong = words.find((word) => word.startsWith("-"));
+if (wrong !== undefined) end(2, `unknown option ${wrong}; --help lists all`);
+if (rest.length > 0 && (verb === "up" || verb === "down" || verb === "packages")) end(2, `${verb} takes no arguments`);
+if (verb === "packages") {
+  print(missingPackages(PACKAGES).join(" "));
+  process.exit(0);
+}
+const problem = whyNot(PACKAGES, {}) ?? whatKernelLacks();
+if (problem !== null) end(3, problem);
+try {
+  if (verb === null || verb === "check") process.exit((await (verb === null ? checkAndRemove() : check())) ? 0 : 1);
+  await { up, down, off: () => power(false), boot: () => power(true) }[verb]();
+  process.exit(0);
+} catch (caught) {
+  const { message, cause } = caught as Error;
+  const details = caught instanceof CommandError ? caught.output : ((cause as Error | undefined)?.message ?? "");
+  end(1, `${message}\n${details}`.trimEnd());
+}
