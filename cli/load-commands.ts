@@ -6,6 +6,10 @@ import type { CreateCommand } from "./program.js";
 
 const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   expose: async () => (await import("./commands/expose.js")).exposeCommand,
+  init: async () => (await import("./commands/install.js")).initCommand,
+  join: async () => (await import("./commands/install.js")).joinCommand,
+  leave: async () => (await import("./commands/install.js")).leaveCommand,
+  restart: async () => (await import("./commands/install.js")).restartCommand,
   apply: async () => (await import("./commands/apply.js")).applyCommand,
   plan: async () => (await import("./commands/plan.js")).planCommand,
   diff: async () => (await import("./commands/plan.js")).diffCommand,

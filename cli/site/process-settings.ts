@@ -11,8 +11,8 @@ import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
 import type { Role, Router, Server, Settings, Site } from "./site-schema.js";
 
-const RAFT_PORT = 7_100;
-const API_PORT = 7_400;
+export const RAFT_PORT = 7_100;
+export const API_PORT = 7_400;
 const DNS_PORT = 53;
 
 interface RoleFacts {

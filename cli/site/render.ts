@@ -10,8 +10,9 @@
  *
  * Equal sites give equal files, byte for byte.
  */
+import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { certificatesOf, managerAddresses, ROLE_FACTS, settingsOf } from "./process-settings.js";
-import type { Role, Server, Site } from "./site-schema.js";
+import type { Role, Server, Settings, Site } from "./site-schema.js";
 import { backupTimer, backupUnit, serviceUnit, USER_FILE } from "./systemd-units.js";
 
 export interface RenderedFile {
@@ -54,28 +55,37 @@ create() {
 }
 `;
 
-function serverFiles(site: Site, server: Server): readonly RenderedFile[] {
+/** Returns the files of one server, with paths relative to its root folder. */
+export function serverFiles(
+  site: Site,
+  server: Server,
+  settingsFor = (role: Role): Settings => settingsOf(site, server, role),
+): readonly RenderedFile[] {
   return [
     { path: "etc/sysusers.d/ananta.conf", text: USER_FILE },
-    ...server.roles.flatMap((role) => processFiles(site, server, role)),
-    ...(server.roles.includes("manager") ? backupFiles(site, server) : []),
+    ...server.roles.flatMap((role) => processFiles(server, role, settingsFor(role))),
+    ...(server.roles.includes("manager") ? backupFiles(site, server, settingsFor("manager")) : []),
   ];
 }
 
-function processFiles(site: Site, server: Server, role: Role): readonly RenderedFile[] {
+function processFiles(server: Server, role: Role, settings: Settings): readonly RenderedFile[] {
   const { program } = ROLE_FACTS[role];
-  const settings = settingsOf(site, server, role);
   const dataFolder = typeof settings["dataFolder"] === "string" ? settings["dataFolder"] : null;
   const name = role === "manager" ? `${server.nodeId ?? ""} on ${server.name}` : server.name;
   const hasLowPort = role === "manager" && (settings["dns"] ?? null) !== null;
   return [
     { path: `etc/ananta/${program}.json`, text: `${JSON.stringify(settings, null, 2)}\n` },
-    { path: unitPath(`ananta-${program}.service`), text: serviceUnit({ role, program, name, dataFolder, hasLowPort }) },
+    {
+      path: unitPath(`ananta-${program}.service`),
+      text: serviceUnit({ role, program, name, dataFolder, hasLowPort, isEnrolled: isEnrolled(settings) }),
+    },
   ];
 }
 
-/** The server's own Manager is asked first. */
-function backupFiles(site: Site, server: Server): readonly RenderedFile[] {
+const isEnrolled = (settings: Settings): boolean => settings["serverFolder"] === SERVER_FOLDER;
+
+/** The server's own Manager is asked first. On a server that has joined its site, `ananta` needs no options. */
+function backupFiles(site: Site, server: Server, settings: Settings): readonly RenderedFile[] {
   const { schedule, keep, folder } = site.backups;
   const own = managerAddresses({ ...site, servers: [server] });
   const certificates = site.tls === "off" ? "" : ` --certificates ${certificatesOf("manager")}`;
@@ -83,7 +93,11 @@ function backupFiles(site: Site, server: Server): readonly RenderedFile[] {
   return [
     {
       path: unitPath("ananta-backup.service"),
-      text: backupUnit({ folder, keep, connection: `--endpoints ${endpoints}${certificates}` }),
+      text: backupUnit({
+        folder,
+        keep,
+        connection: isEnrolled(settings) ? "" : ` --endpoints ${endpoints}${certificates}`,
+      }),
     },
     { path: unitPath("ananta-backup.timer"), text: backupTimer(schedule) },
   ];

@@ -4,6 +4,7 @@
  * fails or hangs.
  */
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
+import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { MUX_CAPABILITIES } from "../../mux/server-check.js";
 import type { Role } from "./site-schema.js";
 
@@ -116,9 +117,12 @@ export interface ServiceOptions {
   readonly dataFolder: string | null;
   /** True if the process may listen at ports below 1024, as for DNS. */
   readonly hasLowPort?: boolean;
+  /** True if the process renews its certificates in the server's folder. */
+  readonly isEnrolled?: boolean;
 }
 
-export function serviceUnit({ role, program, name, dataFolder, hasLowPort = false }: ServiceOptions): string {
+export function serviceUnit(options: ServiceOptions): string {
+  const { role, program, name, dataFolder, hasLowPort = false, isEnrolled = false } = options;
   const { title, capabilities, families, lines } = SERVICES[role];
   const granted = [...capabilities, ...(hasLowPort ? ["CAP_NET_BIND_SERVICE"] : [])].join(" ");
   return unit({
@@ -136,6 +140,8 @@ export function serviceUnit({ role, program, name, dataFolder, hasLowPort = fals
       `ExecStart=/usr/bin/env ananta-${program} --config /etc/ananta/${program}.json`,
       `User=${USER}`,
       ...(dataFolder === null ? [] : dataLines(dataFolder)),
+      ...(isEnrolled ? dataLines(SERVER_FOLDER) : []),
+      ...(isEnrolled && role !== "manager" ? [`InaccessiblePaths=-${SERVER_FOLDER}/ca.key`] : []),
       // Exit code 0 means that the process was asked to end, every other one that it failed.
       "Restart=on-failure",
       "RestartSec=1",
@@ -157,7 +163,7 @@ export interface BackupOptions {
   readonly folder: string;
   /** Number of files that stay. */
   readonly keep: number;
-  /** Arguments of `ananta` that say how to reach the Managers. */
+  /** Arguments of `ananta` that say how to reach the Managers, each after a space. */
   readonly connection: string;
 }
 
@@ -166,7 +172,7 @@ export function backupUnit({ folder, keep, connection }: BackupOptions): string 
     Unit: ["Description=Ananta backup", "Wants=network-online.target", "After=network-online.target"],
     Service: [
       "Type=oneshot",
-      `ExecStart=/usr/bin/env ananta ${connection} cluster snapshot backup ${argument(folder)} --keep ${keep}`,
+      `ExecStart=/usr/bin/env ananta${connection} cluster snapshot backup ${argument(folder)} --keep ${keep}`,
       `User=${USER}`,
       ...dataLines(folder),
       ...CALLS_ONLY,

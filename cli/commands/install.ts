@@ -1,0 +1,162 @@
+/** `ananta init`, `join`, `leave` and `restart`: the commands that set up the server on which they run. */
+import { Command } from "commander";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { rangeProblem } from "../../lib/core/address-range.js";
+import { loadServerProcess } from "../../lib/linux/load.js";
+import type { Context } from "../context.js";
+import { type InitRequest, install } from "../install/install.js";
+import { leave } from "../install/leave.js";
+import type { Machine } from "../install/machine.js";
+import { Processes } from "../install/processes.js";
+import { restart } from "../install/restart.js";
+import { type SiteAccess, siteAccess } from "../install/site-access.js";
+import { exclusively, type Surroundings } from "../install/surroundings.js";
+import { type Role, ROLES } from "../site/site-schema.js";
+import { parseSeconds } from "../terminal/durations.js";
+import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
+
+/** Private AS numbers (RFC 6996). */
+const ROUTER_ASN = "64512";
+const MUX_ASN = "64513";
+const ASN_MAX = 4_294_967_294;
+const ROUTERS_MAX = 16;
+
+interface ServerOptions {
+  readonly name?: string;
+  readonly interface?: string;
+  readonly roles?: string;
+  readonly dryRun?: boolean;
+}
+
+interface InitOptions extends ServerOptions {
+  readonly addresses?: string;
+  readonly router?: string;
+  readonly asn?: string;
+  readonly routerAsn?: string;
+  readonly certificateLife?: string;
+}
+
+/** Returns the server and the site that the commands work on. Tests have their own. */
+export type Open = (context: Context) => Promise<{ readonly machine: Machine; readonly site: SiteAccess }>;
+
+const openThisServer: Open = async (context) => {
+  await loadServerProcess(); // says what is missing, on another system or without koffi
+  const { linuxMachine } = await import("../install/linux-machine.js");
+  return { machine: linuxMachine(), site: siteAccess(context.shell) };
+};
+
+const withServerOptions = (command: Command, roles: string): Command =>
+  command
+    .option("--name <name>", "name of this server (default: its host name)")
+    .option("--interface <name>", "interface towards the clients (default: by the routes)")
+    .option("--roles <list>", `some of ${roles}`)
+    .option("--dry-run", "check this server, and print what would be written");
+
+export function initCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  const init = new Command("init")
+    .description("make this server the first one of a new site")
+    .option("--addresses <list>", "free addresses for VIPs: 10.0.0.50-10.0.0.59, or prefixes");
+  return withServerOptions(init, "mux,host (default: both); it always runs a Manager")
+    .option("--router <list>", "announce VIPs to these routers by BGP (default: answer ARP)")
+    .option("--asn <number>", `AS number of the MUXes (default: ${MUX_ASN})`)
+    .option("--router-asn <number>", `AS number of the routers (default: ${ROUTER_ASN})`)
+    .option("--certificate-life <span>", "life of certificates, which renew themselves (default: 30d)")
+    .action(actionOf(context, open, (on, options: InitOptions) => install(on, initRequestOf(options))));
+}
+
+export function joinCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  const join = new Command("join")
+    .description("add this server to a site")
+    .argument("<address>", "a server of the site that runs a Manager")
+    .argument("<token>", 'from "ananta init" or "ananta token create"');
+  return withServerOptions(join, "manager,mux,host (default: all that the token allows)").action(
+    actionOf(context, open, (on, endpoint: string, token: string, options: ServerOptions) =>
+      install(on, { command: "join", endpoint, token, ...commonRequestOf(options, []) }),
+    ),
+  );
+}
+
+export function leaveCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  return new Command("leave")
+    .description("take this server out of its site, and remove its keys, data and units")
+    .option("--force", "also if the site does not answer, or ends with this server")
+    .option("--dry-run", "ask the site, and print what would be removed")
+    .action(
+      actionOf(context, open, async (on, options: { readonly force?: boolean; readonly dryRun?: boolean }) => {
+        await leave(on, { isForced: options.force === true, isDryRun: options.dryRun === true });
+        return EXIT.ok;
+      }),
+    );
+}
+
+export function restartCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  return new Command("restart")
+    .description("restart the processes of this server while the others serve, as after an upgrade")
+    .action(actionOf(context, open, (on) => restart(on).then(() => EXIT.ok)));
+}
+
+function actionOf<Arguments extends unknown[]>(
+  context: Context,
+  open: Open,
+  run: (on: Surroundings, ...given: Arguments) => Promise<ExitCode>,
+): (...given: Arguments) => Promise<void> {
+  const action = async (...given: Arguments): Promise<ExitCode> => {
+    const { machine, site } = await open(context);
+    const on: Surroundings = {
+      machine,
+      site,
+      processes: new Processes(machine, context.shell.env.clock),
+      say: (line) => context.print(`${line}\n`),
+      warn: (line) => context.notify(`${context.paintError("warning:")} ${line}`),
+      progress: (text) => context.progress.show(text),
+    };
+    return exclusively(machine, () => run(on, ...given));
+  };
+  return context.action(action, { isChange: true });
+}
+
+const itemsOf = (list: string): readonly string[] => [...new Set(list.split(",").map((item) => item.trim()))];
+
+function commonRequestOf({ name, interface: interfaceName, roles, dryRun }: ServerOptions, always: readonly Role[]) {
+  const given = roles === undefined ? undefined : itemsOf(roles);
+  const wrong = given?.find((item) => !ROLES.some((role) => role === item));
+  if (wrong !== undefined) throw new UsageError(`--roles: "${wrong}" is not a role; use ${ROLES.join(", ")}`);
+  return {
+    name,
+    interface: interfaceName,
+    roles: given && ROLES.filter((role) => given.includes(role) || always.includes(role)),
+    isDryRun: dryRun === true,
+  };
+}
+
+function initRequestOf(options: InitOptions): InitRequest {
+  const { certificateLife: life } = options;
+  const addresses = options.addresses === undefined ? undefined : itemsOf(options.addresses);
+  for (const range of addresses ?? []) {
+    const problem = rangeProblem(range);
+    if (problem !== null) throw new UsageError(`--addresses: "${range}" ${problem}`);
+  }
+  return {
+    command: "init",
+    ...commonRequestOf(options, ["manager"]),
+    addresses,
+    bgp: bgpOf(options),
+    certificateSeconds: life === undefined ? undefined : parseSeconds(life, "--certificate-life", "1m", "365d"),
+  };
+}
+
+function bgpOf({ router, asn, routerAsn }: InitOptions): InitRequest["bgp"] {
+  if (router === undefined) {
+    if (asn === undefined && routerAsn === undefined) return undefined;
+    throw new UsageError("AS numbers are for BGP; name the router with --router");
+  }
+  const routers = itemsOf(router).map(parseIpAddress);
+  if (!routers.every((address) => address !== null) || routers.length > ROUTERS_MAX)
+    throw new UsageError(`--router: "${router}" is not 1 to ${ROUTERS_MAX} IP addresses; write for example 10.0.0.1`);
+  return { routers, routerAsn: asnOf(routerAsn ?? ROUTER_ASN, "--router-asn"), asn: asnOf(asn ?? MUX_ASN, "--asn") };
+}
+
+function asnOf(text: string, option: string): number {
+  if (/^[1-9][0-9]*$/.test(text) && Number(text) <= ASN_MAX) return Number(text);
+  throw new UsageError(`${option}: "${text}" is not an AS number; use 1 to ${ASN_MAX}`);
+}

@@ -1,0 +1,32 @@
+/** Keeps new connections away from this server while its Host Agent is stopped. Without the agent they would wait. */
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Setup } from "./setup.js";
+import type { Surroundings } from "./surroundings.js";
+
+/** Tells this drain from that of an operator, also in the run after an interrupted one. */
+const REASON = "for a moment; if this stays, run on the server: ananta restart";
+/** Time in ms for the handshakes that MUXes have begun before the drain. */
+const HANDSHAKES_MS = 500;
+
+/**
+ * Drains the host if other hosts can take its new connections. Returns true if `undrain` is due. Only a server with
+ * the role `manager` has the right. Without a majority of the Managers, it warns.
+ */
+export async function drainIfSpare(
+  { site, processes, warn }: Surroundings,
+  { name: host, roles }: Setup,
+): Promise<boolean> {
+  if (!roles.includes("host") || !roles.includes("manager")) return false;
+  try {
+    const reason = await site.drainOf(host);
+    if (reason !== null) return reason === REASON;
+    if (!(await site.canSpare(host))) return false;
+    await site.drain(host, REASON);
+  } catch (caught) {
+    if (!(caught instanceof AnantaError)) throw caught;
+    warn(`${host} cannot be drained, so some new connections wait for a moment: ${caught.message}`);
+    return caught.outcomeUnknown;
+  }
+  await processes.pause(HANDSHAKES_MS);
+  return true;
+}

@@ -1,0 +1,231 @@
+/**
+ * `init` and `join`: from a bare server to one that serves.
+ *
+ *     check -> setup.json -> identity -> settings and units -> Manager -> agent and MUX -> "installed"
+ *
+ * (I1) The checks write nothing, and `setup.json` comes before all other files.
+ * (I2) Every step may be repeated, so a run after an interruption simply performs them all.
+ * (I3) A run that fails undoes its work, unless it continues an earlier one: that server may be in use.
+ */
+import { isDeepStrictEqual } from "node:util";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { addressAt, parseRange } from "../../lib/core/address-range.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { processName } from "../../lib/runtime/setting-parts.js";
+import { type Role, ROLES } from "../site/site-schema.js";
+import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
+import { takeBack, undo } from "./leave.js";
+import { checkServer, checkUnused, chooseInterface } from "./preflight.js";
+import { OF_THE_ROUTER } from "./processes.js";
+import { prefixAround, routerSide } from "./router-side.js";
+import {
+  DATA_FOLDER,
+  dataFoldersOf,
+  filesToWrite,
+  FIRST_START_FILE,
+  processesOf,
+  programOf,
+  settingsFileOf,
+} from "./server-files.js";
+import { choicesIn, readSetup, type Setup, SETUP_FILE, type SiteChoices, writeSetup } from "./setup.js";
+import { rolesText, type Surroundings } from "./surroundings.js";
+
+/** Options of the command line. An absent one has its default, or the value of the run before. */
+interface CommonRequest {
+  readonly name?: string | undefined;
+  readonly interface?: string | undefined;
+  readonly roles?: readonly Role[] | undefined;
+  readonly isDryRun: boolean;
+}
+
+export interface InitRequest extends CommonRequest {
+  readonly command: "init";
+  readonly addresses?: readonly string[] | undefined;
+  readonly bgp?: SiteChoices["bgp"] | undefined;
+  readonly certificateSeconds?: number | undefined;
+}
+
+export interface JoinRequest extends CommonRequest {
+  readonly command: "join";
+  /** Address of a Manager, with or without its port. */
+  readonly endpoint: string;
+  readonly token: string;
+}
+
+type Request = InitRequest | JoinRequest;
+
+export async function install(on: Surroundings, request: Request): Promise<ExitCode> {
+  const { machine } = on;
+  let earlier = await readSetup(machine);
+  if ((earlier?.stage === "leaving" || earlier?.stage === "removing") && !request.isDryRun) {
+    await undo(on, earlier);
+    earlier = null;
+  }
+  if (earlier === null) await checkUnused(machine);
+  else checkSame(earlier, request);
+  if (earlier !== null && !request.isDryRun) return complete(on, earlier, request);
+
+  on.progress("checking this server");
+  const wanted = earlier ?? firstSetup(on, request);
+  const record = await enrol(on, wanted, request, true);
+  const setup = {
+    ...wanted,
+    roles: ROLES.filter((role) => record.roles.includes(role)),
+    choices: choicesIn(record.setup),
+  };
+  if (earlier === null) await checkServer(on, setup, record);
+  if (request.isDryRun) return printPlan(on, setup, record);
+  try {
+    return await complete(on, await writeSetup(machine, setup), request); // (I1)
+  } catch (caught) {
+    await takeBack(on, caught); // (I3)
+    throw caught;
+  }
+}
+
+/** Refuses a command that contradicts the one that has set this server up. */
+function checkSame(setup: Setup, request: Request): void {
+  const ofInit = request.command === "init" ? request : null;
+  const other = (
+    [
+      ["--name", request.name, setup.name],
+      ["--interface", request.interface, setup.interface],
+      ["--roles", request.roles, setup.roles],
+      ["--addresses", ofInit?.addresses, setup.addresses],
+      ["--router or AS numbers", ofInit?.bgp, setup.choices.bgp],
+      ["--certificate-life", ofInit?.certificateSeconds, setup.certificateSeconds],
+    ] as const
+  ).find(([, given, stored]) => given !== undefined && !isDeepStrictEqual(given, stored));
+  if (request.command !== setup.command)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `this server belongs to a site as ${setup.name}, by "ananta ${setup.command}"; to begin again, run: ananta leave`,
+    );
+  if (other !== undefined)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `this server was set up with other ${other[0]}; leave that out, or to begin again, run: ananta leave`,
+    );
+}
+
+function firstSetup({ machine }: Surroundings, request: Request): Setup {
+  const name = request.name ?? machine.hostName.toLowerCase().replace(/\..*/, "");
+  if (!processName.safeParse(name).success)
+    throw new UsageError(`"${name}" cannot name a server; give --name with 1 to 63 of a-z, 0-9 and "-"`);
+  const ofInit = request.command === "init" ? request : null;
+  const { addresses = [], bgp = null, certificateSeconds = null } = ofInit ?? {};
+  const link = chooseInterface(machine, request.interface, neighbourOf(request));
+  const [{ address, subnet }] = link.addresses;
+  const roles = [...(request.roles ?? ROLES)];
+  const muxSubnet = bgp === null && roles.includes("mux") ? subnet : null;
+  return {
+    ...{ stage: "installing", command: request.command, name, interface: link.name, address, roles },
+    choices: { bgp, vipPrefixes: addresses.map(prefixAround), muxSubnet },
+    ...{ addresses: [...addresses], certificateSeconds, startedNodeId: 0 },
+  };
+}
+
+/** Returns an address that the right interface leads to, if the command names one. */
+function neighbourOf(request: Request): IpAddress | undefined {
+  if (request.command === "join") return parseIpAddress(request.endpoint.replace(/:\d+$/, "")) ?? undefined;
+  const range = parseRange(request.addresses?.[0] ?? "");
+  return request.bgp?.routers[0] ?? (range === null ? undefined : addressAt(range.first));
+}
+
+function enrol({ site }: Surroundings, setup: Setup, request: Request, dryRun: boolean): Promise<ServerRecord> {
+  const { name, address, roles, certificateSeconds, choices } = setup;
+  if (request.command === "join") {
+    const { endpoint, token } = request;
+    const asked = request.roles === undefined && dryRun ? {} : { roles }; // the token may allow only some
+    return site.join({ endpoint, token, name, address, ...asked, dryRun });
+  }
+  const life = certificateSeconds === null ? {} : { certificateSeconds };
+  return site.found({ name, address, roles, ...life, setup: JSON.stringify(choices), dryRun });
+}
+
+/** Performs all steps after the first one (I2). */
+async function complete(on: Surroundings, begun: Setup, request: Request): Promise<ExitCode> {
+  const { machine, site, processes } = on;
+  let setup = begun;
+  on.progress(request.command === "init" ? "making the site's keys" : "joining the site");
+  await machine.makeFolder(DATA_FOLDER);
+  const record = await enrol(on, setup, request, false);
+  const roles = processesOf(record);
+  const isFirstStart = record.nodeId !== setup.startedNodeId;
+  if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);
+  const firstStart = record.isFounder ? "ANANTA_BOOTSTRAP=true" : "ANANTA_JOIN=true";
+  const needsFirstStart = isFirstStart && roles.includes("manager");
+  if (needsFirstStart && machine.hasSystemd) await machine.write(FIRST_START_FILE, `${firstStart}\n`);
+  await processes.install(await filesToWrite(machine, setup, record), roles);
+  if (!machine.hasSystemd && (await printMissing(on, roles, needsFirstStart ? firstStart : ""))) return EXIT.unhealthy;
+
+  if (roles.includes("manager")) {
+    on.progress("starting the Manager");
+    await processes.start("manager");
+    await processes.untilServing("manager", new Set(["votes"])); // the leader decides when it votes
+    await machine.remove(FIRST_START_FILE);
+    if (isFirstStart) setup = await writeSetup(machine, { ...setup, startedNodeId: record.nodeId });
+  }
+  const isFounding = record.isFounder && setup.stage === "installing";
+  if (isFounding) await site.registerFounder();
+  const others = roles.filter((role) => role !== "manager").reverse();
+  on.progress(`starting ${rolesText(others)}`);
+  for (const role of others) await processes.start(role);
+  for (const role of others) await processes.untilServing(role, setup.choices.bgp === null ? NO_VIP : OF_THE_ROUTER);
+  if (isFounding && setup.addresses.length > 0) await site.setAddresses(setup.addresses);
+  const joinCommand = record.isFounder ? await site.joinCommand() : null;
+  if (setup.stage === "installing") await writeSetup(machine, { ...setup, stage: "installed" });
+  printResult(on, setup, roles, joinCommand);
+  return EXIT.ok;
+}
+
+/** The path to a VIP may need a route that the operator has yet to add. */
+const NO_VIP: ReadonlySet<string> = new Set(["path"]);
+
+/** Removes a Manager that is no member any more. Its successor needs an empty folder. */
+async function forgetManager({ machine, processes }: Surroundings, setup: Setup): Promise<Setup> {
+  await processes.stop("manager");
+  for (const path of [...(await dataFoldersOf(machine, "manager")), settingsFileOf("manager")])
+    await machine.remove(path);
+  await processes.uninstall(["manager"]);
+  return writeSetup(machine, { ...setup, startedNodeId: 0 });
+}
+
+/** Says how to start the processes that do not run, and returns true if there are any. */
+async function printMissing(on: Surroundings, roles: readonly Role[], firstStart: string): Promise<boolean> {
+  const commands: string[] = [];
+  for (const role of roles) {
+    if ((await on.processes.failedChecks(role)) !== null) continue;
+    const command = `${programOf(role)} --config ${settingsFileOf(role)}`;
+    commands.push(
+      role === "manager" && firstStart !== "" ? `${firstStart} ${command}   # later without the variable` : command,
+    );
+  }
+  if (commands.length === 0) return false;
+  on.say("This server has no systemd. Start these as root, also at each boot, and then repeat this command:");
+  for (const command of commands) on.say(`  ${command}`);
+  return true;
+}
+
+async function printPlan({ machine, say }: Surroundings, setup: Setup, record: ServerRecord): Promise<ExitCode> {
+  for (const { path, text } of await filesToWrite(machine, setup, record)) say(`# ${path}\n${text}`);
+  say(`# ${SETUP_FILE}: the options of this command\n# ${SERVER_FOLDER}/: the key and the certificates\n`);
+  if (setup.addresses.length > 0) say(`The AddressPool "default" would have ${setup.addresses.join(", ")}.`);
+  say(`${setup.name} would serve as ${placeText(setup, processesOf(record))}. Nothing was changed.`);
+  return EXIT.ok;
+}
+
+const placeText = (setup: Setup, roles: readonly Role[]): string =>
+  `${roles.length === 0 ? "a spare for a Manager" : rolesText(roles)} at ${setup.address} (${setup.interface})`;
+
+function printResult({ say }: Surroundings, setup: Setup, roles: readonly Role[], joinCommand: string | null): void {
+  const { name, addresses, choices } = setup;
+  say(`${name} serves as ${placeText(setup, roles)}.`);
+  if (choices.bgp !== null && roles.includes("mux")) say(`\n${routerSide(setup, choices.bgp, choices.vipPrefixes)}`);
+  if (joinCommand === null) return;
+  say(`\nOn each further server, within 24 hours:\n  ${joinCommand}`);
+  const address = addresses.length > 0 ? "" : " --address ADDRESS";
+  say(`\nThen give a service an address:\n  ananta expose web --port 80 --to ${name}${address}`);
+}

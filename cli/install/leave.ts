@@ -1,0 +1,152 @@
+/**
+ * `leave`: undoes `init` or `join`.
+ *
+ *     may it leave? -> drain -> stop MUX and agent -> leave the site -> "removing" -> network, data, files -> setup.json
+ *
+ * The server keeps its key until the site has forgotten it, so a run after an interruption can ask again.
+ */
+import { basename, dirname } from "node:path";
+import { AnantaError } from "../../lib/core/errors.js";
+import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { type Role, ROLES } from "../site/site-schema.js";
+import { drainIfSpare } from "./host-drain.js";
+import { unitPathsOf } from "./processes.js";
+import { DATA_FOLDER, dataFoldersOf, FIRST_START_FILE, programOf, settingsFileOf, USERS_FILE } from "./server-files.js";
+import { readSetup, SETTINGS_FOLDER, type Setup, SETUP_FILE, writeSetup } from "./setup.js";
+import type { Surroundings } from "./surroundings.js";
+
+export interface LeaveRequest {
+  /** True: the server is cleaned up even if the site does not agree, or ends with it. */
+  readonly isForced: boolean;
+  readonly isDryRun: boolean;
+}
+
+/** The MUX goes first, so that it hands its VIPs over. */
+const FORWARDERS = ["mux", "host"] as const;
+
+export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveRequest): Promise<void> {
+  const { machine, say } = on;
+  if ((await machine.read(SETUP_FILE)) === null) {
+    say("Neither `ananta init` nor `ananta join` has set this server up. Nothing was changed.");
+    return;
+  }
+  const setup = await readSetup(machine).catch((caught: unknown) =>
+    isForced ? null : Promise.reject(caught as Error),
+  );
+  const name = setup?.name ?? "this server";
+  const parting = setup === null ? "unheard" : await askSite(on, setup, isForced);
+  if (isDryRun) {
+    for (const path of await presentPaths(on)) say(`would remove ${path}`);
+    say(`${name} would leave ${parting === "last" ? "and end " : ""}the site. Nothing was changed.`);
+    return;
+  }
+  if (setup !== null && parting === "agreed") await part(on, setup);
+  if (setup !== null) await writeSetup(machine, { ...setup, stage: "removing" });
+  await removeAll(on);
+  say(`${name} has left ${parting === "last" ? "and ended " : ""}the site. Its network is as it was before.`);
+  if (parting === "unheard")
+    say(`If the site still lists it, run on another server: ananta server remove ${setup?.name ?? "NAME"}`);
+  if ((await machine.list(DATA_FOLDER)).includes("backups")) say(`The backups stay in ${DATA_FOLDER}/backups.`);
+}
+
+/**
+ * - `agreed`: the site will let the server go.
+ * - `last`: it has no other server.
+ * - `unheard`: it refuses, does not answer, or cannot be asked.
+ * - `alone`: there is no site to tell.
+ */
+type Parting = "agreed" | "last" | "unheard" | "alone";
+
+async function askSite({ site, progress }: Surroundings, setup: Setup, isForced: boolean): Promise<Parting> {
+  if (setup.stage === "removing" || (setup.command === "init" && setup.startedNodeId === 0)) return "alone";
+  progress("asking the site");
+  try {
+    await site.leave({ dryRun: true });
+    return "agreed";
+  } catch (caught) {
+    if (!(caught instanceof AnantaError)) throw caught;
+    if (caught.facts["isLast"] !== true) {
+      if (isForced) return "unheard";
+      throw new AnantaError(caught.code, `${caught.message}; --force cleans up this server without the site`);
+    }
+  }
+  if (isForced || (await site.vipCount()) === 0) return "last";
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `${setup.name} is the last server, and the site has VIPs; --force ends the site with all its objects`,
+  );
+}
+
+/** Takes the server out of the site. If the site refuses after all, the server serves as before. */
+async function part(on: Surroundings, setup: Setup): Promise<void> {
+  const { name } = setup;
+  const { machine, site, processes } = on;
+  const present: Role[] = [];
+  for (const role of FORWARDERS) if ((await machine.read(settingsFileOf(role))) !== null) present.push(role);
+  const isDrained = await drainIfSpare(on, setup);
+  on.progress("leaving the site");
+  try {
+    for (const role of present) await processes.stop(role);
+    await site.leave({});
+  } catch (caught) {
+    if (caught instanceof AnantaError && caught.outcomeUnknown) throw caught; // the site may refuse its processes
+    for (const role of present.toReversed()) await processes.start(role);
+    if (isDrained) await site.undrain(name).catch(() => on.warn(`${name} stays drained; run: ananta restart`));
+    throw caught;
+  }
+}
+
+/** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if something must stay. */
+export async function takeBack(on: Surroundings, cause: unknown): Promise<void> {
+  const { machine, site, warn } = on;
+  try {
+    const setup = await readSetup(machine);
+    if (setup === null) return;
+    const isJoin = setup.command === "join";
+    // The site may know the key, and only that key gets the name again.
+    if (isJoin && site.record() === null && cause instanceof AnantaError && cause.outcomeUnknown) return;
+    await undo(on, await writeSetup(machine, { ...setup, stage: isJoin ? "leaving" : "removing" }));
+  } catch (caught) {
+    if (!(caught instanceof AnantaError)) throw caught;
+    warn(`the setup is unfinished (${caught.message}); repeat the command, or undo it with: ananta leave`);
+  }
+}
+
+/** Goes from the stage "leaving" or "removing" to a bare server. */
+export async function undo(on: Surroundings, setup: Setup): Promise<void> {
+  if (setup.stage === "leaving") {
+    for (const role of FORWARDERS) await on.processes.stop(role);
+    await on.site.leave({});
+    await writeSetup(on.machine, { ...setup, stage: "removing" });
+  }
+  await removeAll(on);
+}
+
+/** Removes all that `init` or `join` has made on this server, except backups and the user. */
+async function removeAll(on: Surroundings): Promise<void> {
+  const { machine, processes } = on;
+  on.progress("cleaning up this server");
+  for (const role of [...FORWARDERS, "manager"] as const) await processes.stop(role);
+  await processes.uninstall(ROLES);
+  for (const role of FORWARDERS)
+    if ((await machine.read(settingsFileOf(role))) !== null) await processes.run(programOf(role), "--remove");
+  for (const path of await ownPaths(on)) await machine.remove(path);
+  if ((await machine.list(DATA_FOLDER)).length === 0) await machine.remove(DATA_FOLDER);
+  await machine.remove(SETUP_FILE);
+  if ((await machine.list(SETTINGS_FOLDER)).length === 0) await machine.remove(SETTINGS_FOLDER);
+}
+
+const ownPaths = async ({ machine }: Surroundings): Promise<readonly string[]> => [
+  ...(await dataFoldersOf(machine)),
+  SERVER_FOLDER,
+  FIRST_START_FILE,
+  USERS_FILE,
+  ...ROLES.map(settingsFileOf),
+];
+
+async function presentPaths(on: Surroundings): Promise<readonly string[]> {
+  const found: string[] = [];
+  for (const path of [...unitPathsOf(ROLES), ...(await ownPaths(on)), SETUP_FILE])
+    if ((await on.machine.list(dirname(path))).includes(basename(path))) found.push(path);
+  return found;
+}

@@ -1,0 +1,155 @@
+/** Checks of a server before `init` or `join` writes anything. They throw at the first obstacle. */
+import { addressAt, numberOf, parseRange } from "../../lib/core/address-range.js";
+import { endpointText } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { sentence } from "../../lib/linux/check/finding.js";
+import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
+import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { API_PORT, RAFT_PORT, ROLE_FACTS } from "../site/process-settings.js";
+import { ROLES } from "../site/site-schema.js";
+import { UsageError } from "../terminal/exit-codes.js";
+import type { LocalInterface, Machine } from "./machine.js";
+import { dataFoldersOf, firstSettingsOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
+import type { Setup } from "./setup.js";
+import type { Surroundings } from "./surroundings.js";
+
+/** Maximum number of addresses of each range that are asked for. MUXes watch those that become VIPs. */
+const PROBED_MAX = 1_024;
+const LOOPBACK = "127.0.0.1" as IpAddress;
+/** Folders in which systemd looks for programs. */
+const UNIT_PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
+
+/** Returns the named interface, else that towards `neighbour`, else that of the default route, else the only one. */
+export function chooseInterface(machine: Machine, name: string | undefined, neighbour?: IpAddress): LocalInterface {
+  const all = machine.interfaces();
+  const named = (wanted: string | null): LocalInterface | undefined => all.find((each) => each.name === wanted);
+  const towards = (address?: IpAddress) =>
+    address === undefined ? undefined : named(machine.interfaceTowards(address));
+  const found =
+    name === undefined
+      ? (towards(neighbour) ?? towards(ELSEWHERE.ipv4) ?? (all.length === 1 ? all[0] : undefined))
+      : named(name);
+  if (found !== undefined) return found;
+  if (all.length === 0)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      "no Ethernet interface is up and has an IPv4 address; give one a fixed address",
+    );
+  const names = all.map((each) => each.name).join(", ");
+  if (name === undefined) throw new UsageError(`name the interface towards the clients with --interface: ${names}`);
+  throw new UsageError(`--interface: ${name} is not up with an IPv4 address; use one of ${names}`);
+}
+
+/** Refuses a server with files that another installation has made, so that no command ever removes them. */
+export async function checkUnused(machine: Machine): Promise<void> {
+  const found = [...(await dataFoldersOf(machine))];
+  if ((await machine.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
+  for (const path of ROLES.map(settingsFileOf)) if ((await machine.read(path)) !== null) found.unshift(path);
+  if (found.length === 0) return;
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `this server belongs to a site that was set up by hand; stop its processes, and move these away: ${found.join(", ")}`,
+  );
+}
+
+/** `record` is what the server would be in the site. */
+export async function checkServer(on: Surroundings, setup: Setup, record: ServerRecord): Promise<void> {
+  const { machine, warn } = on;
+  const roles = processesOf(record);
+  checkSubnet(setup);
+  await checkPrograms(machine, record);
+  await checkPorts(machine, setup, record);
+  await checkAddresses(on, setup);
+  const warnings = new Set<string>();
+  for (const role of roles) {
+    if (role === "manager") continue;
+    for (const finding of await machine.inspect(role, firstSettingsOf(setup, record, role))) {
+      if (finding.stopsStart === true)
+        throw new AnantaError("FAILED_PRECONDITION", `${programOf(role)} cannot run here: ${sentence(finding)}`);
+      if (finding.level !== "ok") warnings.add(`${finding.name}: ${sentence(finding)}`);
+    }
+  }
+  const firewall = roles.includes("manager") ? await firewallWarning(machine) : null;
+  for (const line of [...warnings, ...(firewall === null ? [] : [firewall])]) warn(line);
+}
+
+const isIn = (subnet: string, address: IpAddress): boolean => {
+  const prefix = parsePrefix(subnet);
+  return prefix !== null && prefixContains(prefix, address);
+};
+
+/** A MUX on another network would take its share of the VIPs, and no client would hear its answers. */
+function checkSubnet({ roles, address, choices: { muxSubnet } }: Setup): void {
+  if (!roles.includes("mux") || muxSubnet === null || isIn(muxSubnet, address)) return;
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `the site's MUXes answer ARP in ${muxSubnet}, and this server is ${address}; name another --interface, or add --roles host`,
+  );
+}
+
+async function checkPrograms(machine: Machine, record: ServerRecord): Promise<void> {
+  if (!machine.hasSystemd) return;
+  const installed = (await Promise.all(UNIT_PATH.map((folder) => machine.list(folder)))).flat();
+  const missing = processesOf(record).find((role) => !installed.includes(programOf(role)));
+  if (missing === undefined) return;
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `systemd would not find ${programOf(missing)}; install the package, or link the programs into /usr/local/bin`,
+  );
+}
+
+async function checkPorts(machine: Machine, { address }: Setup, record: ServerRecord): Promise<void> {
+  for (const role of processesOf(record)) {
+    const own = role === "manager" ? [RAFT_PORT, API_PORT].map((port) => [address, port] as const) : [];
+    for (const [at, port] of [...own, [LOOPBACK, ROLE_FACTS[role].opsPort] as const]) {
+      if (!(await machine.isTaken(at, port))) continue;
+      throw new AnantaError(
+        "FAILED_PRECONDITION",
+        `${programOf(role)} needs ${endpointText(at, port)}, which is in use; end the program that this shows: ss -ltnp sport = ${port}`,
+      );
+    }
+  }
+}
+
+async function checkAddresses({ machine, warn }: Surroundings, setup: Setup): Promise<void> {
+  const all = machine.interfaces();
+  const subnets = all.flatMap(({ name, addresses }) => (name === setup.interface ? addresses : []));
+  for (const text of setup.addresses) {
+    const { first, last } = parseRange(text)!; // the command has checked it
+    const own = all
+      .flatMap(({ addresses }) => addresses)
+      .find(({ address }) => numberOf(address) >= first && numberOf(address) <= last);
+    if (own !== undefined)
+      throw new AnantaError("FAILED_PRECONDITION", `--addresses: ${own.address} is this server's; choose free ones`);
+    if (setup.choices.bgp !== null) continue;
+    const count = Math.min(PROBED_MAX, Number(last - first) + 1);
+    const probed = Array.from({ length: count }, (_, at) => addressAt(first + BigInt(at)));
+    const [other] = await machine.othersWith(setup.interface, probed);
+    if (other !== undefined)
+      throw new AnantaError(
+        "FAILED_PRECONDITION",
+        `--addresses: the machine ${other[1]} answers for ${other[0]}; choose addresses that no machine has and DHCP does not give out`,
+      );
+    if (!subnets.some(({ subnet }) => isIn(subnet, addressAt(first)) && isIn(subnet, addressAt(last))))
+      warn(`${text} is in no subnet of ${setup.interface}; the router needs a route for it to this network`);
+  }
+}
+
+/**
+ * Tunnels and the messages of MUXes are taken before a firewall sees them, but the Managers have ordinary sockets. Only
+ * another server could tell whether a firewall lets them pass, so this is a warning.
+ */
+async function firewallWarning(machine: Machine): Promise<string | null> {
+  const output = async (program: string, ...words: readonly string[]): Promise<string> =>
+    (await machine.run(program, ...words))?.text ?? "";
+  const rules = `${await output("nft", "list", "ruleset")}\n${await output("iptables-save")}`;
+  if ([RAFT_PORT, API_PORT].every((port) => new RegExp(`\\b${port}\\b`).test(rules))) return null;
+  const text = `a firewall may keep other servers from TCP ports ${RAFT_PORT} and ${API_PORT}`;
+  if (rules.includes("ufw-user-input") && /^:INPUT DROP/m.test(rules))
+    return `${text}; run: ufw allow ${RAFT_PORT},${API_PORT}/tcp`;
+  if (rules.includes("table inet firewalld"))
+    return `${text}; run: firewall-cmd --permanent --add-port={${RAFT_PORT},${API_PORT}}/tcp && firewall-cmd --reload`;
+  return /hook input .*policy drop|^:INPUT DROP/m.test(rules) ? `${text}; let them pass` : null;
+}

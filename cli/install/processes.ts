@@ -1,0 +1,113 @@
+/** Starts, stops and awaits the processes of this server, through systemd. */
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock } from "../../lib/runtime/env.js";
+import { ROLE_FACTS } from "../site/process-settings.js";
+import type { RenderedFile } from "../site/render.js";
+import type { Role } from "../site/site-schema.js";
+import type { Machine } from "./machine.js";
+import { programOf, UNIT_FOLDER, USERS_FILE } from "./server-files.js";
+
+const BACKUP_TIMER = "ananta-backup.timer";
+const unitOf = (role: Role): string => `${programOf(role)}.service`;
+const unitsOf = (roles: readonly Role[]): readonly string[] =>
+  roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, "ananta-backup.service"] : [])]);
+export const unitPathsOf = (roles: readonly Role[]): readonly string[] =>
+  unitsOf(roles).map((unit) => `${UNIT_FOLDER}/${unit}`);
+/** Folders in which `systemctl enable` makes its links. */
+const WANTS_FOLDERS = ["multi-user", "timers"].map((target) => `${UNIT_FOLDER}/${target}.target.wants`);
+
+/** Time in ms for a started process to serve. A Manager that joins may have to fetch a large snapshot. */
+const SERVING_MS = 60_000;
+const POLL_MS = 100;
+/** Checks of a MUX that fail until the operator has configured the router. */
+export const OF_THE_ROUTER: ReadonlySet<string> = new Set(["routes", "path"]);
+
+export class Processes {
+  readonly #machine: Machine;
+  readonly #clock: Clock;
+
+  constructor(machine: Machine, clock: Clock) {
+    this.#machine = machine;
+    this.#clock = clock;
+  }
+
+  /** Writes the files, and lets the processes start at each boot. */
+  async install(files: readonly RenderedFile[], roles: readonly Role[]): Promise<void> {
+    for (const { path, text } of files) await this.#machine.write(path, text);
+    if (!this.#machine.hasSystemd || roles.length === 0) return;
+    await this.run("systemd-sysusers", USERS_FILE);
+    await this.run("systemctl", "enable", ...roles.map(unitOf)); // also makes systemd read the units again
+    if (roles.includes("manager")) await this.run("systemctl", "enable", "--now", "--no-reload", BACKUP_TIMER);
+    for (const folder of WANTS_FOLDERS) await this.#machine.flush(folder);
+  }
+
+  /** Removes the units. Their processes must have been stopped. */
+  async uninstall(roles: readonly Role[]): Promise<void> {
+    const present = await this.#machine.list(UNIT_FOLDER);
+    const units = unitsOf(roles).filter((unit) => present.includes(unit));
+    if (this.#machine.hasSystemd && units.length > 0) await this.run("systemctl", "disable", "--now", ...units);
+    for (const path of unitPathsOf(roles)) await this.#machine.remove(path);
+    if (!this.#machine.hasSystemd) return;
+    await this.run("systemctl", "daemon-reload");
+    await this.#machine.run("systemctl", "reset-failed", "ananta-*");
+  }
+
+  /** Resolves when the process has started. Rejects with its last words if it cannot. */
+  async start(role: Role, verb: "start" | "restart" = "start"): Promise<void> {
+    if (!this.#machine.hasSystemd) return;
+    const started = await this.#machine.run("systemctl", verb, unitOf(role));
+    if (started?.isSuccess === true) return;
+    const journal = await this.#machine.run("journalctl", "--unit", unitOf(role), "--lines", "30", "--output", "cat");
+    const lines = (journal?.text ?? "").split("\n");
+    const reason = lines.findLast((line) => line.startsWith("ananta: "))?.replace(/^ananta: | \([A-Z_]+\)$/g, "");
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `${programOf(role)} does not start: ${reason ?? "systemd gives up"}; see: journalctl -u ${programOf(role)}`,
+    );
+  }
+
+  /** Resolves when the process has ended. */
+  async stop(role: Role): Promise<void> {
+    const hasUnit = this.#machine.hasSystemd && (await this.#machine.list(UNIT_FOLDER)).includes(unitOf(role));
+    if (hasUnit) await this.run("systemctl", "stop", unitOf(role));
+    else if ((await this.failedChecks(role)) !== null)
+      throw new AnantaError(
+        "FAILED_PRECONDITION",
+        `${programOf(role)} runs without a unit of systemd; end it with SIGTERM, and repeat this command`,
+      );
+  }
+
+  /** Null: the process does not run. */
+  failedChecks(role: Role): Promise<ReadonlyMap<string, string> | null> {
+    return this.#machine.failedChecks(`127.0.0.1:${ROLE_FACTS[role].opsPort}`);
+  }
+
+  /** Resolves when the process passes all its checks except the `excused` ones. */
+  async untilServing(role: Role, excused: ReadonlySet<string>): Promise<void> {
+    const untilMs = this.#clock.nowMs() + SERVING_MS;
+    for (;;) {
+      const failed = (await this.failedChecks(role)) ?? new Map([["process", "it does not answer"]]);
+      const reasons = [...failed].flatMap(([name, reason]) => (excused.has(name) ? [] : `${name}: ${reason}`));
+      if (reasons.length === 0) return;
+      if (this.#clock.nowMs() >= untilMs)
+        throw new AnantaError(
+          "FAILED_PRECONDITION",
+          `${programOf(role)} does not serve (${reasons.join("; ")}); check that firewalls let the other servers reach ` +
+            `the Managers' TCP ports 7100 and 7400, and see: journalctl -u ${programOf(role)}`,
+        );
+      await this.pause(POLL_MS);
+    }
+  }
+
+  pause(ms: number): Promise<void> {
+    return new Promise((resolve) => void this.#clock.setTimer(ms, resolve));
+  }
+
+  /** Rejects unless the program succeeds. */
+  async run(program: string, ...words: readonly string[]): Promise<void> {
+    const outcome = await this.#machine.run(program, ...words);
+    if (outcome?.isSuccess === true) return;
+    const reason = outcome?.text.replaceAll("\n", "; ") ?? "it is not installed";
+    throw new AnantaError("FAILED_PRECONDITION", `"${[program, ...words].join(" ")}" has failed: ${reason}`);
+  }
+}

@@ -1,0 +1,44 @@
+/** `restart`: lets the processes of a server run the installed build, while the other servers serve. */
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Role } from "../site/site-schema.js";
+import { drainIfSpare } from "./host-drain.js";
+import { OF_THE_ROUTER } from "./processes.js";
+import { filesToWrite, processesOf } from "./server-files.js";
+import { readSetup } from "./setup.js";
+import { rolesText, type Surroundings } from "./surroundings.js";
+
+export async function restart(on: Surroundings): Promise<void> {
+  const { machine, site, processes } = on;
+  const setup = await readSetup(machine);
+  const known = site.record();
+  if (setup?.stage !== "installed" || known === null || !machine.hasSystemd)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      'this needs systemd, and a server on which "ananta init" or "ananta join" has finished; restart the processes by hand',
+    );
+  const record = { ...known, nodeId: setup.startedNodeId };
+  const roles = processesOf(record);
+  // A restart must leave each process as well as it was, but need not mend the site.
+  const excused = new Map<Role, ReadonlySet<string>>();
+  for (const role of roles) {
+    const failed = await processes.failedChecks(role);
+    excused.set(role, failed === null ? OF_THE_ROUTER : new Set(failed.keys()));
+  }
+  const again = async (role: Role): Promise<void> => {
+    const its = excused.get(role);
+    if (its === undefined) return;
+    on.progress(`restarting the ${rolesText([role])}`);
+    await processes.start(role, "restart");
+    await processes.untilServing(role, its);
+  };
+  await processes.install(await filesToWrite(machine, setup, record), roles);
+  await again("manager");
+  const isDrained = await drainIfSpare(on, setup);
+  try {
+    await again("host");
+  } finally {
+    if (isDrained) await site.undrain(setup.name);
+  }
+  await again("mux");
+  on.say(`${setup.name} serves again.`);
+}

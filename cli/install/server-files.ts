@@ -1,0 +1,92 @@
+/** Settings and units of a server that `init` or `join` sets up. They come from the same code as those of site files. */
+import { identitySettings, SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
+import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
+import { type RenderedFile, serverFiles } from "../site/render.js";
+import { type Role, ROLES, type Server, type Settings, type Site, siteSchema } from "../site/site-schema.js";
+import type { Machine } from "./machine.js";
+import { SETTINGS_FOLDER, type Setup } from "./setup.js";
+
+export const DATA_FOLDER = "/var/lib/ananta";
+export const UNIT_FOLDER = "/etc/systemd/system";
+export const USERS_FILE = "/etc/sysusers.d/ananta.conf";
+/** Tells a Manager's first start to begin a site or to join one (systemd-units.ts). */
+export const FIRST_START_FILE = `${SETTINGS_FOLDER}/first-start.env`;
+
+export const programOf = (role: Role): string => `ananta-${ROLE_FACTS[role].program}`;
+export const settingsFileOf = (role: Role): string => `${SETTINGS_FOLDER}/${ROLE_FACTS[role].program}.json`;
+
+/** Roles whose process runs here. A server that may run a Manager has none while the site has enough of them. */
+export const processesOf = ({ roles, nodeId }: ServerRecord): readonly Role[] =>
+  ROLES.filter((role) => roles.includes(role) && (role !== "manager" || nodeId > 0));
+
+/** Paths of the folders in which processes, of one role or of all, keep their data. */
+export async function dataFoldersOf(machine: Machine, only?: Role): Promise<readonly string[]> {
+  const programs: readonly string[] = (only === undefined ? ROLES : [only]).map((role) => ROLE_FACTS[role].program);
+  const names = await machine.list(DATA_FOLDER);
+  return names.filter((name) => programs.includes(name.replace(/-\d+$/, ""))).map((name) => `${DATA_FOLDER}/${name}`);
+}
+
+/** This server as a site file would describe it. */
+function describe(setup: Setup, record: ServerRecord): { readonly site: Site; readonly server: Server } {
+  const { name, address, choices } = setup;
+  const { clusterId, clusterEpoch, nodeId, replicas } = record;
+  const { bgp } = choices;
+  const identity = (role: Role): Settings => ({ certificates: undefined, ...identitySettings(SERVER_FOLDER, role) });
+  const managers = replicas.map(({ apiAddress }) => apiAddress);
+  const site = siteSchema.parse({
+    clusterId,
+    clusterEpoch,
+    interface: setup.interface,
+    routers: bgp?.routers.map((router, at) => ({ name: `router-${at + 1}`, address: router, asn: bgp.routerAsn })),
+    managers: { ...identity("manager"), replicas },
+    muxes: { ...identity("mux"), managers, routes: bgp === null ? { kind: "layer2" } : { asn: bgp.asn } },
+    hosts: { ...identity("host"), managers },
+    servers: [{ name, address, roles: processesOf(record), ...(nodeId > 0 ? { nodeId } : {}) }],
+  });
+  return { site, server: site.servers[0]! }; // listed above
+}
+
+export function firstSettingsOf(setup: Setup, record: ServerRecord, role: Role): Settings {
+  const { site, server } = describe(setup, record);
+  return settingsOf(site, server, role);
+}
+
+/**
+ * Returns the files that are missing or outdated, with absolute paths. Settings that exist belong to the operator: they
+ * stay, and the units follow them.
+ */
+export async function filesToWrite(
+  machine: Machine,
+  setup: Setup,
+  record: ServerRecord,
+): Promise<readonly RenderedFile[]> {
+  if (processesOf(record).length === 0) return [];
+  const { site, server } = describe(setup, record);
+  const present = new Map<Role, Settings>();
+  for (const role of server.roles) {
+    const text = await machine.read(settingsFileOf(role));
+    if (text !== null) present.set(role, settingsIn(text) ?? settingsOf(site, server, role));
+  }
+  const kept = new Set([...present.keys()].map(settingsFileOf));
+  const files: RenderedFile[] = [];
+  for (const file of serverFiles(site, server, (role) => present.get(role) ?? settingsOf(site, server, role))) {
+    const path = `/${file.path}`;
+    const isWanted = path.startsWith(SETTINGS_FOLDER) ? !kept.has(path) : machine.hasSystemd;
+    if (isWanted && (await machine.read(path)) !== file.text) files.push({ path, text: file.text });
+  }
+  return files;
+}
+
+/**
+ * Returns null for a text from which no unit can be made. The processes' user may write the file, so a folder's name
+ * must not be able to add a line to a unit.
+ */
+function settingsIn(text: string): Settings | null {
+  try {
+    const value: unknown = JSON.parse(text);
+    return isMapping(value) && !/\p{Cc}/u.test(String(value["dataFolder"])) ? value : null;
+  } catch {
+    return null; // the process names the mistake when it starts
+  }
+}

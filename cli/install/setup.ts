@@ -1,0 +1,69 @@
+/**
+ * The record of what `init` or `join` has been asked to do on this server, and how far it has come. It is written
+ * before anything else and removed after everything else, so the next command knows what an interrupted one has left.
+ *
+ *     none --init, join--> installing --it serves--> installed --leave--> removing --> none
+ *                              '--failure--> leaving --the site has let it go--^
+ */
+import { z } from "zod";
+import { AnantaError } from "../../lib/core/errors.js";
+import { ipAddress, processName } from "../../lib/runtime/setting-parts.js";
+import { ROLES } from "../site/site-schema.js";
+import type { Machine } from "./machine.js";
+
+export const SETTINGS_FOLDER = "/etc/ananta";
+export const SETUP_FILE = `${SETTINGS_FOLDER}/setup.json`;
+
+/** Choices of the first server, which the others inherit. */
+const siteChoices = z.object({
+  /** Null: the MUXes answer ARP and neighbour discovery. */
+  bgp: z.object({ routers: z.array(ipAddress), routerAsn: z.number(), asn: z.number() }).nullable(),
+  /** Prefixes that contain the first addresses for VIPs, for the filters of routers. */
+  vipPrefixes: z.array(z.string()),
+  /** Subnet of all MUXes without BGP; null: not known. */
+  muxSubnet: z.string().nullable(),
+});
+export type SiteChoices = z.infer<typeof siteChoices>;
+
+const setup = z.object({
+  stage: z.enum(["installing", "installed", "leaving", "removing"]),
+  command: z.enum(["init", "join"]),
+  name: processName,
+  interface: z.string(),
+  address: ipAddress,
+  roles: z.array(z.enum(ROLES)),
+  choices: siteChoices,
+  /** Ranges of the first AddressPool. */
+  addresses: z.array(z.string()),
+  /** Life of certificates; null: the default, or that of the site. */
+  certificateSeconds: z.number().nullable(),
+  /** Node id of the Manager whose first start is over; 0: none. */
+  startedNodeId: z.number().int(),
+});
+export type Setup = z.infer<typeof setup>;
+
+/** Returns null on a server that neither `init` nor `join` has touched. */
+export async function readSetup(machine: Machine): Promise<Setup | null> {
+  const text = await machine.read(SETUP_FILE);
+  if (text === null) return null;
+  const found = parsed(setup, text);
+  if (found !== null) return found;
+  throw new AnantaError("FAILED_PRECONDITION", `${SETUP_FILE} is damaged; restore it, or run: ananta leave --force`);
+}
+
+export async function writeSetup(machine: Machine, next: Setup): Promise<Setup> {
+  await machine.write(SETUP_FILE, `${JSON.stringify(next, null, 2)}\n`);
+  return next;
+}
+
+/** `text` is what the first server has stored in the site. Without it, MUXes use no router. */
+export const choicesIn = (text: string): SiteChoices =>
+  parsed(siteChoices, text) ?? { bgp: null, vipPrefixes: [], muxSubnet: null };
+
+function parsed<Value>(schema: z.ZodType<Value>, text: string): Value | null {
+  try {
+    return schema.parse(JSON.parse(text));
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,356 @@
+/** `init`, `join`, `leave` and `restart` on a simulated server. `npm run lab -- install` runs them on real ones. */
+import { describe, expect, test } from "vitest";
+import { agentSettings } from "../../agent/settings.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { warning } from "../../lib/linux/check/finding.js";
+import { managerSettings } from "../../manager/settings.js";
+import { muxSettings } from "../../mux/settings.js";
+import { FakeMachine, link } from "./fake-machine.js";
+
+const INIT = "init --addresses 10.0.0.50-10.0.0.59";
+const JOIN = "join 10.0.0.1 TOKEN";
+const SETUP = "/etc/ananta/setup.json";
+const MANAGER_DATA = "/var/lib/ananta/manager/data";
+
+/** All that a later command or boot can see. Keys differ from run to run. */
+const stateOf = ({ files, running, inNetwork, site }: FakeMachine) => ({
+  files: Object.fromEntries([...files].filter(([path]) => !path.endsWith(".key"))),
+  running: [...running].sort(),
+  inNetwork: [...inNetwork].sort(),
+  members: [...site.members.keys()],
+  drain: site.drain,
+});
+const BARE = stateOf(new FakeMachine());
+
+async function after(...lines: readonly string[]): Promise<FakeMachine> {
+  const machine = new FakeMachine();
+  for (const line of lines) expect(await machine.run(line)).toMatchObject({ code: 0, err: "" });
+  machine.changes.length = 0;
+  return machine;
+}
+
+const settingsOf = ({ files }: FakeMachine, program: string): Record<string, unknown> =>
+  JSON.parse(files.get(`/etc/ananta/${program}.json`) ?? "null") as Record<string, unknown>;
+
+const refusing = (change: string) => (text: string) =>
+  text === change ? new AnantaError("UNAVAILABLE", "it refuses") : null;
+
+describe("init", () => {
+  test("starts a site without a router, and prints the next commands", async () => {
+    const machine = new FakeMachine();
+    const { code, out } = await machine.run(INIT);
+    expect(code).toBe(0);
+    expect(out).toContain("web1 serves as Manager, MUX and host at 10.0.0.11 (eth0).");
+    expect(out).toContain("\n  ananta join 10.0.0.11 TOKEN\n");
+    expect(stateOf(machine)).toMatchObject({ running: ["agent", "manager", "mux"], members: ["web1"] });
+    expect(machine.files.get(MANAGER_DATA)).toBe("ANANTA_BOOTSTRAP=true");
+    expect(machine.site.addresses).toEqual(["10.0.0.50-10.0.0.59"]);
+    expect(settingsOf(machine, "mux")).toMatchObject({ tls: "required", routes: { kind: "layer2" } });
+    expect(machine.files.get("/etc/systemd/system/ananta-mux.service")).toContain("StateDirectory=ananta/server\n");
+  });
+
+  test.each([INIT, `${INIT} --router 10.0.0.1`, JOIN])(
+    "writes settings that the processes accept: %s",
+    async (line) => {
+      const machine = await after(line);
+      for (const [program, schema] of Object.entries({
+        manager: managerSettings,
+        mux: muxSettings,
+        agent: agentSettings,
+      }))
+        expect(schema.strict().safeParse(settingsOf(machine, program)).error).toBeUndefined();
+    },
+  );
+
+  test("with a router prints its side, does not wait for it, and lets other servers inherit it", async () => {
+    const first = new FakeMachine();
+    first.notReady = { mux: { routes: "no session", path: "lost" } };
+    const { code, out } = await first.run(
+      "init --addresses 203.0.113.8-203.0.113.15,2001:db8::/120 --router 10.0.0.1 --asn 65001",
+    );
+    expect(code).toBe(0);
+    expect(out).toContain("neighbor 10.0.0.11 as 65001;");
+    expect(out).toContain("ipv4 { import where net ~ [ 203.0.113.8/29{32,32} ]; export none; };");
+    expect(out).toContain("ipv6 prefix-list vips permit 2001:db8::/120 ge 128");
+    const second = new FakeMachine();
+    second.interfaces = [link("eth0", "10.0.7.12")];
+    second.site.setup = first.site.setup = (
+      JSON.parse(first.files.get("/var/lib/ananta/server/server.json")!) as { setup: string }
+    ).setup;
+    expect((await second.run(JOIN)).out).toContain("neighbor 10.0.7.12 remote-as 65001");
+    expect(settingsOf(second, "mux")["routes"]).toEqual({
+      kind: "bgp",
+      asn: 65_001,
+      routers: [{ address: "10.0.0.1", asn: 64_512 }],
+    });
+  });
+
+  test.each([
+    [`${INIT} --interface eth0`, { "10.0.0.50": "eth1" }, "eth0"],
+    [INIT, { "10.0.0.50": "eth1", "128.0.0.0": "eth0" }, "eth1"],
+    [INIT, { "128.0.0.0": "eth1" }, "eth1"],
+    ["join 10.0.0.1:7400 TOKEN", { "10.0.0.1": "eth1", "128.0.0.0": "eth0" }, "eth1"],
+  ])("%s with the routes %j uses %s", async (line, routes, wanted) => {
+    const machine = Object.assign(new FakeMachine(), {
+      routes,
+      interfaces: [link("eth0", "10.0.0.11"), link("eth1", "10.0.0.21")],
+    });
+    await machine.run(line);
+    expect(settingsOf(machine, "mux")["io"]).toEqual({ kind: "xdp", interface: wanted });
+  });
+
+  test("a second time changes neither the pool nor settings that were edited", async () => {
+    const machine = await after(INIT);
+    machine.site.addresses = ["10.0.0.70"];
+    machine.files.set(
+      "/etc/ananta/manager.json",
+      JSON.stringify({ ...settingsOf(machine, "manager"), logLevel: "debug" }),
+    );
+    const before = stateOf(machine);
+    for (const line of [INIT, "init"]) expect((await machine.run(line)).out).toContain("ananta join");
+    expect([stateOf(machine), machine.site.addresses]).toEqual([before, ["10.0.0.70"]]);
+  });
+
+  test.each([
+    [{ findings: [warning("forwarding", "on", "sysctl")] }, "forwarding: on; run: sysctl"],
+    [{ interfaces: [link("eth0", "10.0.1.11")] }, "10.0.0.50-10.0.0.59 is in no subnet of eth0"],
+    [{ outputs: { "iptables-save": ":INPUT DROP [0:0]\n:ufw-user-input" } }, "run: ufw allow 7100,7400/tcp"],
+    [{ outputs: { nft: "table inet firewalld {" } }, "firewall-cmd --permanent --add-port={7100,7400}/tcp"],
+    [{ outputs: { nft: "type filter hook input priority filter; policy drop;" } }, "7100 and 7400; let them pass"],
+    [{ outputs: { nft: "hook input priority 0; policy drop;\ntcp dport { 7100, 7400 } accept" } }, null],
+  ])("on a server with %j warns once: %s", async (facts, text) => {
+    const { code, err } = await Object.assign(new FakeMachine(), facts).run(INIT);
+    expect(code).toBe(0);
+    expect(err.split("\n").slice(0, -1)).toEqual(text === null ? [] : [expect.stringContaining(text)]);
+  });
+
+  test("without systemd prints how to start the processes, and a second run finishes", async () => {
+    const machine = Object.assign(new FakeMachine(), { hasSystemd: false });
+    const first = await machine.run(INIT);
+    expect(first.code).toBe(3);
+    expect(first.out).toContain("  ANANTA_BOOTSTRAP=true ananta-manager --config /etc/ananta/manager.json");
+    expect([...machine.files.keys()].filter((path) => /systemd|sysusers/.test(path))).toEqual([]);
+    for (const program of ["manager", "mux"]) machine.start(program, "ANANTA_BOOTSTRAP=true");
+    expect((await machine.run(INIT)).out).toMatch(/:\n {2}ananta-agent --config \S+\n$/);
+    machine.start("agent");
+    expect((await machine.run(INIT)).code).toBe(0);
+    expect(machine.site.addresses).toHaveLength(1);
+  });
+});
+
+describe("join", () => {
+  test.each([
+    ["", ["agent", "manager", "mux"]],
+    [" --roles host", ["agent"]],
+    [" --roles mux,manager", ["manager", "mux"]],
+  ])("%s starts %j", async (options, programs) => {
+    expect(stateOf(await after(JOIN + options)).running).toEqual(programs);
+  });
+
+  test("again starts a Manager on an empty folder when the site has a new seat for it", async () => {
+    const machine = new FakeMachine();
+    machine.site.nodeId = 0;
+    await machine.run(JOIN);
+    expect(stateOf(machine).running).toEqual(["agent", "mux"]);
+    for (const nodeId of [6, 7]) {
+      machine.site.nodeId = nodeId;
+      await machine.run(JOIN);
+      expect([settingsOf(machine, "manager")["nodeId"], machine.files.get(MANAGER_DATA)]).toEqual([
+        nodeId,
+        "ANANTA_JOIN=true",
+      ]);
+      machine.files.set(MANAGER_DATA, "used");
+    }
+  });
+
+  test("keeps its key when the site's answer is lost, and gets its name at the next try", async () => {
+    const machine = new FakeMachine();
+    machine.failure = (text) => (text === "write record" ? new AnantaError("LEADERSHIP_LOST", "no answer") : null);
+    expect((await machine.run(JOIN)).code).toBe(5);
+    machine.failure = () => null;
+    expect((await machine.run(JOIN)).code).toBe(0);
+  });
+
+  test("with a name that is taken writes nothing", async () => {
+    const machine = new FakeMachine();
+    machine.site.members.set("web1", "another key");
+    expect([(await machine.run(JOIN)).code, machine.changes]).toEqual([1, []]);
+    expect((await machine.run(`${JOIN} --name web2`)).code).toBe(0);
+  });
+});
+
+describe.each([INIT, JOIN])("%s", (line) => {
+  /** The site of a founder ends with its data. */
+  const leftOf = (machine: FakeMachine) => ({ ...stateOf(machine), ...(line === INIT ? { members: [] } : {}) });
+
+  test("with --dry-run prints the files that it then writes, and changes nothing", async () => {
+    const machine = new FakeMachine();
+    const { out } = await machine.run(`${line} --dry-run`);
+    expect(machine.changes).toEqual([]);
+    await machine.run(line);
+    const written = [...machine.files].filter(
+      ([path, text]) => path.startsWith("/etc/") && path !== SETUP && text !== "",
+    );
+    expect(written).toHaveLength(9);
+    for (const [path, text] of written) expect(out).toContain(`# ${path}\n${text}`);
+  });
+
+  test("is finished by a second run, or undone by leave, after a loss of power at any step", async () => {
+    const whole = new FakeMachine();
+    await whole.run(line);
+    expect(whole.changes.length).toBeGreaterThan(20);
+    for (let steps = 0; steps < whole.changes.length; steps++)
+      for (const next of [line, "leave --force"]) {
+        const machine = Object.assign(new FakeMachine(), { powerFor: steps });
+        expect((await machine.run(line)).code).not.toBe(0);
+        machine.boot();
+        const place = `${next} before ${whole.changes[steps]}`;
+        expect((await machine.run(next)).code, place).toBe(0);
+        if (next === line) expect(stateOf(machine), place).toEqual(stateOf(whole));
+        else expect(leftOf(machine), place).toEqual(BARE);
+      }
+  });
+
+  test("leaves a bare server when any step fails", async () => {
+    const whole = new FakeMachine();
+    await whole.run(line);
+    for (const [step, change] of whole.changes.entries()) {
+      const machine = new FakeMachine();
+      let count = 0;
+      machine.failure = (text) =>
+        text !== "ask to leave" && count++ === step ? new AnantaError("UNAVAILABLE", "no") : null;
+      expect((await machine.run(line)).code, change).not.toBe(0);
+      expect(leftOf(machine), change).toEqual(BARE);
+    }
+  });
+
+  test("succeeds at the next try after a loss of power while it undoes a failure", async () => {
+    const failing = (powerFor: number) =>
+      Object.assign(new FakeMachine(), { powerFor, failure: refusing("systemctl start ananta-mux.service") });
+    const [whole, undone] = [await after(line), failing(Infinity)];
+    await undone.run(line);
+    for (let steps = 0; steps <= undone.changes.length; steps++) {
+      const machine = failing(steps);
+      await machine.run(line);
+      machine.failure = () => null;
+      machine.boot();
+      expect((await machine.run(line)).code).toBe(0);
+      expect(stateOf(machine)).toEqual(stateOf(whole));
+    }
+  });
+
+  test("does not undo a server that an earlier run has set up", async () => {
+    const machine = await after(line);
+    const before = stateOf(machine);
+    machine.notReady = { manager: { leader: "none is known" } };
+    expect((await machine.run(line)).code).toBe(1);
+    expect(stateOf(machine)).toEqual(before);
+  });
+
+  test("is undone by leave, also after a loss of power at any of its steps", async () => {
+    const whole = await after(line);
+    await whole.run("leave");
+    for (let steps = 0; steps <= whole.changes.length; steps++) {
+      const machine = Object.assign(await after(line), { powerFor: steps });
+      await machine.run("leave");
+      machine.boot();
+      expect((await machine.run("leave")).code).toBe(0);
+      expect(leftOf(machine), whole.changes[steps]).toEqual(BARE);
+    }
+  });
+});
+
+describe("leave", () => {
+  test("drains, hands the VIPs over, and tells the site while its Manager runs", async () => {
+    const machine = await after(JOIN);
+    await machine.run("leave");
+    expect(machine.changes.slice(0, 4)).toEqual([
+      "drain",
+      "systemctl stop ananta-mux.service",
+      "systemctl stop ananta-agent.service",
+      "leave",
+    ]);
+  });
+
+  test("lets the server serve again if the site refuses", async () => {
+    const machine = await after(JOIN);
+    const before = stateOf(machine);
+    machine.failure = refusing("leave");
+    expect((await machine.run("leave")).code).toBe(4);
+    expect(stateOf(machine)).toEqual(before);
+  });
+
+  test("needs --force without the site, and then names the command that tells it", async () => {
+    const machine = await after(JOIN);
+    machine.failure = refusing("ask to leave");
+    expect([(await machine.run("leave")).err, machine.changes]).toEqual([expect.stringContaining("--force"), []]);
+    expect((await machine.run("leave --force")).out).toContain("ananta server remove web1");
+    expect(stateOf(machine)).toEqual({ ...BARE, members: ["web1"] });
+  });
+
+  test("keeps backups and files of others, and with --dry-run everything", async () => {
+    const machine = await after(INIT);
+    const others = ["/etc/ananta/bgp-password", "/var/lib/ananta/backups/1.snap"];
+    for (const path of others) machine.files.set(path, "");
+    expect((await machine.run("leave --dry-run")).out).toContain("would remove /var/lib/ananta/manager\n");
+    expect(machine.changes).toEqual([]);
+    await machine.run("leave");
+    expect([...machine.files.keys()]).toEqual([...Object.keys(BARE.files), ...others]);
+  });
+
+  test("with --force cleans up a server whose record is damaged", async () => {
+    const machine = await after(JOIN);
+    machine.files.set(SETUP, "{");
+    await machine.run("leave --force");
+    expect(stateOf(machine)).toEqual({ ...BARE, members: ["web1"] });
+  });
+});
+
+describe("restart", () => {
+  const stepsOf = ({ changes }: FakeMachine): readonly string[] =>
+    changes.flatMap((change) => /^(?:systemctl restart ananta-(\w+)|(\w*drain))/.exec(change)?.slice(1).join("") ?? []);
+
+  test("restarts the agent of a drained host, and brings the units up to date", async () => {
+    const machine = await after(JOIN);
+    const before = stateOf(machine);
+    machine.files.set("/etc/systemd/system/ananta-mux.service", "of an older build");
+    expect((await machine.run("restart")).code).toBe(0);
+    expect(stepsOf(machine)).toEqual(["manager", "drain", "agent", "undrain", "mux"]);
+    expect(stateOf(machine)).toEqual(before);
+  });
+
+  test.each([{ canSpare: false }, { drain: "new disks" }])("does not touch the drain with %j", async (facts) => {
+    const machine = await after(JOIN);
+    Object.assign(machine.site, facts);
+    await machine.run("restart");
+    expect(stepsOf(machine)).toEqual(["manager", "agent", "mux"]);
+  });
+
+  test("does not try to drain a server that is no operator", async () => {
+    const machine = await after(`${JOIN} --roles mux,host`);
+    expect([(await machine.run("restart")).err, stepsOf(machine)]).toEqual(["", ["agent", "mux"]]);
+  });
+
+  test("works without a majority of the Managers", async () => {
+    const machine = await after(JOIN);
+    machine.notReady = { manager: { leader: "none is known" } };
+    machine.failure = refusing("drain");
+    expect(await machine.run("restart")).toMatchObject({ code: 0, err: expect.stringContaining("cannot be drained") });
+  });
+
+  test("ends its own drain after a loss of power, or an agent that does not start", async () => {
+    const machine = Object.assign(await after(JOIN), { powerFor: 5 });
+    await machine.run("restart");
+    machine.boot();
+    expect(machine.site.drain).not.toBeNull();
+    machine.failure = refusing("systemctl restart ananta-agent.service");
+    expect([(await machine.run("restart")).code, machine.site.drain]).toEqual([1, null]);
+  });
+
+  test("takes no line for a unit from the settings", async () => {
+    const machine = await after(JOIN);
+    machine.files.set("/etc/ananta/mux.json", JSON.stringify({ dataFolder: "/a\nExecStartPre=+/bin/false" }));
+    await machine.run("restart");
+    expect(machine.files.get("/etc/systemd/system/ananta-mux.service")).not.toContain("/bin/false");
+  });
+});
