@@ -2,7 +2,7 @@
 import { formatProblem, parsePath, type PathKey, type Problem, show } from "../../lib/objects/problems.js";
 import { API_VERSION, type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
-import { NOT_STATED, withMaxPorts } from "../../lib/objects/port-limit.js";
+import { asStated } from "../../lib/objects/port-limit.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { Files } from "../terminal/shell.js";
 import { type ReadDocument, VALUES_MAX, readDocuments } from "./documents.js";
@@ -178,15 +178,9 @@ export function checkManifests(objects: readonly ManifestObject[], tenant: strin
       const message = `${ref.kind} "${ref.name}" is written at ${formatPosition(first.position("metadata.name"))} already; write each object once`;
       problems.push(problemLine(source, { path: "metadata.name", message }));
     }
-    checked.push({ object: statesMaxPorts(value) ? result.ok : withMaxPorts(result.ok, NOT_STATED), source });
+    checked.push({ object: asStated(result.ok, value), source });
   }
   return { objects: checked, problems };
-}
-
-export function statesMaxPorts(document: unknown): boolean {
-  let value = document;
-  for (const key of ["spec", "outbound", "maxPorts"]) value = isRecord(value) ? value[key] : null;
-  return typeof value === "number";
 }
 
 /** Sets the tenant from --tenant where a document names none. */

@@ -4,11 +4,10 @@ import { validateDocument } from "../../lib/documents/schema.js";
 import { documentFromWire, wireSpec } from "../../lib/documents/wire.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectRef, ObjectSpec } from "../../lib/objects/kinds.js";
-import { NOT_STATED, withMaxPorts } from "../../lib/objects/port-limit.js";
+import { asStated } from "../../lib/objects/port-limit.js";
 import { formatProblem } from "../../lib/objects/problems.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
 import { shortName } from "./changing.js";
-import { statesMaxPorts } from "./manifests.js";
 
 export const vipSpecIn = (vip: ApplyObject | null): VipSpec | null =>
   vip?.object.kind === "Vip" ? vip.object.spec : null;
@@ -23,6 +22,6 @@ export function objectOf(ref: ObjectRef, stored: ApplyObject | null, spec: objec
     metadata: { name, tenant, labels: stored?.labels ?? {} },
   };
   const result = validateDocument(document);
-  if ("ok" in result) return statesMaxPorts(document) ? result.ok : withMaxPorts(result.ok, NOT_STATED);
+  if ("ok" in result) return asStated(result.ok, document);
   throw new AnantaError("INVALID_ARGUMENT", `${shortName(ref)}: ${result.problems.map(formatProblem).join("; ")}`);
 }

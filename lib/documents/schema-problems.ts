@@ -19,6 +19,9 @@ export function withoutNulls(value: unknown, whole: readonly string[] = []): unk
   );
 }
 
+/** Maximum number of unknown fields that are reported for one document. The suggestion for each takes time. */
+const UNKNOWN_FIELDS_MAX = 1_000;
+
 /** Returns at most one problem for each place, in document order. */
 export function problemsOf(
   issues: readonly z.core.$ZodIssue[],
@@ -32,13 +35,16 @@ export function problemsOf(
     found.set(path, { keys, problem: { path, message, ...(isName ? { isName } : {}) } });
   };
   const misspelt = new Set<string>(); // misspelt fields are not reported as missing too
+  let unknownCount = 0;
   for (const issue of issues) {
     if (issue.code !== "unrecognized_keys") {
       add(issue.path, issue.message);
       continue;
     }
+    if (unknownCount === UNKNOWN_FIELDS_MAX) continue;
     const known = fieldNames(schema, issue.path);
-    for (const key of issue.keys) {
+    for (const key of issue.keys.slice(0, UNKNOWN_FIELDS_MAX - unknownCount)) {
+      unknownCount++;
       add([...issue.path, key], unknownField(key, known), true);
       const meant = nearest(key, known);
       if (meant !== null) misspelt.add(formatPath([...issue.path, meant]));

@@ -17,6 +17,7 @@ import {
   type ObjectKind,
   type ObjectSpec,
 } from "../objects/kinds.js";
+import { asStated } from "../objects/port-limit.js";
 import { formatProblem, type Problem } from "../objects/problems.js";
 import { RULE_PROTOCOLS } from "../objects/vip.js";
 import { validateDocument } from "./schema.js";
@@ -53,12 +54,19 @@ export const protocolName = (protocol: number | null | undefined): string | numb
 // ---- requests: message -> document -> object in the log ----
 
 /** Throws INVALID_ARGUMENT with the problems of all objects, as JSON in the fact "problems". */
-export function objectsFromWire(objects: readonly WireObject[]): readonly ApplyObject[] {
+export const objectsFromWire = (objects: readonly WireObject[]): readonly ApplyObject[] =>
+  validated(objects, documentFromWire);
+
+/** Converts parsed documents into the messages for Apply. Throws as `objectsFromWire` does. */
+export const wireFromDocuments = (documents: readonly unknown[]): WireObject[] =>
+  validated(documents, (document) => document).map((object, at) => wireApplyObject(asStated(object, documents[at])));
+
+function validated<Given>(objects: readonly Given[], documentOf: (given: Given) => unknown): readonly ApplyObject[] {
   const valid: ApplyObject[] = [];
   const problems: (Problem & { readonly object: number })[] = [];
-  for (const [object, message] of objects.entries()) {
+  for (const [object, given] of objects.entries()) {
     if (problems.length >= PROBLEMS_MAX) break;
-    const result = hasTooManyItems(message) ? TOO_MANY_ITEMS : validateDocument(documentFromWire(message));
+    const result = hasTooManyItems(given) ? TOO_MANY_ITEMS : validateDocument(documentOf(given));
     if ("ok" in result) valid.push(result.ok);
     else for (const problem of result.problems) problems.push({ object, ...problem });
   }
@@ -72,8 +80,11 @@ export function objectsFromWire(objects: readonly WireObject[]): readonly ApplyO
   });
 }
 
-function hasTooManyItems(object: WireObject): boolean {
-  let count = Object.keys(object.metadata?.labels ?? {}).length;
+/** `object` is a message or a document. */
+function hasTooManyItems(object: unknown): boolean {
+  if (!isFields(object)) return false;
+  const labels = isFields(object["metadata"]) ? object["metadata"]["labels"] : null;
+  let count = isFields(labels) ? Object.keys(labels).length : 0;
   const exceeds = (value: unknown): boolean => {
     if (Array.isArray(value)) return (count += value.length) > ITEMS_MAX || value.some(exceeds);
     return isFields(value) && Object.values(value).some(exceeds);

@@ -4,6 +4,7 @@
  */
 import { PORT_RESERVE_LEVEL, PORTS_PER_SPACE } from "../core/ports.js";
 import type { ApplyObject, ObjectSpec } from "./kinds.js";
+import { isMapping } from "./unchecked.js";
 import { MAX_PORTS_DEFAULT } from "./vip.js";
 
 /** Value of `maxPorts` in a request that leaves it to the Managers. */
@@ -21,4 +22,11 @@ export function withMaxPorts(wanted: ApplyObject, maxPorts: number): ApplyObject
   const { kind, spec } = wanted.object;
   if (kind !== "Vip" || spec.outbound === null) return wanted;
   return { ...wanted, object: { kind, spec: { ...spec, outbound: { ...spec.outbound, maxPorts } } } };
+}
+
+/** Takes back the default that the validation of `document` has filled in. */
+export function asStated(wanted: ApplyObject, document: unknown): ApplyObject {
+  let value = document;
+  for (const key of ["spec", "outbound", "maxPorts"]) value = isMapping(value) ? value[key] : null;
+  return typeof value === "number" ? wanted : withMaxPorts(wanted, NOT_STATED);
 }

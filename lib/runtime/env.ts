@@ -11,6 +11,7 @@ import type { AnantaError } from "../core/errors.js";
 import type { IpAddress } from "../core/brands.js";
 import type { Identity } from "../core/identity.js";
 import type { Random } from "../core/random.js";
+import type { HttpHandler } from "./http.js";
 import type { ReportedManagers } from "./manager-list.js";
 
 export interface Env {
@@ -218,6 +219,8 @@ export interface ServeOptions {
   readonly publicServices?: readonly string[];
   /** Unary handlers for callers over TLS that have no certificate. They reach no others. */
   readonly forStrangers?: readonly Handler[];
+  /** Answers requests on the same port that are not gRPC. Default: they are refused. */
+  readonly http?: HttpHandler;
 }
 
 export interface Server {

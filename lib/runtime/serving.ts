@@ -24,6 +24,14 @@ export const DEFAULT_DEADLINE_MS = 10_000;
  */
 export const HALF_CLOSE_GRACE_MS = 1_000;
 
+/** Time in ms after which a caller may repeat a call for which there was no memory. */
+const FULL_RETRY_MS = 500;
+
+export function outOfMemory(): AnantaError {
+  const message = `calls in progress hold too much memory; retry after ${FULL_RETRY_MS} ms`;
+  return new AnantaError("STAGE_OVERLOADED", message, { retryAfterMs: FULL_RETRY_MS });
+}
+
 /** Throws INVALID_ARGUMENT for a message that the peer would refuse to receive. */
 export function encodeMessage<T>(codec: Codec<T>, path: string, message: T): Uint8Array {
   const bytes = codec.encode(message);

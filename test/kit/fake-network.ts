@@ -15,10 +15,10 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
-import type { Handler, Log, Network, Reach, Server } from "../../lib/runtime/env.js";
+import type { Log, Network, Reach, Server } from "../../lib/runtime/env.js";
 import { FakeChannel } from "./fake-channel.js";
 import { CLIENT, Connection, type End, type Endpoint, type Frame, SERVER, refused } from "./fake-frames.js";
-import { FakeServer } from "./fake-server.js";
+import { FakeServer, type Served } from "./fake-server.js";
 import type { Links } from "./links.js";
 import type { ScheduledEvent, VirtualClock } from "./virtual-clock.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
@@ -59,14 +59,14 @@ export class FakeNetwork {
 
   forProcess(process: VirtualProcess, random: Random, log: Log): Network {
     return {
-      serve: (address, handlers) => this.#serve(process, address, handlers, log),
+      serve: (address, handlers, options) => this.#serve(process, address, { handlers, http: options?.http }, log),
       connect: (address, options) => new FakeChannel(this, process, random, address, options ?? {}),
       probe: (address, timeoutMs) => this.#probe(process, address, timeoutMs),
     };
   }
 
   /** Server at `address` as visible to a test, or null. */
-  serverAt(address: string): { readonly serving: boolean; readonly openStreams: number } | null {
+  serverAt(address: string): Pick<FakeServer, "serving" | "openStreams" | "http"> | null {
     return this.#listeners.get(address) ?? null;
   }
 
@@ -119,14 +119,14 @@ export class FakeNetwork {
 
   // ---- addresses ----
 
-  #serve(process: VirtualProcess, wanted: string, handlers: readonly Handler[], log: Log): Promise<Server> {
+  #serve(process: VirtualProcess, wanted: string, served: Served, log: Log): Promise<Server> {
     if (process.crashed) return never();
     return process.operation(0, () => {
       const address = wanted.endsWith(":0") ? `${wanted.slice(0, -1)}${this.#nextPort++}` : wanted;
       if (this.#listeners.has(address)) {
         throw new AnantaError("FAILED_PRECONDITION", `port ${address} is already in use`, { address });
       }
-      const server = new FakeServer(this, process, address, handlers, log);
+      const server = new FakeServer(this, process, address, served, log);
       this.#listeners.set(address, server);
       this.#homes.set(address, process);
       return server;

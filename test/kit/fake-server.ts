@@ -2,6 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
 import type { Handler, Log, ServedStream, Server } from "../../lib/runtime/env.js";
+import type { HttpHandler } from "../../lib/runtime/http.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -28,11 +29,18 @@ import { type VirtualProcess, never } from "./virtual-process.js";
 /** Reason of every aborted call. A new one for each would record a stack. */
 const ABORTED = AbortSignal.abort().reason as unknown;
 
+export interface Served {
+  readonly handlers: readonly Handler[];
+  readonly http: HttpHandler | undefined;
+}
+
 export class FakeServer implements Server {
   readonly address: string;
   readonly process: VirtualProcess;
   readonly log: Log;
   readonly handlers: ReadonlyMap<string, Handler>;
+  /** Tests call it directly (`virtual-http.ts`). */
+  readonly http: HttpHandler | undefined;
   readonly #network: FrameNetwork;
   readonly #connections = new Set<ServerConnection>();
   readonly #released: () => void;
@@ -40,12 +48,13 @@ export class FakeServer implements Server {
   #finishStop: (() => void) | null = null;
   serving = false;
 
-  constructor(network: FrameNetwork, process: VirtualProcess, address: string, handlers: readonly Handler[], log: Log) {
+  constructor(network: FrameNetwork, process: VirtualProcess, address: string, { handlers, http }: Served, log: Log) {
     this.#network = network;
     this.process = process;
     this.address = address;
     this.log = log;
     this.handlers = handlersByPath(handlers);
+    this.http = http;
     this.#released = process.hold("server", address);
   }
 

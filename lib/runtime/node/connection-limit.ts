@@ -2,11 +2,11 @@
  * Limit of the connections that all listeners of a process accept together, so that files remain for its log and its
  * own connections. A connection is in one of two rooms:
  *
- *     accepted --> strangers --valid certificate, or first gRPC call in plain text--> callers
+ *     accepted --> strangers --valid certificate, or first call of the API in plain text--> callers
  *
  * (L1) A full room never refuses the newcomer. It closes a connection of the address that has most in that room: the
  *      one that has been unused longest. So whoever leaks connections loses only their own.
- * (L2) Strangers never take the place of callers. Clients of DNS and HTTP always stay strangers.
+ * (L2) Strangers never take the place of callers. Clients of DNS, metrics and health checks always stay strangers.
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -26,7 +26,7 @@ type Ends = {
 };
 
 export interface Connection {
-  /** Number of gRPC calls in progress. */
+  /** Number of calls in progress. */
   callCount: number;
 }
 
@@ -74,6 +74,14 @@ export class ConnectionLimit {
     if (connection === undefined) return null;
     if (this.#strangers.leave(connection)) this.#callers.enter(connection);
     return connection;
+  }
+
+  /** Counts a call on a caller's connection until the call closes. Null: the connection is closed. */
+  countCall(connection: Connection | null, call: { once(event: "close", listener: () => void): unknown }): void {
+    if (connection === null) return;
+    connection.callCount++;
+    this.used(connection);
+    call.once("close", () => connection.callCount--);
   }
 
   /** Notes that a caller's connection was used just now. */

@@ -32,11 +32,19 @@ export function clientOf(identity: Identity | null, address: string): Client {
   };
 }
 
+/** Memory in bytes of a call with these headers, without its messages. */
+export function overheadOf(headers: IncomingHttpHeaders): number {
+  let bytes = CALL_BYTES;
+  for (const name in headers) bytes += name.length + String(headers[name]).length;
+  return bytes;
+}
+
 /** Adds to the bytes that a call holds, or takes away from them. Returns false if the call is over. */
 export type Hold = (byteCount: number) => boolean;
 
 export class CallLimit {
-  readonly #memory: MemoryLimit;
+  /** The server's HTTP calls count here, too. */
+  readonly memory: MemoryLimit;
   readonly #bidiPaths: ReadonlySet<string>;
   /** Open calls, by their number. */
   readonly #calls = new Map<string, Holding>();
@@ -44,7 +52,7 @@ export class CallLimit {
 
   /** `bidiPaths` are the methods that take any number of requests, one after the other. */
   constructor(log: Log, bidiPaths: ReadonlySet<string>, bytesMax = SERVER_BYTES_MAX) {
-    this.#memory = new MemoryLimit(bytesMax, (client) => {
+    this.memory = new MemoryLimit(bytesMax, (client) => {
       log.warn("calls of a client are cancelled: they hold too much memory", { ...client, serverBytesMax: bytesMax });
     });
     this.#bidiPaths = bidiPaths;
@@ -53,7 +61,7 @@ export class CallLimit {
   /** Must be called before grpc-js sees the stream. */
   watch(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, client: Client): void {
     const number = String(++this.#callNumber);
-    const holding = this.#memory.open(client, () => {
+    const holding = this.memory.open(client, () => {
       // CANCEL does not promise that nothing was done. Only `destroy` drops what waits to be sent.
       stream.close(constants.NGHTTP2_CANCEL);
       stream.destroy();
@@ -62,19 +70,17 @@ export class CallLimit {
     headers[ENTRY] = number;
     stream.once("close", () => {
       this.#calls.delete(number);
-      this.#memory.close(holding);
+      this.memory.close(holding);
     });
     const requests = new RequestBytes(this.#bidiPaths.has(headers[":path"] ?? ""));
-    stream.on("data", (chunk: Buffer) => this.#memory.add(holding, requests.add(chunk)));
-    let headerBytes = 0;
-    for (const name in headers) headerBytes += name.length + String(headers[name]).length;
-    this.#memory.add(holding, CALL_BYTES + headerBytes);
+    stream.on("data", (chunk: Buffer) => this.memory.add(holding, requests.add(chunk)));
+    this.memory.add(holding, overheadOf(headers));
   }
 
   /** Account of the call with this metadata. */
   of(metadata: Metadata): Hold {
     const holding = this.#holdingOf(metadata);
-    return (byteCount) => holding !== undefined && this.#memory.add(holding, byteCount);
+    return (byteCount) => holding !== undefined && this.memory.add(holding, byteCount);
   }
 
   /**
@@ -83,8 +89,8 @@ export class CallLimit {
    */
   handling(metadata: Metadata): (() => void) | null {
     const holding = this.#holdingOf(metadata);
-    if (holding === undefined || !this.#memory.beginWork(holding)) return null;
-    return () => this.#memory.endWork(holding);
+    if (holding === undefined || !this.memory.beginWork(holding)) return null;
+    return () => this.memory.endWork(holding);
   }
 
   #holdingOf(metadata: Metadata): Holding | undefined {

@@ -6,20 +6,25 @@
  * (C1) Callers cannot choose it: the entry of every call is overwritten, or removed where the connection has none.
  */
 import type { ConnectionInjector, Metadata } from "@grpc/grpc-js";
-import type { Http2Server, ServerHttp2Stream } from "node:http2";
+import type { Http2Server } from "node:http2";
 import type { Socket } from "node:net";
 import { type Identity, identityUri, parseIdentity } from "../../core/identity.js";
-import { type Connection, connectionLimit } from "./connection-limit.js";
+import { connectionLimit } from "./connection-limit.js";
 import { type CallLimit, clientOf } from "./grpc-call-limit.js";
+import type { HttpCalls } from "./http-calls.js";
+import { isGrpc } from "./http-protocol.js";
 
 const ENTRY = "ananta-caller";
 
 export class Callers {
   readonly #calls: CallLimit;
+  readonly #http: HttpCalls | null;
   #arriving: Identity | null = null;
 
-  constructor(calls: CallLimit) {
+  /** `http` gets the streams that are not gRPC. */
+  constructor(calls: CallLimit, http: HttpCalls | null) {
     this.#calls = calls;
+    this.#http = http;
   }
 
   /** Must be called before connections arrive. */
@@ -38,8 +43,9 @@ export class Callers {
         else if (ENTRY in headers) delete headers[ENTRY]; // (C1)
         if (stream.destroyed) return;
         connection ??= connectionLimit.promote(ends);
-        if (connection !== null) countCall(connection, stream);
-        this.#calls.watch(stream, headers, client);
+        connectionLimit.countCall(connection, stream);
+        if (this.#http === null || isGrpc(headers)) this.#calls.watch(stream, headers, client);
+        else this.#http.serve(stream, headers, { socket: ends, identity });
       });
     });
   }
@@ -53,12 +59,6 @@ export class Callers {
       this.#arriving = null;
     }
   }
-}
-
-function countCall(connection: Connection, stream: ServerHttp2Stream): void {
-  connection.callCount++;
-  connectionLimit.used(connection);
-  stream.once("close", () => connection.callCount--);
 }
 
 /** Returns the caller's identity from the metadata of a call; null: the connection is in plain text. */

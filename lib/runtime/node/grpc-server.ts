@@ -10,12 +10,12 @@ import {
   ServerCredentials,
   type sendUnaryData,
 } from "@grpc/grpc-js";
-import type { Http2Server, ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { InvariantError } from "../../core/assert.js";
 import { AnantaError } from "../../core/errors.js";
 import type { Identity } from "../../core/identity.js";
 import type { CallContext, Clock, Handler, Log, ServedStream, Server, StreamListener, Timer } from "../env.js";
+import type { HttpHandler } from "../http.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -24,6 +24,7 @@ import {
   encodeMessage,
   handlerError,
   handlersByPath,
+  outOfMemory,
 } from "../serving.js";
 import { StreamInbox } from "../stream-inbox.js";
 import { type HostPort, bindError, formatHostPort } from "./address.js";
@@ -31,8 +32,11 @@ import { connectionLimit } from "./connection-limit.js";
 import { CallLimit, type Hold } from "./grpc-call-limit.js";
 import { Callers, callerOf } from "./grpc-callers.js";
 import { KEEPALIVE_OPTIONS } from "./grpc-channel.js";
+import { filterStreams, interceptConnections, limitDeadlines, withListeners } from "./grpc-hooks.js";
 import { Outflow, asBuffer, asIs } from "./grpc-outflow.js";
 import { orderedEnd, statusOf, wantsOrderedEnd } from "./grpc-status.js";
+import { HttpCalls } from "./http-calls.js";
+import { isGrpc } from "./http-protocol.js";
 import type { PublicServices } from "./public-services.js";
 import type { TlsOptions } from "./tls/certificate-store.js";
 import { TlsListener } from "./tls/tls-listener.js";
@@ -42,9 +46,6 @@ const FAREWELL_MS = 250;
 
 /** Time in ms between the end of a cancelled call's reading side and its "cancelled" event: a few event-loop turns. */
 const CANCEL_FOLLOWS_END_MS = 50;
-
-/** Time in ms after which a caller may repeat a call for which there was no memory. */
-const FULL_RETRY_MS = 500;
 
 type UnaryHandler = Extract<Handler, { kind: "unary" }>;
 type UnaryCall = ServerUnaryCall<Uint8Array, Uint8Array>;
@@ -58,6 +59,8 @@ export interface GrpcServerOptions {
   readonly publicServices: PublicServices | null;
   /** Null: plain text only. */
   readonly tls: TlsOptions | null;
+  /** Handler of requests that are not gRPC. Default: they are refused. */
+  readonly http?: HttpHandler | null;
   /** Memory in bytes for the calls of all clients. Default: an eighth of what the process may use. */
   readonly callBytesMax?: number;
 }
@@ -69,6 +72,7 @@ export class GrpcServer implements Server {
   readonly #publicServices: PublicServices | null;
   readonly #calls: CallLimit;
   readonly #callers: Callers;
+  readonly #http: HttpCalls | null;
   readonly #listener: TlsListener | null;
   /** Functions that end the open calls. */
   readonly #open = new Set<(error: AnantaError) => void>();
@@ -76,20 +80,26 @@ export class GrpcServer implements Server {
   #stopping: Promise<void> | null = null;
   #allOver: (() => void) | null = null;
 
-  constructor({ clock, log, handlers, forStrangers = [], publicServices, tls, callBytesMax }: GrpcServerOptions) {
+  constructor(options: GrpcServerOptions) {
+    const { clock, log, handlers, forStrangers = [], publicServices, tls, http = null, callBytesMax } = options;
     this.#clock = clock;
     this.#log = log;
     this.#publicServices = publicServices;
     const bidiPaths = handlers.flatMap(({ kind, method }) => (kind === "bidi" ? [method.path] : []));
     this.#calls = new CallLimit(log, new Set(bidiPaths), callBytesMax);
-    this.#callers = new Callers(this.#calls);
+    const { memory } = this.#calls;
+    this.#http = http && new HttpCalls({ clock, handler: http, memory, track: (end) => this.#track(end) });
+    this.#callers = new Callers(this.#calls, this.#http);
     this.#server = withListeners(new GrpcJsServer(KEEPALIVE_OPTIONS), (server) => {
-      // With TLS, `TlsListener` has counted the connection.
-      if (tls === null) server.prependListener("connection", (socket: Socket) => connectionLimit.admit(socket));
+      // With TLS, `TlsListener` has counted the connection and called `#accept`.
+      if (tls === null) {
+        interceptConnections(server, (socket, http2) => this.#accept(socket, null, http2));
+        server.prependListener("connection", (socket: Socket) => connectionLimit.admit(socket));
+      }
       server.on("error", () => undefined); // one connection could not be accepted; `bind` reports its own errors
       this.#callers.watch(server);
       limitDeadlines(server);
-      dropClosedStreams(server);
+      filterStreams(server, (headers) => http === null || isGrpc(headers));
     });
     for (const [path, handler] of handlersByPath(handlers)) this.#register(path, handler);
     publicServices?.addTo(this.#server);
@@ -102,8 +112,14 @@ export class GrpcServer implements Server {
 
   #createListener(tls: TlsOptions, forStrangers: readonly Handler[]): TlsListener {
     const injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
-    const accept = (socket: Socket, identity: Identity | null): void => this.#callers.admit(injector, socket, identity);
+    const accept = (socket: Socket, identity: Identity | null): void =>
+      this.#accept(socket, identity, () => this.#callers.admit(injector, socket, identity));
     return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, forStrangers });
+  }
+
+  #accept(socket: Socket, identity: Identity | null, http2: () => void): void {
+    if (this.#http === null) http2();
+    else this.#http.accept(socket, identity, http2);
   }
 
   async bind(wanted: HostPort): Promise<void> {
@@ -133,6 +149,7 @@ export class GrpcServer implements Server {
   async #stop(graceMs: number): Promise<void> {
     this.setServing(false);
     this.#listener?.stop();
+    this.#http?.stop(this.#stoppingError());
     const closed = new Promise<void>((resolve) => {
       this.#server.tryShutdown(() => resolve());
     });
@@ -143,6 +160,7 @@ export class GrpcServer implements Server {
     for (const end of [...this.#open]) end(this.#stoppingError());
     await this.#within(FAREWELL_MS, closed);
     this.#server.forceShutdown();
+    this.#http?.close();
   }
 
   async #within(ms: number, promise: Promise<void>): Promise<void> {
@@ -246,8 +264,7 @@ export class GrpcServer implements Server {
     }
     const handled = this.#calls.handling(call.metadata);
     if (handled === null) {
-      const message = `calls in progress hold too much memory; retry after ${FULL_RETRY_MS} ms`;
-      finish(new AnantaError("STAGE_OVERLOADED", message, { retryAfterMs: FULL_RETRY_MS }));
+      finish(outOfMemory());
       return;
     }
     answerUnary(handler, request, context, this.#log)
@@ -262,45 +279,6 @@ export class GrpcServer implements Server {
         finish(caught instanceof AnantaError ? caught : handlerError(caught, path, this.#log));
       });
   }
-}
-
-/** Longest deadline of a call, in hours: timers of Node.js hold 24.8 days. Longer deadlines are shortened to it. */
-const DEADLINE_HOURS_MAX = 24 * 24;
-const HOURS: Readonly<Record<string, number>> = { H: 1, M: 1 / 60, S: 1 / 3_600, m: 1 / 3_600_000 };
-
-/** Lets `add` add listeners to every HTTP/2 server of `server`, before those of grpc-js. */
-function withListeners(server: GrpcJsServer, add: (server: Http2Server) => void): GrpcJsServer {
-  const internals = server as unknown as { createHttp2Server: (credentials: ServerCredentials) => Http2Server };
-  const create = internals.createHttp2Server.bind(server);
-  internals.createHttp2Server = (credentials) => {
-    const created = create(credentials);
-    add(created);
-    return created;
-  };
-  return server;
-}
-
-/**
- * grpc-js ends a call at once when its deadline does not fit a timer. The header is shortened before grpc-js reads it.
- */
-function limitDeadlines(server: Http2Server): void {
-  server.prependListener("stream", (_stream, headers) => {
-    const [, count = "", unit = ""] = /^(\d{1,8})([HMSm])$/.exec(String(headers["grpc-timeout"])) ?? [];
-    if (Number(count) * (HOURS[unit] ?? 0) > DEADLINE_HOURS_MAX) headers["grpc-timeout"] = `${DEADLINE_HOURS_MAX}H`;
-  });
-}
-
-/**
- * A stream can be over before it is announced, as when a damaged frame follows its headers. grpc-js would throw on
- * answering it, and end the process.
- */
-function dropClosedStreams(server: Http2Server): void {
-  const listeners = server.listeners("stream") as ((stream: ServerHttp2Stream, headers: unknown) => void)[];
-  server.removeAllListeners("stream");
-  server.on("stream", (stream, headers) => {
-    stream.on("error", () => undefined); // "close" follows
-    if (!stream.destroyed && !stream.closed) for (const listener of listeners) listener(stream, headers);
-  });
 }
 
 class UnaryContext implements CallContext {

@@ -5,7 +5,7 @@ import { type HostPort, bindError, formatHostPort } from "./address.js";
 import { connectionLimit } from "./connection-limit.js";
 
 /** Time limit in ms for receiving a request. */
-const REQUEST_MS = 5_000;
+export const REQUEST_MS = 5_000;
 /** Time in ms after which a connection is closed on which nothing moves, as when the client reads no answers. */
 const SILENT_MS = 60_000;
 /** A client can send thousands of requests in one segment without reading an answer. Those beyond this get 503. */

@@ -1,12 +1,14 @@
 /**
  * Answers callers whose connection is not accepted. TLS itself could only close the connection, and the caller would
- * see "connection lost". Each call is therefore answered with the gRPC status UNAUTHENTICATED and the reason. Such a
- * connection never reaches the server with the handlers.
+ * see "connection lost". Each call is therefore answered with the reason: in gRPC with the status UNAUTHENTICATED,
+ * otherwise with 401. Such a connection never reaches the server with the handlers.
  */
-import { createServer, type Http2Session, type ServerHttp2Stream } from "node:http2";
+import { createServer, type Http2Session, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { AnantaError } from "../../../core/errors.js";
+import { errorAnswer } from "../../http.js";
 import { statusOf } from "../grpc-status.js";
+import { isGrpc, whenProtocolKnown } from "../http-protocol.js";
 
 /** Time in ms for other calls that the caller made at the same time. Then it must connect again. */
 const CLOSE_AFTER_MS = 100;
@@ -18,37 +20,47 @@ const LIMITS = { settings: { maxConcurrentStreams: 100 }, maxSessionMemory: 1 };
 export class Refusals {
   readonly #server = createServer(LIMITS);
   readonly #reasons = new WeakMap<Http2Session, AnantaError>();
-  readonly #sessions = new Set<Http2Session>();
+  readonly #sockets = new Set<Socket>();
   #arriving: AnantaError | null = null;
 
   constructor() {
     this.#server.on("session", (session) => {
       this.#reasons.set(session, this.#arriving!); // set by `refuse`, which emits "connection"
-      this.#sessions.add(session);
-      const timer = setTimeout(() => session.destroy(), LIFETIME_MS).unref();
-      session.on("close", () => {
-        clearTimeout(timer);
-        this.#sessions.delete(session);
-      });
       session.once("stream", () => setTimeout(() => session.close(), CLOSE_AFTER_MS).unref());
     });
-    this.#server.on("stream", (stream) => this.#answer(stream));
+    this.#server.on("stream", (stream, headers) => this.#answer(stream, headers));
   }
 
   refuse(socket: Socket, message: string): void {
-    this.#arriving = new AnantaError("UNAUTHENTICATED", message, { tls: true });
-    this.#server.emit("connection", socket);
+    const reason = new AnantaError("UNAUTHENTICATED", message, { tls: true });
+    const timer = setTimeout(() => socket.destroy(), LIFETIME_MS).unref();
+    this.#sockets.add(socket);
+    socket.once("close", () => {
+      clearTimeout(timer);
+      this.#sockets.delete(socket);
+    });
+    whenProtocolKnown(socket, (isHttp1) => {
+      this.#arriving = reason;
+      if (isHttp1) socket.end(http1Refusal(reason)).resume();
+      else this.#server.emit("connection", socket);
+    });
   }
 
   stop(): void {
-    for (const session of this.#sessions) session.destroy();
+    for (const socket of this.#sockets) socket.destroy();
   }
 
-  #answer(stream: ServerHttp2Stream): void {
+  #answer(stream: ServerHttp2Stream, request: IncomingHttpHeaders): void {
     stream.on("error", () => undefined); // the caller has gone
     const { session } = stream;
     const reason = session === undefined ? undefined : this.#reasons.get(session);
     if (session === undefined || reason === undefined || stream.closed || stream.destroyed) return;
+    if (!isGrpc(request)) {
+      const { status, headers, body } = errorAnswer(reason);
+      stream.respond({ ":status": status, ...headers });
+      stream.end(request[":method"] === "HEAD" ? undefined : body).resume();
+      return;
+    }
     const { code, details, metadata } = statusOf(reason);
     stream.respond(
       {
@@ -61,4 +73,10 @@ export class Refusals {
       { endStream: true },
     );
   }
+}
+
+function http1Refusal(reason: AnantaError): string {
+  const { status, headers, body } = errorAnswer(reason);
+  const fields = Object.entries({ ...headers, "content-length": Buffer.byteLength(body), connection: "close" });
+  return [`HTTP/1.1 ${status} Unauthorized`, ...fields.map((field) => field.join(": ")), "", body].join("\r\n");
 }

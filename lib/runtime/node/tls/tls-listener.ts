@@ -54,7 +54,7 @@ export class TlsListener {
     this.#server = createServer({ noDelay: true }, (socket) => this.#connected(socket));
     this.#tls = createTlsServer({
       ...serverContext(this.#certificates),
-      ALPNProtocols: ["h2"],
+      ALPNProtocols: ["h2", "http/1.1"],
       handshakeTimeout: HANDSHAKE_MS,
       requestCert: true,
       rejectUnauthorized: false, // `Refusals` tells the caller why

@@ -1,0 +1,44 @@
+/**
+ * Tells gRPC from other HTTP on one port.
+ *
+ *     connection --"GET", "PUT", ...--> HTTP/1.1 ------------------------> HTTP API
+ *         |__ "PRI", or ALPN h2 ------> HTTP/2 --other content types ----> HTTP API
+ *                                         |______application/grpc -------> gRPC
+ */
+import type { IncomingHttpHeaders } from "node:http2";
+import type { Socket } from "node:net";
+import type { TLSSocket } from "node:tls";
+
+/** Time limit in ms for the first bytes. */
+const FIRST_BYTES_MS = 10_000;
+/** HTTP/2 begins like a request with this method (RFC 9113 §3.4). No method is shorter. */
+const PREFACE = "PRI";
+
+export const isGrpc = (headers: IncomingHttpHeaders): boolean =>
+  headers["content-type"]?.startsWith("application/grpc") === true;
+
+/**
+ * Calls `known` once, unless the connection ends or stays silent. The bytes remain to be read. Bytes of other protocols
+ * count as HTTP/2, whose answer tells a client of TLS that this is plain text.
+ */
+export function whenProtocolKnown(socket: Socket, known: (isHttp1: boolean) => void): void {
+  if ((socket as Partial<TLSSocket>).alpnProtocol === "h2") {
+    known(false);
+    return;
+  }
+  const close = (): void => void socket.destroy();
+  const look = (): void => {
+    const bytes = socket.read(PREFACE.length) as Buffer | null;
+    if (bytes === null) return;
+    socket.off("readable", look).off("timeout", close).setTimeout(0);
+    if (bytes.length < PREFACE.length) {
+      close(); // the connection has ended
+      return;
+    }
+    socket.unshift(bytes);
+    const start = bytes.toString("latin1");
+    known(start !== PREFACE && /^[A-Z]+$/.test(start));
+  };
+  socket.on("error", () => undefined); // "close" follows
+  socket.setTimeout(FIRST_BYTES_MS, close).on("readable", look);
+}

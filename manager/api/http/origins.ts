@@ -1,0 +1,36 @@
+/**
+ * Origins for changes whose caller sends none. Each tenant has its own session, which counts towards its share.
+ *
+ * Many requests never reach the log, so it is unknown whether the cluster has a session, and since when. A session
+ * therefore ends while any of its numbers can still create it, and before it can expire (manager/state/sessions.ts).
+ */
+import { hex } from "../../../lib/core/hex.js";
+import type { Env } from "../../../lib/runtime/env.js";
+import type { Origin } from "../../state/commands/commands.js";
+import { SESSION_IDLE_MS, SESSION_WINDOW } from "../../state/sessions.js";
+
+export class Origins {
+  readonly #env: Pick<Env, "clock" | "entropy">;
+  /** Latest origin of each tenant; null: of all other callers. */
+  readonly #latest = new Map<string | null, Origin>();
+  #validUntilMs = -Infinity;
+
+  constructor(env: Pick<Env, "clock" | "entropy">) {
+    this.#env = env;
+  }
+
+  next(tenant: string | null): Origin {
+    const nowMs = this.#env.clock.nowMs();
+    if (nowMs >= this.#validUntilMs) {
+      this.#latest.clear();
+      this.#validUntilMs = nowMs + SESSION_IDLE_MS / 2;
+    }
+    const latest = this.#latest.get(tenant);
+    const origin =
+      latest !== undefined && latest.sequence < SESSION_WINDOW
+        ? { session: latest.session, sequence: latest.sequence + 1 }
+        : { session: hex(this.#env.entropy(16)), sequence: 1 };
+    this.#latest.set(tenant, origin);
+    return origin;
+  }
+}

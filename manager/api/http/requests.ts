@@ -1,0 +1,69 @@
+/** [pure] Reads the parts of an HTTP request: query, body, and the conditions of a write. */
+import { scanJson } from "../../../lib/core/json-text.js";
+import { alternatives, show } from "../../../lib/objects/problems.js";
+import { type HttpCall, HttpError } from "../../../lib/runtime/http.js";
+import type { FieldShape } from "../../../proto/gen/shapes.js";
+import { fieldFromJson, fieldNamed, type Json, mistake } from "./json-messages.js";
+
+type Headers = Pick<HttpCall, "header">;
+
+/** Values of the parameters by name. A list repeats its parameter, and a flag without a value is true. */
+export function queryOf(text: string, parameters: readonly FieldShape[]): Json {
+  const given = new URLSearchParams(text);
+  const query: Json = {};
+  for (const name of new Set(given.keys())) {
+    const parameter = fieldNamed(parameters, name, ["query"]);
+    const values = given.getAll(name).map((value) => valueOf(parameter.type, value));
+    if (parameter.label !== "list" && values.length > 1) throw mistake(["query", name], "given twice");
+    query[name] = fieldFromJson(parameter, parameter.label === "list" ? values : values[0], ["query", name]);
+  }
+  return query;
+}
+
+function valueOf(type: string, text: string): unknown {
+  if (type === "bool" && /^(true|false|)$/i.test(text)) return text.toLowerCase() !== "false"; // Python writes "True"
+  return (type === "double" || type === "float") && /^-?\d+(\.\d+)?$/.test(text) ? Number(text) : text;
+}
+
+/** A form of a web page cannot send any of the `mediaTypes`. */
+export function bodyOf(call: Pick<HttpCall, "header" | "body">, mediaTypes: readonly string[]): unknown {
+  const [given = ""] = (call.header("content-type") ?? "").toLowerCase().split(";");
+  if (!mediaTypes.includes(given.trim())) {
+    const message = `Content-Type is ${show(given)}; send JSON as ${alternatives(mediaTypes)}, as curl --json does`;
+    throw new HttpError(415, "INVALID_ARGUMENT", message);
+  }
+  const text = textOf(call.body);
+  if (text.trim() === "") throw mistake(["body"], "empty; send JSON, at least {}");
+  const scan = scanJson(text, 0); // also limits the depth, on which all recursion over the value relies
+  if ("mistake" in scan) throw mistake(["body"], `at character ${scan.offset + 1}: ${scan.mistake}`);
+  if (/[^ \t\r\n]/.test(text.slice(scan.end)))
+    throw mistake(["body"], `more text follows character ${scan.end}; send one value`);
+  return JSON.parse(text);
+}
+
+function textOf(bytes: Uint8Array): string {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    throw mistake(["body"], "not text in UTF-8");
+  }
+}
+
+export const etagOf = (generation: number): string => `"${generation}"`;
+
+export const hasConditions = (call: Headers): boolean =>
+  call.header("if-match") !== undefined || call.header("if-none-match") !== undefined;
+
+/** Throws with status 412 unless If-Match and If-None-Match hold (RFC 9110 §13.1). Null: the object does not exist. */
+export function checkConditions(call: Headers, generation: number | null): void {
+  for (const name of ["If-Match", "If-None-Match"]) {
+    const tags = call.header(name.toLowerCase());
+    if (tags === undefined) continue;
+    if (!/^(\*|"[^",]*"( *, *"[^",]*")*)$/.test(tags))
+      throw mistake([name], `${show(tags)} is no ETag; write * or a generation in double quotes, as in "3"`);
+    const matches = generation !== null && (tags === "*" || tags.split(/ *, */).includes(etagOf(generation)));
+    if (matches === (name === "If-Match")) continue;
+    const found = generation === null ? "does not exist" : `is at generation ${generation}`;
+    throw new HttpError(412, "GENERATION_CONFLICT", `${name} is ${tags}, and the object ${found}`);
+  }
+}
