@@ -4,6 +4,7 @@
  */
 export const SLOW: readonly string[] = [
   // Sites of real processes. e2e/client starts one in `npm test`.
+  "e2e/api-examples",
   "e2e/enrolment",
   "e2e/etcd",
   "e2e/health",

@@ -31,10 +31,10 @@ export class TestAuthority {
    */
   async issue(
     uri: string,
-    { name = uri.replaceAll(/[:/]+/g, "-"), lifetime = ALWAYS, trusts = [this.ca] }: IssueOptions = {},
+    { name = uri.replaceAll(/[:/]+/g, "-"), lifetime = ALWAYS, trusts = [this.ca], hosts = [] }: IssueOptions = {},
   ): Promise<string> {
     const folder = join(this.#folder, name);
-    const { certificate, key } = await issueCertificate(this.ca, parseIdentity(uri)!, lifetime);
+    const { certificate, key } = await issueCertificate(this.ca, parseIdentity(uri)!, { ...lifetime, hosts });
     const bundle = trusts.map((ca) => ca.certificate).join("");
     await writePrivate(join(folder, CERTIFICATE_FILES.authorities), bundle, { replace: true });
     await writePrivate(join(folder, CERTIFICATE_FILES.key), key, { replace: true });
@@ -48,4 +48,6 @@ export interface IssueOptions {
   readonly name?: string;
   readonly lifetime?: typeof ALWAYS;
   readonly trusts?: readonly Issued[];
+  /** DNS names and addresses of a server. */
+  readonly hosts?: readonly string[];
 }

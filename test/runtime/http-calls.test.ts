@@ -1,0 +1,185 @@
+/** HTTP/1.1 and HTTP/2 beside gRPC on one port of loopback. */
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { type IncomingMessage, request as requestHttp } from "node:http";
+import { connect as connectHttp2, type IncomingHttpHeaders } from "node:http2";
+import { connect, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Readable } from "node:stream";
+import { text as textOf } from "node:stream/consumers";
+import { connect as connectTls } from "node:tls";
+import { afterAll, describe, expect, onTestFinished, test } from "vitest";
+import { identityPath } from "../../lib/core/identity.js";
+import { unary } from "../../lib/runtime/env.js";
+import { type HttpCall, jsonAnswer } from "../../lib/runtime/http.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
+import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
+import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
+import { textCodec } from "../kit/network-contract.js";
+import { TestAuthority } from "../kit/test-certificates.js";
+
+const ECHO = { path: "/test.v1.Http/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
+const PATIENCE = { timeout: 20_000 };
+
+const folder = mkdtempSync(join(tmpdir(), "ananta-http-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const site = await TestAuthority.create(folder);
+const manager = await site.issue("spiffe://site-a/manager/1");
+const anna = await site.issue("spiffe://site-a/operator/anna");
+const stranger = await (await TestAuthority.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
+
+/** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
+async function serve(tls: TlsMode) {
+  const env = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
+  const calls: HttpCall[] = [];
+  const state = { isBlocked: false };
+  const http = async (call: HttpCall): Promise<void> => {
+    calls.push(call);
+    const who = call.identity === null ? "plain text" : identityPath(call.identity);
+    if (call.target === "/") call.answer(jsonAnswer(200, { who, bytes: call.body.length }));
+    if (call.target === "/large") call.answer({ status: 200, headers: {}, body: "x".repeat(8 * MEGABYTE) });
+    if (call.target !== "/stream") return;
+    const fill = (): void => {
+      while (!call.signal.aborted && output.write("x".repeat(10_000))) state.isBlocked = false;
+      state.isBlocked = true;
+    };
+    const output = call.begin({}, fill);
+    fill();
+  };
+  const options = { clock: env.clock, log: env.log, tls: env.tls, publicServices: null, callBytesMax: 12 * MEGABYTE };
+  const server = new GrpcServer({ ...options, http, handlers: [unary(ECHO, async (request) => request)] });
+  await server.bind({ host: "127.0.0.1", port: 0 });
+  const channel = env.network.connect(server.address);
+  onTestFinished(async () => {
+    channel.close();
+    await server.stop(0);
+    env.tls?.store.stop();
+  });
+  const echo = async () => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: 20_000 })).text;
+  return { server, calls, state, echo, port: Number(server.address.split(":")[1]) };
+}
+
+type Version = "http/1.1" | "h2";
+interface Asked {
+  /** Folder of certificates; null: TLS without one. Default: plain text. */
+  readonly as?: string | null;
+  readonly method?: string;
+  readonly path?: string;
+  readonly body?: Buffer;
+}
+
+function socketTo(port: number, version: Version, as: Asked["as"]): Socket {
+  const own = as ? { key: readFileSync(join(as, "node.key")), cert: readFileSync(join(as, "node.crt")) } : {};
+  const target = { host: "127.0.0.1", port };
+  const tls = { ...target, ...own, ALPNProtocols: [version], rejectUnauthorized: false };
+  const socket = as === undefined ? connect(target) : connectTls(tls);
+  onTestFinished(() => void socket.destroy());
+  return socket.on("error", () => undefined);
+}
+
+/** Resolves when the answer begins. The body is sent without a length. */
+async function ask(port: number, version: Version, { as, method = "POST", path = "/", body }: Asked = {}) {
+  const createConnection = () => socketTo(port, version, as);
+  if (version === "http/1.1") {
+    const request = requestHttp({ method, path, createConnection }).on("error", () => undefined);
+    if (body !== undefined) request.write(body);
+    const [response] = (await once(request.end(), "response")) as [IncomingMessage];
+    return { status: response.statusCode, input: response.on("error", () => undefined) as Readable };
+  }
+  const session = connectHttp2(`http://127.0.0.1:${port}`, { createConnection }).on("error", () => undefined);
+  const stream = session.request({ ":method": method, ":path": path }).on("error", () => undefined);
+  const [headers] = (await once(body === undefined ? stream.end() : stream.end(body), "response")) as [IncomingHttpHeaders];
+  return { status: Number(headers[":status"]), input: stream as Readable };
+}
+
+async function said(...given: Parameters<typeof ask>): Promise<string> {
+  const { status, input } = await ask(...given);
+  return `${status} ${await textOf(input)}`;
+}
+
+describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
+  test.each([
+    ["off", undefined, "plain text"],
+    ["both", undefined, "plain text"],
+    ["both", anna, "operator/anna"],
+    ["required", anna, "operator/anna"],
+  ] as const)("is served beside gRPC with tls %s, and tells the caller (%#)", async (tls, as, who) => {
+    const { port, echo } = await serve(tls);
+    const asked = { ...(as === undefined ? {} : { as }), body: Buffer.alloc(MEGABYTE) };
+    expect(await said(port, version, asked)).toBe(`200 {"who":"${who}","bytes":${MEGABYTE}}\n`);
+    expect(await echo()).toBe("hi");
+  });
+
+  test.each([
+    ["required", {}, "accepts only TLS"],
+    ["required", { as: null }, "it presents no certificate"],
+    ["both", { as: null }, "it presents no certificate"],
+    ["required", { as: stranger }, "does not know"],
+  ] as const)("with tls %s refuses a caller without a valid certificate (%#)", async (tls, asked, reason) => {
+    const { port, calls } = await serve(tls);
+    expect(await said(port, version, asked)).toMatch(new RegExp(`^401 {"code":"UNAUTHENTICATED".*${reason}`));
+    expect(calls).toEqual([]);
+  });
+
+  test("refuses a body of more than 4 MB", async () => {
+    const { port, calls } = await serve("off");
+    expect(await said(port, version, { body: Buffer.alloc(4 * MEGABYTE + 1) })).toMatch(/^413 .*more than 4 MB/);
+    expect(calls).toEqual([]);
+  });
+
+  test.each(["/", "/stream"])("answers HEAD of %s without a body", async (path) => {
+    const { port, calls } = await serve("off");
+    expect(await said(port, version, { method: "HEAD", path })).toBe("200 ");
+    expect(calls[0]?.signal.aborted).toBe(true);
+  });
+
+  test("holds a stream back until its caller reads, and ends it when the caller goes", async () => {
+    const { port, calls, state } = await serve("off");
+    const { input } = await ask(port, version, { path: "/stream" });
+    expect(state.isBlocked).toBe(true);
+    let bytes = 0;
+    // More than all calls may hold at a time.
+    for await (const chunk of input) if ((bytes += (chunk as Buffer).length) > 16 * MEGABYTE) break;
+    expect(bytes).toBeGreaterThan(16 * MEGABYTE);
+    await expect.poll(() => calls[0]?.signal.aborted, PATIENCE).toBe(true);
+  });
+
+  test("counts answers that are not read against the memory of gRPC", async () => {
+    const { port, echo } = await serve("off");
+    const first = await ask(port, version, { path: "/large" });
+    // There is no room for a second one, so one of them is cancelled.
+    const second = ask(port, version, { path: "/large" });
+    await expect(second.then(({ input }) => Promise.all([textOf(first.input), textOf(input)]))).rejects.toThrow();
+    expect(await echo()).toBe("hi");
+  });
+
+  test("at the stop, says that the outcome of a call is unknown, and cuts a stream off", async () => {
+    const { port, server, calls } = await serve("off");
+    const held = said(port, version, { path: "/held" });
+    const { input } = await ask(port, version, { path: "/stream" });
+    await expect.poll(() => calls.length, PATIENCE).toBe(2);
+    await server.stop(0);
+    expect(await held).toMatch(/^503 .*is stopping","outcomeUnknown":true/);
+    await expect(textOf(input)).rejects.toThrow();
+  });
+});
+
+test("a request that arrives byte by byte is served", async () => {
+  const socket = socketTo((await serve("off")).port, "http/1.1", undefined).setNoDelay();
+  for (const part of ["P", "U", "T / HTTP/1.0\r\n\r\n"]) {
+    await new Promise((written) => socket.write(part, written));
+    await serve("off"); // lets the server read
+  }
+  expect(await textOf(socket)).toMatch(/^HTTP\/1.1 200 OK/);
+});
+
+test("all calls of a connection end with it, also those whose answers wait behind another", async () => {
+  const { port, calls } = await serve("off");
+  const socket = socketTo(port, "http/1.1", undefined);
+  socket.write("GET /held HTTP/1.1\r\nHost: a\r\n\r\nGET /stream HTTP/1.1\r\nHost: a\r\n\r\n");
+  await expect.poll(() => calls.length, PATIENCE).toBe(2);
+  socket.destroy();
+  await expect.poll(() => calls.every(({ signal }) => signal.aborted), PATIENCE).toBe(true);
+});
