@@ -62,7 +62,14 @@ export function shapeCode(folder, files) {
 }
 
 const nameOf = ({ fullName }) => fullName.replace(`.${PACKAGE}.`, "");
-const textOf = ({ comment }) => (comment ?? "").replaceAll(/\s+/g, " ").trim();
+const camelCase = (word) => word.replaceAll(/_(.)/g, (_, letter) => letter.toUpperCase());
+
+/** A comment on one line, with fields named as in JSON. Names of metrics stay. */
+const textOf = ({ comment }) =>
+  (comment ?? "")
+    .replaceAll(/\s+/g, " ")
+    .replaceAll(/\b(?!ananta_)[a-z]+(?:_[a-z]+)+\b/g, camelCase)
+    .trim();
 
 function labelOf(field, isMessage) {
   if (field.map) return "map";
@@ -78,10 +85,6 @@ const methodShape = (method) => ({
 
 function wordsOf({ name, values }) {
   const prefix = new RegExp(`^${name.replaceAll(/(?<=[a-z0-9])(?=[A-Z])/g, "_")}_`, "i");
-  const wordOf = (constant) =>
-    constant
-      .replace(prefix, "")
-      .toLowerCase()
-      .replaceAll(/_(.)/g, (_, letter) => letter.toUpperCase());
+  const wordOf = (constant) => camelCase(constant.replace(prefix, "").toLowerCase());
   return Object.fromEntries(Object.entries(values).map(([constant, number]) => [wordOf(constant), number]));
 }

@@ -8,6 +8,7 @@ import { ANSWER_HEADERS, type Content, JSON_TYPE, type Route } from "./route.js"
 
 const SCHEMAS = "#/components/schemas/";
 const TEXT = { type: "string" };
+const OWN_ORIGIN = { description: "Makes it safe to repeat the request. Left out: the Manager adds one." };
 const CONDITIONS = {
   "If-Match": 'Writes only if the object has this ETag, such as "3", or with * if it exists. Otherwise 412.',
   "If-None-Match": "With *, writes only if the object does not exist. Otherwise 412.",
@@ -90,7 +91,10 @@ function schemaNamed(name: string): JsonSchema {
   const own = OWN_SCHEMAS[name];
   if (own !== undefined) return own;
   const shape = shapeOf(name);
-  const properties = shape.fields.map((field) => [field.name, { ...described(field), ...schemaOfField(field) }]);
+  const properties = shape.fields.map((field) => [
+    field.name,
+    { ...described(field.type === "Origin" ? OWN_ORIGIN : field), ...schemaOfField(field) },
+  ]);
   return { type: "object", ...described(shape), properties: Object.fromEntries(properties) as Json };
 }
 
