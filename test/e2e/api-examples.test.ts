@@ -17,7 +17,9 @@ const ROOT = resolve(import.meta.dirname, "../..");
 const has = (program: string): boolean => spawnSync(program, ["--version"]).status === 0;
 
 /** A command begins with "$ " and goes on in indented lines. In its output, "..." stands for any text. */
-const [DEFINITION, ...EXAMPLES] = [...readFileSync(join(ROOT, "docs/api.md"), "utf8").matchAll(/```console\n([^`]*)```/g)]
+const [DEFINITION, ...EXAMPLES] = [
+  ...readFileSync(join(ROOT, "docs/api.md"), "utf8").matchAll(/```console\n([^`]*)```/g),
+]
   .flatMap(([, block = ""]) => [...block.matchAll(/^\$ (.*\n(?: .*\n)*)((?:[^$].*\n)*)/gm)])
   .map(([, command = "", output = ""]) => ({
     command,
@@ -51,7 +53,9 @@ describe("on the site of npm start", () => {
     type Found = { flows: { flow: { sourcePort: number }; inside: { destination: string } }[] };
     const answer = await fetch(`http://${site.endpoint(2)}/v1/operator/findFlows?vip=203.0.113.40`);
     const { flows } = (await answer.json()) as Found;
-    const dips = trials.map(({ sourcePort }) => flows.find(({ flow }) => flow.sourcePort === sourcePort)?.inside.destination);
+    const dips = trials.map(
+      ({ sourcePort }) => flows.find(({ flow }) => flow.sourcePort === sourcePort)?.inside.destination,
+    );
     return [...new Set(dips.map((dip) => ({ "1": "blue", "2": "green" })[dip?.at(-1) ?? ""]))].join();
   }
 

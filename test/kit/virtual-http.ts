@@ -25,7 +25,8 @@ export class VirtualHttpCall {
     const given: Record<string, string> = { "content-type": "application/json", ...headers };
     const call: HttpCall = {
       ...{ method, target, peer: "192.0.2.9:40000", identity: identity ?? null, signal: this.#over.signal },
-      body: body instanceof Uint8Array ? body : Buffer.from(typeof body === "string" ? body : JSON.stringify(body) ?? ""),
+      body:
+        body instanceof Uint8Array ? body : Buffer.from(typeof body === "string" ? body : (JSON.stringify(body) ?? "")),
       header: (name) => given[name],
       answer: (answer) => {
         if (this.status !== 0) return;
@@ -52,7 +53,7 @@ export class VirtualHttpCall {
   }
 
   get json(): unknown {
-    return JSON.parse(this.text);
+    return JSON.parse(this.text) as unknown;
   }
 
   setReading(isReading: boolean): void {

@@ -13,7 +13,7 @@ import { afterAll, describe, expect, onTestFinished, test } from "vitest";
 import { identityPath } from "../../lib/core/identity.js";
 import { unary } from "../../lib/runtime/env.js";
 import { type HttpCall, jsonAnswer } from "../../lib/runtime/http.js";
-import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
 import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
@@ -31,7 +31,7 @@ const anna = await site.issue("spiffe://site-a/operator/anna");
 const stranger = await (await TestAuthority.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
 
 /** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
-async function serve(tls: TlsMode) {
+async function serve(tls: TlsMode, clock = nodeClock) {
   const env = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
   const calls: HttpCall[] = [];
   const state = { isBlocked: false };
@@ -48,7 +48,7 @@ async function serve(tls: TlsMode) {
     const output = call.begin({}, fill);
     fill();
   };
-  const options = { clock: env.clock, log: env.log, tls: env.tls, publicServices: null, callBytesMax: 12 * MEGABYTE };
+  const options = { clock, log: env.log, tls: env.tls, publicServices: null, callBytesMax: 12 * MEGABYTE };
   const server = new GrpcServer({ ...options, http, handlers: [unary(ECHO, async (request) => request)] });
   await server.bind({ host: "127.0.0.1", port: 0 });
   const channel = env.network.connect(server.address);
@@ -90,7 +90,9 @@ async function ask(port: number, version: Version, { as, method = "POST", path =
   }
   const session = connectHttp2(`http://127.0.0.1:${port}`, { createConnection }).on("error", () => undefined);
   const stream = session.request({ ":method": method, ":path": path }).on("error", () => undefined);
-  const [headers] = (await once(body === undefined ? stream.end() : stream.end(body), "response")) as [IncomingHttpHeaders];
+  const [headers] = (await once(body === undefined ? stream.end() : stream.end(body), "response")) as [
+    IncomingHttpHeaders,
+  ];
   return { status: Number(headers[":status"]), input: stream as Readable };
 }
 
@@ -166,11 +168,24 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
   });
 });
 
+test("a request whose body stays incomplete is cut off, and reaches no handler", async () => {
+  const hasty = { ...nodeClock, setTimer: (ms: number, run: () => void) => nodeClock.setTimer(ms / 100, run) };
+  const { port, calls } = await serve("off", hasty);
+  const socket = socketTo(port, "http/1.1", undefined).resume();
+  socket.write("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n{}");
+  const session = connectHttp2(`http://127.0.0.1:${port}`, { createConnection: () => socketTo(port, "h2", undefined) });
+  const stream = session.on("error", () => undefined).request({ ":method": "PUT" });
+  stream.on("error", () => undefined).write("{}");
+  await expect.poll(() => [socket.destroyed, stream.destroyed], PATIENCE).toEqual([true, true]);
+  expect(calls).toEqual([]);
+});
+
 test("a request that arrives byte by byte is served", async () => {
-  const socket = socketTo((await serve("off")).port, "http/1.1", undefined).setNoDelay();
+  const { port, echo } = await serve("off");
+  const socket = socketTo(port, "http/1.1", undefined).setNoDelay();
   for (const part of ["P", "U", "T / HTTP/1.0\r\n\r\n"]) {
     await new Promise((written) => socket.write(part, written));
-    await serve("off"); // lets the server read
+    await echo(); // lets the server read
   }
   expect(await textOf(socket)).toMatch(/^HTTP\/1.1 200 OK/);
 });

@@ -100,7 +100,7 @@ async function onStored(
   backend: Backend,
   change: (stored: WireObject | null) => Promise<HttpAnswer>,
 ): Promise<HttpAnswer> {
-  for (let stored = await find({ ref }, backend); ; ) {
+  for (let stored = await find({ ref }, backend); ;) {
     checkConditions(request, stored && generationOf(stored));
     try {
       return await change(stored);
@@ -123,10 +123,12 @@ async function write(
 ): Promise<HttpAnswer> {
   const metadata = { ...object.metadata, generation: generationOf(object) || generationOf(stored) };
   const request = { objects: [{ ...object, metadata }], create: stored === null, featureLevel: FEATURE_LEVEL_MAX };
-  const { outcomes, index, inForce, warnings } = await backend.call(operator.apply, { ...request, ...query });
+  const applied = await backend.call(operator.apply, { ...request, ...query });
+  const { outcomes, addresses, index, inForce, warnings } = applied;
+  const written = object.vip ? { ...object, vip: { ...object.vip, address: addresses?.[0]?.address ?? "" } } : object;
   const headers = { "ananta-index": String(index), ...warningHeaders(warnings ?? []) };
   const [outcome] = outcomes ?? [];
-  if (outcome === undefined) return jsonAnswer(200, documentFromWire(object), headers); // a dry run
+  if (outcome === undefined) return jsonAnswer(200, documentFromWire(written), headers); // a dry run
 
   // Apply has waited for this replica's state. If that is late or has changed again, the answer is the written object.
   const ref = { kind, tenant: outcome.tenant ?? "", name: outcome.name ?? "" };
@@ -134,7 +136,7 @@ async function write(
   const found = await find({ ref, stale: true }, backend).catch(() => null);
   const isWritten = found !== null && generationOf(found) === generation;
   const isNew = outcome.change === "created";
-  const document = documentFromWire(isWritten ? found : { ...object, metadata: { ...metadata, generation } });
+  const document = documentFromWire(isWritten ? found : { ...written, metadata: { ...metadata, generation } });
   return jsonAnswer(isNew ? 201 : 200, document, {
     ...headers,
     ...(isNew ? { location: pathOf(ref) } : {}),

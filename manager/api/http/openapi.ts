@@ -107,7 +107,10 @@ function schemaOfField({ type, label }: FieldShape): JsonSchema {
 
 function documentSchema(kind: ObjectKind): JsonSchema {
   const { $schema: _dialect, ...schema } = jsonSchemaOf(kind);
-  return { ...schema, properties: { ...(schema["properties"] as Json), status: { ...ref("ObjectStatus"), readOnly: true } } };
+  return {
+    ...schema,
+    properties: { ...(schema["properties"] as Json), status: { ...ref("ObjectStatus"), readOnly: true } },
+  };
 }
 
 const listSchema = (item: string): JsonSchema => ({

@@ -67,6 +67,16 @@ describe("an object", () => {
     expect(await statusOf(`DELETE ${POOLS}/out`)).toBe(409);
   });
 
+  test("shows the address that the Managers choose, also in a dry run", async () => {
+    await http("PUT /v1/tenants/default/addresspools/site", { body: { spec: { addresses: ["203.0.113.50"] } } });
+    await put("chosen");
+    const body = { spec: { outbound: { pools: ["chosen"] } } };
+    for (const query of ["?dryRun", "", ""]) {
+      const { json } = await http(`PUT /v1/tenants/default/vips/chosen${query}`, { body });
+      expect(json).toMatchObject({ spec: { address: "203.0.113.50" } });
+    }
+  });
+
   test.each([
     [{ metadata: { name: "b" } }, 'metadata.name: "b", but the path says "a"'],
     [{ metadata: { tenant: "bank" } }, 'metadata.tenant: "bank", but the path says "default"'],
@@ -150,7 +160,10 @@ describe("a condition", () => {
   ])("%s lets one of several callers win", async (header, value, status) => {
     if (header === "if-match") await put(header);
     const calls = [1, 2, 3].map((failoverPercent) =>
-      begin(`PUT ${POOLS}/${header}`, { body: poolDocument(header, { failoverPercent }), headers: { [header]: value } }),
+      begin(`PUT ${POOLS}/${header}`, {
+        body: poolDocument(header, { failoverPercent }),
+        headers: { [header]: value },
+      }),
     );
     await world.runUntil(() => calls.every(({ isOver }) => isOver), 5_000, "the answers");
     expect(calls.map((call) => call.status).sort()).toEqual([status, 412, 412]);
@@ -182,7 +195,7 @@ describe("a patch", () => {
 
 test("several objects are written together or not at all", async () => {
   const text = readFileSync(new URL("../../../../examples/web.yaml", import.meta.url), "utf8");
-  const [pool, vip] = parseAllDocuments(text).map((document): unknown => document.toJS());
+  const [pool, vip] = parseAllDocuments(text).map((document) => document.toJS() as unknown);
   const apply = (...items: unknown[]) => http("POST /v1/apply", { body: { kind: "List", items } });
   expect((await apply(poolDocument("part"), vip)).json).toMatchObject({ problems: [{ object: 1 }] });
   expect(await statusOf(`GET ${POOLS}/part`)).toBe(404);
@@ -194,7 +207,7 @@ test("several objects are written together or not at all", async () => {
 test("a list has pages, which the header Link connects", async () => {
   for (const name of ["p1", "p2", "p3"]) await put(name, { set: "pages" });
   const pages: string[][] = [];
-  for (let next: string | undefined = "/v1/backendpools?limit=2&selector=set+in+(pages)"; next !== undefined; ) {
+  for (let next: string | undefined = "/v1/backendpools?limit=2&selector=set+in+(pages)"; next !== undefined;) {
     const { json, headers } = await http(`GET ${next}`);
     pages.push((json as Listing).items.map(({ metadata }) => metadata.name));
     next = /^<(.*)>; rel="next"$/.exec(String(headers["link"]))?.[1];

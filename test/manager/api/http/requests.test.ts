@@ -22,14 +22,17 @@ describe("a method", () => {
   test("is executed once for the caller's own origin", async () => {
     const body = { origin: { session: "7".repeat(32), sequence: 1 }, objects: [poolDocument("twice")], create: true };
     for (const _ of [1, 2])
-      expect((await http("POST /v1/operator/apply", { body })).json).toMatchObject({ outcomes: [{ change: "created" }] });
+      expect((await http("POST /v1/operator/apply", { body })).json).toMatchObject({
+        outcomes: [{ change: "created" }],
+      });
   });
 
   test("with a stream answers with lines, and ends", async () => {
     const call = await http("POST /v1/cluster/saveSnapshot", { body: {} });
     await world.runUntil(() => call.isOver, 5_000, "the whole snapshot");
     expect(call.lines.length).toBeGreaterThan(0);
-    for (const line of call.lines) expect(line).toEqual({ data: expect.stringMatching(/^[\w+/]+=*$/), doubts: [] });
+    for (const line of call.lines)
+      expect(line).toEqual({ data: expect.stringMatching(/^[\w+/]+=*$/) as string, doubts: [] });
   });
 
   test("for replicas or with two streams has no path", async () => {
@@ -110,7 +113,8 @@ test.each([
 describe("the session of callers without an origin", () => {
   test("works after any number of requests that never reached the log", async () => {
     const scene = await httpScene("http sessions");
-    const put = async (query: string) => (await scene.http(`PUT ${POOLS}/s${query}`, { body: poolDocument("s") })).status;
+    const put = async (query: string) =>
+      (await scene.http(`PUT ${POOLS}/s${query}`, { body: poolDocument("s") })).status;
     for (let count = 0; count <= SESSION_WINDOW; count++) await put("?dryRun");
     expect(await put("")).toBe(201);
   });

@@ -61,7 +61,13 @@ describe("objects", () => {
     };
   }
   const reads = (status: number) => ({ read: status, list: status, watch: status });
-  const writes = (status: number) => ({ create: status, replace: status, patch: status, apply: status, remove: status });
+  const writes = (status: number) => ({
+    create: status,
+    replace: status,
+    patch: status,
+    apply: status,
+    remove: status,
+  });
 
   test("are read and checked by a viewer, and not changed", async () => {
     expect(await statuses(SOMEONE.viewer, "shop")).toEqual({ ...reads(200), ...writes(403) });
