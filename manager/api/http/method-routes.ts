@@ -1,6 +1,6 @@
 /**
  * Routes for the rows of `../tables/`, named as in `ananta/client`: POST /v1/operator/drainHost, with the request as
- * its body. A method that viewers may call changes nothing, so it also takes GET, with the request as its query.
+ * its body. A method that only reads also takes GET, with the request as its query.
  */
 import { ROLES } from "../../../lib/core/identity.js";
 import { jsonAnswer } from "../../../lib/runtime/http.js";
@@ -38,7 +38,7 @@ export function methodRoutes(row: Row): readonly Route[] {
     body: { [JSON_TYPE]: request },
     handle: ({ body }, backend) => handle(messageFromJson(request, body), backend),
   };
-  if (row.rights.viewer !== "all") return [post];
+  if (!onlyReads(row)) return [post];
   const get: Route = {
     ...common,
     verb: "GET",
@@ -48,6 +48,9 @@ export function methodRoutes(row: Row): readonly Route[] {
   };
   return [get, post];
 }
+
+/** Viewers change nothing, except by methods that are open to every role because their requests carry a proof. */
+const onlyReads = ({ rights }: Row): boolean => rights.viewer === "all" && ROLES.some((role) => !(role in rights));
 
 const lowerFirst = (word: string): string => word.charAt(0).toLowerCase() + word.slice(1);
 

@@ -16,7 +16,8 @@ describe("a method", () => {
     expect(posted.json).toMatchObject({ object: poolDocument("a", {}), ageMs: 0 });
     const asked = await http("GET /v1/operator/get?ref.kind=BackendPool&ref.name=a");
     expect(asked.json).toMatchObject({ object: poolDocument("a", {}), ageMs: 0 });
-    expect(await http("GET /v1/operator/delete")).toMatchObject({ status: 405, headers: { allow: "POST" } });
+    for (const path of ["/v1/operator/delete", "/v1/operator/apply", "/v1/enrolment/leave"])
+      expect(await http(`GET ${path}`)).toMatchObject({ status: 405, headers: { allow: "POST" } });
   });
 
   test("is executed once for the caller's own origin", async () => {
