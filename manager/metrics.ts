@@ -4,6 +4,7 @@ import { OUTCOMES } from "./dns/dns-server.js";
 import type { Manager } from "./manager.js";
 import type { EventCounters } from "./seda/stage.js";
 import type { SnatContest } from "./state/state-machine.js";
+import { trafficMetrics } from "./traffic-metrics.js";
 
 export function managerMetrics(manager: Manager): readonly Metric[] {
   return [
@@ -12,6 +13,7 @@ export function managerMetrics(manager: Manager): readonly Metric[] {
     ...streamMetrics(manager),
     ...stageMetrics(manager),
     ...dnsMetrics(manager),
+    ...trafficMetrics(manager),
   ];
 }
 

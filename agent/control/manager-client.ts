@@ -28,6 +28,7 @@ import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { PortUse, RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
+import type { VipTraffic } from "../dataplane/records/vip-traffic.js";
 import { answerFlowQuery } from "./flow-answers.js";
 import type { HeldBlock } from "./held-range.js";
 import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js";
@@ -35,6 +36,7 @@ import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
 import { PortReports } from "./port-reports.js";
 import { PortRequests } from "./port-requests.js";
+import { TrafficAnswers } from "./traffic-answers.js";
 import { TrafficReports } from "./traffic-reports.js";
 
 type ToManager = ananta.v1.AgentToManager.$Properties;
@@ -77,6 +79,7 @@ export interface ManagerClientOptions {
   readonly resetFlows: (filter: FlowFilter) => number;
   /** Returns the traffic of each machine since the start. */
   readonly traffic: () => ReadonlyMap<DipId, TrafficCounter>;
+  readonly vipTraffic: Pick<VipTraffic, "begin">;
   /** Answers a question about captures. */
   readonly capture: (question: ananta.v1.CaptureQuestion) => ananta.v1.CaptureAnswer.$Properties;
   /** Returns the number of open TCP connections. */
@@ -104,6 +107,7 @@ export class ManagerClient {
   readonly #requests: PortRequests;
   readonly #portReports: PortReports;
   readonly #trafficReports: TrafficReports;
+  readonly #trafficAnswers: TrafficAnswers;
   #hostId = 0;
   #incarnation = 0;
   #dipsVersion = 0;
@@ -115,6 +119,7 @@ export class ManagerClient {
     this.#log = env.log;
     this.#portReports = new PortReports(env, dataplane);
     this.#trafficReports = new TrafficReports(env, options.traffic);
+    this.#trafficAnswers = new TrafficAnswers(env.clock, options.vipTraffic);
     this.#inForce = new InForce({
       tables: dataplane.tables,
       stops: dataplane,
@@ -169,6 +174,7 @@ export class ManagerClient {
 
   async stop(): Promise<void> {
     this.#requests.stop();
+    this.#trafficAnswers.stop();
     this.#follower.stop();
     await this.#inForce.stop();
   }
@@ -226,7 +232,10 @@ export class ManagerClient {
       const flows = this.#options.resetFlows(flowFilter(message.flowReset));
       stream.send({ flowsReset: { id: message.flowReset.id, flows } });
     } else if (message.capture) stream.send({ capture: this.#options.capture(message.capture) });
-    else if (message.question) {
+    else if (message.question?.traffic) {
+      const { id, traffic: query } = message.question;
+      this.#trafficAnswers.answer(query, (traffic) => stream.send({ answer: { id, traffic } }));
+    } else if (message.question) {
       const { id, countConnections, reportHealth, flows } = message.question;
       const checks = message.question.checks;
       const openConnections = countConnections ? this.#options.openConnections() : 0;

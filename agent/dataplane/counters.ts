@@ -1,12 +1,31 @@
-/** Traffic counters of a host: total, by drop reason, by DIP slot and by VIP. They only increase (D4). */
-import type { VipId } from "../../lib/core/brands.js";
+/** Traffic counters of a host: total, by drop reason, by DIP slot, and by VIP and DIP. They only increase (D4). */
+import type { DipId, VipId } from "../../lib/core/brands.js";
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import { DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { COUNT_NAMES, type Counts, countsOf } from "../../lib/dataplane/traffic-counts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 
-/** Index of VIPs that the table has no room for. Their traffic is not counted. */
+/** Counter of flows without a VIP, and of those that the table has no room for. */
 export const NO_COUNTER = 0xffff_ffff;
+
+// Kinds of flows. Each has its own counter for a VIP and a DIP.
+export const OF_CLIENTS = 0;
+export const OF_OTHER_REGIONS = 1;
+export const OF_SNAT = 2;
+
+/** Numbers in one counter, which fill a cache line. */
+const STRIDE = COUNT_NAMES.length;
+const PACKETS = COUNT_NAMES.indexOf("packetsIn");
+const BYTES = COUNT_NAMES.indexOf("bytesIn");
+// Events of a flow, for `countEvents`.
+export const BEGUN = COUNT_NAMES.indexOf("connections");
+export const RESET_BY_REMOTE = COUNT_NAMES.indexOf("resetsByRemote");
+export const RESET_BY_MEMBER = COUNT_NAMES.indexOf("resetsByMember");
+export const RESET_BY_HOST = COUNT_NAMES.indexOf("resetsByHost");
+
+/** Number of counters from which those of former VIPs and members are freed, and again whenever it has doubled. */
+const SWEEP_FROM = 4_096;
 
 export class HostCounters {
   readonly drops = new Float64Array(DROP_REASONS.length);
@@ -18,67 +37,82 @@ export class HostCounters {
   untracked = 0;
   readonly dipPackets: Float64Array;
   readonly dipBytes: Float64Array;
-  /**
-   * Called when a VIP finds no room. Returns a test for the VIPs that this host still needs, by index and id. Null:
-   * nothing has changed since the last call.
-   */
-  vipsInUse: () => ((index: number, vipId: VipId) => boolean) | null = () => null;
-  readonly #vips: RecordTable;
-  readonly #vipPackets: Float64Array;
-  readonly #vipBytes: Float64Array;
+  /** Returns a test for the counters that this host still needs. Null: nothing has changed since the last call. */
+  inUse: () => ((counter: number) => boolean) | null = () => null;
+  readonly #keys: RecordTable;
+  readonly #values: Float64Array;
+  #sweepAt: number;
 
-  constructor(dips: number, vips: number) {
+  constructor(dips: number, counters: number) {
     this.dipPackets = new Float64Array(dips);
     this.dipBytes = new Float64Array(dips);
-    this.#vips = new RecordTable(vips);
-    this.#vipPackets = new Float64Array(vips);
-    this.#vipBytes = new Float64Array(vips);
+    this.#keys = new RecordTable(counters);
+    this.#values = new Float64Array(counters * STRIDE);
+    this.#sweepAt = Math.min(SWEEP_FROM, counters);
   }
 
-  /**
-   * Index of the VIP's counter, which NAT entries store, or `NO_COUNTER`. Flows with clients of other regions have a
-   * counter of their own.
-   */
-  vipPlace(vipId: number, isOtherRegion = false): number {
-    const region = isOtherRegion ? 1 : 0;
-    let record = this.#vips.upsert(vipId, region);
-    if (record === NOT_FOUND && this.#forgetGone()) record = this.#vips.upsert(vipId, region);
-    return record === NOT_FOUND ? NO_COUNTER : record;
+  /** Index of the counter for such flows, which NAT entries store, or `NO_COUNTER`. */
+  counterOf(vipId: number, dipId: number, kind: number): number {
+    const keys = this.#keys;
+    if (keys.size >= this.#sweepAt && keys.find(vipId, dipId, kind) === NOT_FOUND) this.#sweep();
+    const counter = keys.upsert(vipId, dipId, kind);
+    return counter === NOT_FOUND ? NO_COUNTER : counter;
   }
 
-  /** Frees the counters of VIPs that are gone. Returns true if there may be room now. */
-  #forgetGone(): boolean {
-    const isInUse = this.vipsInUse();
-    if (isInUse === null) return false;
-    for (let index = 0; index < this.#vips.capacity; index++) {
-      if (isInUse(index, this.vipId(index))) continue; // all indexes are taken
-      this.#vips.remove(index);
-      this.#vipPackets[index] = 0;
-      this.#vipBytes[index] = 0;
+  #sweep(): void {
+    const isInUse = this.inUse();
+    if (isInUse === null) return;
+    for (const counter of this.all()) {
+      if (isInUse(counter)) continue;
+      this.#keys.remove(counter);
+      this.#values.fill(0, counter * STRIDE, (counter + 1) * STRIDE);
     }
-    return true;
+    this.#sweepAt = Math.min(Math.max(SWEEP_FROM, 2 * this.#keys.size), this.#keys.capacity);
   }
 
-  /** Id of the VIP whose counter has this index. */
-  vipId(index: number): VipId {
-    return (index === NO_COUNTER ? 0 : this.#vips.keyWord(index, 0)) as VipId;
+  all(): readonly number[] {
+    const counters: number[] = [];
+    this.#keys.visit((counter) => counters.push(counter));
+    return counters;
+  }
+
+  vipId(counter: number): VipId {
+    return (counter === NO_COUNTER ? 0 : this.#keys.keyWord(counter, 0)) as VipId;
+  }
+
+  dipId(counter: number): DipId {
+    return this.#keys.keyWord(counter, 1) as DipId;
+  }
+
+  kind(counter: number): number {
+    return this.#keys.keyWord(counter, 2);
+  }
+
+  counts(counter: number): Counts {
+    return countsOf((_name, at) => this.#values[counter * STRIDE + at]!); // a counter in use
   }
 
   /** Counts packets that the kernel translated without the pipeline. */
-  countKnown(dipSlot: number, vipPlace: number, packets: number, bytes: number): void {
+  countKnown(dipSlot: number, counter: number, side: number, packets: number, bytes: number): void {
     this.receivedPackets += packets;
     this.receivedBytes += bytes;
     this.sentPackets += packets;
     this.sentBytes += bytes;
-    this.count(dipSlot, vipPlace, bytes, packets);
+    this.count(dipSlot, counter, side, packets, bytes);
   }
 
-  count(dipSlot: number, vipPlace: number, bytes: number, packets = 1): void {
+  /** `side`: the sender, `REMOTE` or `MACHINE`. */
+  count(dipSlot: number, counter: number, side: number, packets: number, bytes: number): void {
     this.dipPackets[dipSlot]! += packets;
     this.dipBytes[dipSlot]! += bytes;
-    if (vipPlace === NO_COUNTER) return;
-    this.#vipPackets[vipPlace]! += packets;
-    this.#vipBytes[vipPlace]! += bytes;
+    if (counter === NO_COUNTER) return;
+    const at = counter * STRIDE + side;
+    this.#values[at + PACKETS]! += packets;
+    this.#values[at + BYTES]! += bytes;
+  }
+
+  countEvents(counter: number, event: number, count: number): void {
+    if (counter !== NO_COUNTER) this.#values[counter * STRIDE + event]! += count;
   }
 
   /** Makes the next DIP in this slot begin at 0. */
@@ -87,26 +121,16 @@ export class HostCounters {
     this.dipBytes[dipSlot] = 0;
   }
 
-  vipTraffic(): Map<VipId, TrafficCounter> {
+  /** Traffic in both directions by VIP. `kind`: only of such flows. */
+  vipTraffic(kind?: number): Map<VipId, TrafficCounter> {
     const traffic = new Map<VipId, TrafficCounter>();
-    this.#vips.visit((index) => {
-      const vipId = this.vipId(index);
+    this.#keys.visit((counter) => {
+      if (kind !== undefined && kind !== this.kind(counter)) return;
+      const vipId = this.vipId(counter);
       const { packets, bytes } = traffic.get(vipId) ?? { packets: 0, bytes: 0 };
-      traffic.set(vipId, {
-        packets: packets + this.#vipPackets[index]!,
-        bytes: bytes + this.#vipBytes[index]!,
-      });
+      const { packetsIn, packetsOut, bytesIn, bytesOut } = this.counts(counter);
+      traffic.set(vipId, { packets: packets + packetsIn + packetsOut, bytes: bytes + bytesIn + bytesOut });
     });
     return traffic;
-  }
-
-  /** Bytes of flows with clients of other regions, by VIP. */
-  otherRegionBytes(): readonly { readonly vipId: VipId; readonly bytes: number }[] {
-    const found: { vipId: VipId; bytes: number }[] = [];
-    this.#vips.visit((index) => {
-      if (this.#vips.keyWord(index, 1) === 0) return;
-      found.push({ vipId: this.vipId(index), bytes: this.#vipBytes[index]! });
-    });
-    return found;
   }
 }

@@ -24,7 +24,7 @@ import { TCP_RST } from "../../lib/packet/tcp.js";
 import { isIpv6Number } from "./tables/addresses.js";
 import { answerUnreachable } from "./answers.js";
 import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
-import { NO_COUNTER } from "./counters.js";
+import { NO_COUNTER, OF_CLIENTS } from "./counters.js";
 import type { HostFastpath } from "./fastpath.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import type { HostFragments } from "./fragments.js";
@@ -303,7 +303,7 @@ export class FromMachine {
     // The outside tuple may still belong to a flow to a former port of the DIP (N2).
     if (nat.findOutside(destination, vip, destinationPort, vipPort, protocol, slot) !== NOT_FOUND)
       return DROP.flow_conflict;
-    const counter = counters.vipPlace(endpoints.vipId(endpoint));
+    const counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
     flow.setInside(source, sourcePort);
     flow.setRemote(destination, destinationPort);
     flow.setVip(vip, vipPort);

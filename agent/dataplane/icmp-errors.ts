@@ -40,6 +40,7 @@ import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
 import type { DisownedFlows } from "./flows/disowned-flows.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HostPacket } from "./host-packet.js";
+import { OF_CLIENTS } from "./counters.js";
 import type { HostParts } from "./host-parts.js";
 import { refusalOf } from "./inbound-admission.js";
 import type { SecondChance } from "./second-chance.js";
@@ -119,7 +120,7 @@ export class IcmpErrors {
   }
 
   #toMachine(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { nat, counters } = this.#parts;
+    const { nat } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     if (source !== packet.destination) return DROP.icmp_unmatched; // the receiver did not send the quoted packet
     const { sourcePort, destinationPort, protocol } = inner;
@@ -135,7 +136,7 @@ export class IcmpErrors {
     this.#setQuoted(packet.inner, view, at, true, nat.dip(entry), nat.dipPort(entry));
     if (nat.remotePortInside(entry) !== destinationPort)
       this.#setQuoted(packet.inner, view, at, false, destination, nat.remotePortInside(entry));
-    counters.count(packet.slot, nat.counter[entry]!, packet.inner.totalBytes);
+    this.#sender.count(packet, nat.counter[entry]!);
     return DONE;
   }
 
@@ -157,12 +158,12 @@ export class IcmpErrors {
     const dip = endpoints.isFloating(endpoint) ? vip : own;
     this.#setAddress(packet.inner, out.view, at, false, dip);
     this.#setQuoted(packet.inner, out.view, at, true, dip, endpoints.dipPortFor(endpoint, vipPort));
-    counters.count(slot, counters.vipPlace(endpoints.vipId(endpoint)), packet.inner.totalBytes);
+    this.#sender.count(packet, counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS));
     return DONE;
   }
 
   #toWire(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { nat, counters, tables, reserved } = this.#parts;
+    const { nat, tables, reserved } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     const { sourcePort, destinationPort, protocol } = inner;
     const entry = nat.findInside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
@@ -180,7 +181,7 @@ export class IcmpErrors {
       this.#setQuoted(packet.inner, view, at, true, own, nat.remotePort(entry));
     } else if (nat.remotePort(entry) !== sourcePort)
       this.#setQuoted(packet.inner, view, at, true, source, nat.remotePort(entry));
-    counters.count(packet.slot, nat.counter[entry]!, packet.inner.totalBytes);
+    this.#sender.count(packet, nat.counter[entry]!);
     if (isPortUnreachable(packet.inner)) this.#disowned.refused(entry, packet.dipId, nowMs);
     return DONE;
   }

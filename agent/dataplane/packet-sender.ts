@@ -28,6 +28,8 @@ import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
+import { packetsOnWire } from "./joined-segments.js";
+import { MACHINE, REMOTE } from "./records/flow-history.js";
 import { raisedTtl } from "./shared-address.js";
 import { DONE, type Verdict } from "./verdict.js";
 
@@ -54,7 +56,7 @@ export class PacketSender {
   /** Sends the packet untranslated, as between machines inside. */
   plain(packet: HostPacket, link: number, out: PacketBatch): Verdict {
     if (this.copy(packet, link, out) < 0) return DROP.output_full;
-    this.#parts.counters.count(packet.slot, NO_COUNTER, packet.inner.totalBytes);
+    this.count(packet, NO_COUNTER);
     return DONE;
   }
 
@@ -66,7 +68,7 @@ export class PacketSender {
     this.#setDestination(out.view, at, packet.inner, address, port);
     this.#clampMss(packet, at, out);
     writeEcn(out.view, at, packet.ecn);
-    this.#parts.counters.count(packet.slot, counter, packet.inner.totalBytes);
+    this.count(packet, counter);
     return DONE;
   }
 
@@ -77,16 +79,23 @@ export class PacketSender {
     if (at < 0) return DROP.output_full;
     this.#setSource(out.view, at, packet.inner, vip, port);
     this.#clampMss(packet, at, out);
-    this.#parts.counters.count(packet.slot, counter, packet.inner.totalBytes);
+    this.count(packet, counter);
     return DONE;
   }
 
+  /** Counts the packet for its machine and its VIP. */
+  count(packet: HostPacket, counter: number): void {
+    const parts = this.#parts;
+    const side = packet.isFromMachine ? MACHINE : REMOTE;
+    parts.counters.count(packet.slot, counter, side, packetsOnWire(packet, parts), packet.inner.totalBytes);
+  }
+
   /** Counts a packet that the kernel has translated. It needs no copy. */
-  #countSent({ slot, inner: { totalBytes } }: HostPacket, counter: number): Verdict {
+  #countSent(packet: HostPacket, counter: number): Verdict {
     const { counters } = this.#parts;
     counters.sentPackets++;
-    counters.sentBytes += totalBytes;
-    counters.count(slot, counter, totalBytes);
+    counters.sentBytes += packet.inner.totalBytes;
+    this.count(packet, counter);
     return DONE;
   }
 
@@ -108,7 +117,7 @@ export class PacketSender {
     this.writeOuter(out.view, at, entry, inner.family, inner.tos, inner.totalBytes);
     counters.sentPackets++;
     counters.sentBytes += totalBytes;
-    counters.count(slot, nat.counter[entry]!, inner.totalBytes);
+    this.count(packet, nat.counter[entry]!);
     return DONE;
   }
 
@@ -154,7 +163,7 @@ export class PacketSender {
     counter: number,
     out: PacketBatch,
   ): Verdict {
-    const { addresses, counters } = this.#parts;
+    const { addresses } = this.#parts;
     const { inner } = packet;
     const at = this.copy(packet, link, out);
     if (at < 0) return DROP.output_full;
@@ -168,7 +177,7 @@ export class PacketSender {
       if (destination !== NO_ADDRESS) rewriteDestinationIpv6(view, at, words, addresses.wordsAt(destination));
     }
     writeEcn(view, at, packet.ecn);
-    counters.count(packet.slot, counter, inner.totalBytes);
+    this.count(packet, counter);
     return DONE;
   }
 

@@ -40,9 +40,11 @@ export interface KernelEndpoint {
 
 /** Packets of an endpoint that the kernel has kept from the pipeline during a flood (`lib/linux/bpf/host-floods.h`). */
 export interface Tally {
-  /** Packets that it has translated and not logged, and their bytes. */
-  readonly packets: number;
-  readonly bytes: number;
+  /** Packets that it has translated and not logged, to the machine and from it, and their bytes. */
+  readonly packetsIn: number;
+  readonly packetsOut: number;
+  readonly bytesIn: number;
+  readonly bytesOut: number;
   /** Numbers of dropped packets: of clients that a security group denies, and of others. */
   readonly denied: number;
   readonly limited: number;

@@ -78,8 +78,8 @@ export const HELD_FRAGMENT_MS = 500;
 
 export interface HostLayout {
   readonly dips: number;
-  /** Maximum number of VIPs with traffic counters. */
-  readonly vips: number;
+  /** Traffic counters, each for the inbound or outbound flows of one VIP and one DIP; 100 bytes each. */
+  readonly counters: number;
   readonly endpoints: number;
   readonly outbounds: number;
   readonly ranges: number;
@@ -116,7 +116,7 @@ export interface HostLayout {
 
 export const HOST_LAYOUT: HostLayout = {
   dips: 1_024,
-  vips: 8_192,
+  counters: 147_456, // one for each endpoint and each outbound VIP
   endpoints: 131_072,
   outbounds: 16_384,
   ranges: MUX_LAYOUT.snatRanges, // so that no grant is too much for a host

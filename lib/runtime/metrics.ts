@@ -17,6 +17,8 @@ export interface Metric {
   readonly help: string;
   readonly type: "counter" | "gauge";
   readonly labels?: readonly string[];
+  /** Fetches values from other processes before each scrape. Metrics with the same function share one call. */
+  readonly prepare?: () => Promise<void>;
   readonly read: () => readonly Sample[];
 }
 
@@ -28,14 +30,17 @@ const LAG_INTERVAL_MS = 50;
 
 export class Metrics {
   readonly #registry = new Registry();
+  readonly #preparations: ReadonlySet<() => Promise<void>>;
 
   constructor(metrics: readonly Metric[]) {
     collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: LAG_INTERVAL_MS });
     for (const metric of metrics) this.#declare(metric);
+    this.#preparations = new Set(metrics.flatMap(({ prepare }) => prepare ?? []));
   }
 
   /** Text in the Prometheus exposition format. */
-  text(): Promise<string> {
+  async text(): Promise<string> {
+    await Promise.all([...this.#preparations].map((prepare) => prepare()));
     return this.#registry.metrics();
   }
 

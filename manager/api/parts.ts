@@ -23,6 +23,8 @@ interface ApiState {
   readonly tenantShares: TenantShares;
   /** Tenant of each search for flows in progress; "": all tenants. */
   readonly flowSearches: string[];
+  /** The same for questions about traffic. */
+  readonly trafficReads: string[];
   /** Pairs of a capture and a reader that this replica has recorded. */
   readonly captureReaders: Set<string>;
 }
@@ -31,5 +33,6 @@ export const createApiState = (replica: ReplicaView): ApiState => ({
   tickets: new Tickets(replica),
   tenantShares: new TenantShares(replica.state, replica.env.clock),
   flowSearches: [],
+  trafficReads: [],
   captureReaders: new Set(),
 });

@@ -196,6 +196,27 @@ export class AgentStreams {
     return new Map([...answers].map(([host, answer]) => [host, answer.flows ?? null]));
   }
 
+  /**
+   * Asks those of the hosts that have a stream here for their traffic. Resolves with the answers that came in time. The
+   * answer of an agent that does not count by VIP is null.
+   */
+  async countTraffic(
+    hosts: readonly HostId[],
+    traffic: ananta.v1.TrafficQuery.$Properties,
+    timeoutMs: number,
+  ): Promise<ReadonlyMap<HostId, ananta.v1.CountedTraffic | null>> {
+    const wanted = new Set(hosts);
+    const newest = new Map([...this.#sessions].map((session) => [session.hostId, session])); // see `#newestOf`
+    const answers = await this.#sessions.ask(
+      (session) => {
+        const { hostId } = session;
+        return hostId !== null && wanted.has(hostId) && newest.get(hostId) === session ? hostId : null;
+      },
+      (session) => session.ask({ traffic }, timeoutMs),
+    );
+    return new Map([...answers].map(([host, answer]) => [host, answer.traffic ?? null]));
+  }
+
   get count(): number {
     return this.#sessions.count;
   }

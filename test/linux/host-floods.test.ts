@@ -73,6 +73,10 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     host.elapse(20);
     expect([kernel.translated, kernel.logged, host.agent.untracked()]).toEqual([4, 0, 4]);
     expect([...host.agent.telemetry.counters().vips.values()]).toMatchObject([{ packets: 4, bytes: 160 }]);
+    host.fromMux(tcp(stranger(2), `${VIP}:80`, "S"));
+    const { members } = host.agent.traffic.begin({ has: () => true, withClients: false }, host.nowMs)(host.nowMs);
+    const total = { connections: 3, packetsIn: 3, bytesIn: 120, packetsOut: 2, bytesOut: 80 };
+    expect(members).toMatchObject([{ total }]);
     host.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
     host.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A"));
     host.elapse(20);

@@ -23,7 +23,10 @@ const BY_PROCESS: Readonly<Record<string, readonly Metric[]>> = {
 /** Metrics of all processes. Some have the same ones. */
 const DECLARED = Object.values(BY_PROCESS).flat();
 
-/** Names that no label may have, because their number grows with the customers or they identify customers. */
+/**
+ * Names that no label may have, because their number grows with the customers or they identify customers. The label
+ * `member` has a bound of its own (`manager/bounded-series.ts`).
+ */
 const UNBOUNDED = ["dip", "dip_id", "client", "address", "ip", "source", "destination", "host", "port"];
 
 test("names, units and labels follow the rules of Prometheus", () => {
@@ -49,7 +52,10 @@ test("docs/metrics.md lists exactly the existing metrics, with their labels", as
   const sections = Object.entries(BY_PROCESS).map(([process, metrics]) =>
     [`## ${process}\n`, "| metric | labels | meaning |", "|---|---|---|", ...metrics.map(row)].join("\n"),
   );
-  const intro = "Every process also shows the usual process metrics: memory, CPU time and event-loop lag.";
+  const intro = [
+    "Every process also shows the usual process metrics: memory, CPU time and event-loop lag.",
+    "[Traffic](traffic.md#metrics) explains those of VIPs and members.",
+  ].join("\n");
   await expect(["# Metrics\n", `${intro}\n`, sections.join("\n\n"), ""].join("\n")).toMatchFileSnapshot(
     "../../docs/metrics.md",
   );

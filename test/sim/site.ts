@@ -45,7 +45,7 @@ const SMALL_MUX: Partial<MuxLayout> = {
 };
 const SMALL_HOST: Partial<HostLayout> = {
   dips: 64,
-  vips: 256,
+  counters: 512,
   endpoints: 256,
   outbounds: 256,
   ranges: 4_096,

@@ -83,7 +83,7 @@ export const MUX_LAYOUT = {
   ...{ trustedFlows: 16_384, untrustedFlows: 16_384, fragments: 64, heldFragments: 16 },
 };
 export const AGENT_LAYOUT = {
-  ...{ dips: 16, vips: 64, endpoints: 256, outbounds: 64, ranges: 16_384, rules: 256, owners: 512 },
+  ...{ dips: 16, counters: 320, endpoints: 256, outbounds: 64, ranges: 16_384, rules: 256, owners: 512 },
   ...{ flows: 16_384, endedFlows: 16_384, fragments: 64, heldFragments: 16, held: 1_024, heldPerDip: 512 },
 };
 

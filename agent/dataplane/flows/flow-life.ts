@@ -24,6 +24,8 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
+import { BEGUN, RESET_BY_HOST, RESET_BY_MEMBER, RESET_BY_REMOTE } from "../counters.js";
+import { joinedSegmentBytes } from "../joined-segments.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { FROM_FABRIC, type HostPacket } from "../host-packet.js";
@@ -41,6 +43,7 @@ import {
 } from "./nat-state.js";
 import {
   abortTcp,
+  awaitsEnd,
   hasSeenMachine,
   isAborted,
   isForeign,
@@ -201,7 +204,7 @@ export class FlowLife {
    * UDP flow.
    */
   createInbound(packet: HostPacket, counter: number, udpQueue: number, nowMs: number): Verdict {
-    const { nat } = this.#parts;
+    const { nat, traffic } = this.#parts;
     const { flow } = packet;
     const { protocol, tcpFlags } = packet.inner;
     flow.slot = packet.slot;
@@ -227,6 +230,7 @@ export class FlowLife {
     if (entry !== NOT_FOUND) nat.counter[entry] = counter;
     else if (protocol === PROTOCOL_TCP) this.#refusedAtMs = nowMs;
     else this.#refusedUdpAtMs = nowMs;
+    if (entry !== NOT_FOUND && protocol !== PROTOCOL_TCP && !packet.isFromMachine) traffic.count(entry, BEGUN);
     packet.entry = entry;
     return CONTINUE;
   }
@@ -290,7 +294,7 @@ export class FlowLife {
 
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
-    const { nat, known, lent } = this.#parts;
+    const { nat, known, lent, traffic } = this.#parts;
     const { entry, inner, isFromMachine, batch } = packet;
     lent.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
@@ -298,10 +302,14 @@ export class FlowLife {
       // number of a RST is compared with the last acknowledgement.
       if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) known.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
+      const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       trackTcp(nat, packet, nowMs);
+      if (mayBeFirstReset && !awaitsEnd(nat, entry))
+        traffic.count(entry, isFromMachine ? RESET_BY_MEMBER : RESET_BY_REMOTE);
       const side = isFromMachine ? MACHINE : REMOTE;
       nat.history.count(entry, side, inner, batch.view, nowMs);
-      if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
+      const segmentBytes = joinedSegmentBytes(packet, this.#parts);
+      if (segmentBytes !== 0) nat.history.countJoined(entry, side, inner, segmentBytes);
       known.follow(entry, inner);
       return;
     }
@@ -327,7 +335,7 @@ export class FlowLife {
    * connection only when the machine answers with SYN-ACK (RFC 5961 §4.2). A SYN of the machine itself ends it at once.
    */
   #trackSyn(packet: HostPacket, nowMs: number): void {
-    const { nat, direct } = this.#parts;
+    const { nat, direct, traffic } = this.#parts;
     const { entry, batch, inner, isFromMachine } = packet;
     if (startsTcpFlow(inner)) direct.forget(entry); // MUXes may send a new connection elsewhere
     const isOpen = nat.queues.queueOf[entry] !== HALF_OPEN && !nat.isClosed(entry);
@@ -336,13 +344,15 @@ export class FlowLife {
       ? isOfInitiator && (nat.isClosed(entry) || isFromMachine)
       : !isOfInitiator && isFromMachine && !repeatsSynAck(nat, packet);
     if (begins && (isOpen || nat.isClosed(entry))) this.restart(entry, nowMs);
+    if (nat.tcpFlags[entry] === 0) traffic.count(entry, BEGUN); // the first segment, not its copies
     if (isFromMachine && !isOfInitiator)
       nat.history.sentSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
   /** A new connection begins with the ports of the entry's old one. */
   restart(entry: number, nowMs: number): void {
-    const { nat, endedFlows } = this.#parts;
+    const { nat, endedFlows, traffic } = this.#parts;
+    traffic.flowEnds(entry);
     endedFlows.push(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     restartTcp(nat, entry, nowMs);
   }
@@ -400,7 +410,10 @@ export class FlowLife {
       return;
     }
     const mayBeOpen = isIdleTcp || queue === KEEPALIVE || nat.lingers(entry);
-    if (mayBeOpen && nat.resetsWhenIdle(entry)) sendResets(this.#parts, entry, out);
+    if (mayBeOpen && nat.resetsWhenIdle(entry)) {
+      sendResets(this.#parts, entry, out);
+      if (nat.protocol(entry) === PROTOCOL_TCP) this.#parts.traffic.count(entry, RESET_BY_HOST);
+    }
     this.end(entry, endOf(nat, entry), nowMs);
   }
 
@@ -420,6 +433,7 @@ export class FlowLife {
     if (knowsSequences(nat, entry)) sendResets(this.#parts, entry, this.#resets);
     else if (!nat.isDetached(entry)) sendKeepalive(this.#parts, entry, this.#resets);
     this.#report(entry, end, nowMs);
+    if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
   }
 
@@ -470,7 +484,8 @@ export class FlowLife {
   }
 
   #remove(entry: number, nowMs: number): void {
-    const { nat, ports, mappings, direct, lent } = this.#parts;
+    const { nat, ports, mappings, direct, lent, traffic } = this.#parts;
+    traffic.flowEnds(entry);
     lent.changed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))

@@ -11,7 +11,7 @@ import type { InheritedFlow } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
-import { type HostCounters, NO_COUNTER } from "../counters.js";
+import { type HostCounters, NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";
 import type { KnownFlows } from "./known-flows.js";
 import { NatFlow } from "./nat-flow.js";
@@ -154,18 +154,18 @@ export class InheritedFlows {
     const endpoint = tables.endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId);
     nat.counter[entry] = NO_COUNTER;
     if (endpoint === NOT_FOUND) return; // a direct flow, or a flow whose rule is gone: it ends by itself
-    nat.counter[entry] = counters.vipPlace(tables.endpoints.vipId(endpoint));
+    nat.counter[entry] = counters.counterOf(tables.endpoints.vipId(endpoint), dipId, OF_CLIENTS);
     tables.endpoints.applyIdle(endpoint, nat, entry);
   }
 
   /** Completes an outbound entry. `isPlain`: it leaves with its machine's own address, not with a VIP's. */
   #leavesBy(entry: number, isPlain: boolean, nowMs: number): void {
-    const { nat, counters } = this.#parts;
+    const { nat, tables, counters } = this.#parts;
     nat.counter[entry] = NO_COUNTER;
     if (isPlain) return;
     const by = this.#outboundVip(entry);
     if (by !== undefined) {
-      nat.counter[entry] = counters.vipPlace(by.vipId);
+      nat.counter[entry] = counters.counterOf(by.vipId, tables.dipId(nat.dipSlot(entry)), OF_SNAT);
       nat.setIdle(entry, nat.protocol(entry) === PROTOCOL_TCP ? by.tcpIdleMs : by.udpIdleMs, by.resetsWhenIdle);
     }
     if (!this.#takePort(entry, nowMs)) this.#withoutPort = [...this.#withoutPort, entry];

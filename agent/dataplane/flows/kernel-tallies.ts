@@ -3,7 +3,8 @@ import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import type { KernelEndpoint, KernelFlows, Tally } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
-import type { HostCounters } from "../counters.js";
+import { BEGUN, type HostCounters, OF_CLIENTS } from "../counters.js";
+import { MACHINE, REMOTE } from "../records/flow-history.js";
 import type { HostTables } from "../tables/tables.js";
 
 interface TallyParts {
@@ -27,15 +28,19 @@ export class KernelTallies {
     this.#kernel?.takeTallies((endpoint, tally) => this.#count(endpoint, tally, nowMs));
   }
 
-  #count({ dipId, vipId, protocol }: KernelEndpoint, { packets, bytes, denied, limited }: Tally, nowMs: number): void {
+  #count({ dipId, vipId, protocol }: KernelEndpoint, tally: Tally, nowMs: number): void {
+    const { packetsIn, packetsOut, bytesIn, bytesOut, denied, limited } = tally;
     const { tables, counters } = this.#parts;
     counters.receivedPackets += denied + limited;
     counters.drops[DROP.security_group]! += denied;
     counters.drops[DROP.flood_limit]! += limited;
-    counters.untracked += packets;
+    counters.untracked += packetsIn + packetsOut;
     const slot = tables.findDip(dipId);
-    if (packets + bytes === 0 || slot === NOT_FOUND) return;
-    counters.countKnown(slot, counters.vipPlace(vipId), packets, bytes);
+    if (packetsIn + packetsOut + bytesIn + bytesOut === 0 || slot === NOT_FOUND) return;
+    const counter = counters.counterOf(vipId, dipId, OF_CLIENTS);
+    counters.countKnown(slot, counter, REMOTE, packetsIn, bytesIn);
+    counters.countKnown(slot, counter, MACHINE, packetsOut, bytesOut);
+    counters.countEvents(counter, BEGUN, packetsIn); // only a SYN or a first datagram of a client is not logged
     if (protocol === PROTOCOL_TCP) this.untrackedTcpAtMs = nowMs;
     else this.untrackedUdpAtMs = nowMs;
   }

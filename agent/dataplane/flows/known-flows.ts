@@ -194,7 +194,8 @@ export class KnownFlows {
     nat.history.quiet(entry, readMs); // these packets came later
     nat.history.countKnown(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
     nat.history.countKnown(entry, MACHINE, packetsOut, bytesOut, lastMs, packetsIn > 0);
-    counters.countKnown(nat.dipSlot(entry), nat.counter[entry]!, packetsIn + packetsOut, bytesIn + bytesOut);
+    counters.countKnown(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
+    counters.countKnown(nat.dipSlot(entry), nat.counter[entry]!, MACHINE, packetsOut, bytesOut);
     if (nat.protocol(entry) === PROTOCOL_TCP) {
       nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
       nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
@@ -249,8 +250,19 @@ export class KnownFlows {
       if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
     }
     this.flush();
+    this.#readNext(Math.ceil((this.#entryOf.length * passedMs) / ROUND_MS), nowMs);
+  }
+
+  /** Brings all counters up to date. Otherwise they are up to a second behind the kernel. */
+  readAll(nowMs: number): void {
+    this.nowMs = nowMs;
+    this.tallies.take(nowMs);
+    this.#readNext(this.#entryOf.length, nowMs);
+  }
+
+  #readNext(records: number, nowMs: number): void {
     const { queues } = this.#parts.nat;
-    for (let left = Math.ceil((this.#entryOf.length * passedMs) / ROUND_MS); left > 0; left--) {
+    for (let left = records; left > 0; left--) {
       const entry = this.#entryOf[this.#next]!;
       this.#next = this.#next + 1 === this.#entryOf.length ? 0 : this.#next + 1;
       if (entry === NOT_FOUND || !this.read(entry)) continue;

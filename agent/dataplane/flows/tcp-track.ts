@@ -84,6 +84,10 @@ export const isHalfClosed = (nat: NatState, entry: number): boolean => {
 export const wasResetByRemote = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & RESET_BY_REMOTE) !== 0;
 
+/** The connection is this host's, and was neither closed nor reset. */
+export const awaitsEnd = (nat: NatState, entry: number): boolean =>
+  !nat.isClosed(entry) && !isForeign(nat, entry) && !wasResetByRemote(nat, entry);
+
 export const isAborted = (nat: NatState, entry: number): boolean =>
   nat.queues.queueOf[entry] === HOLD_RESET && (nat.acks[entry]! & ABORTED) !== 0;
 

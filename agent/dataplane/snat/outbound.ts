@@ -20,6 +20,7 @@ import { parseIpHeader, parsePorts } from "../../../lib/packet/parse.js";
 import { answerUnreachable } from "../answers.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import type { HostPacket } from "../host-packet.js";
+import { BEGUN, OF_SNAT } from "../counters.js";
 import type { HostParts } from "../host-parts.js";
 import { HALF_OPEN, OUTBOUND, UDP_ACTIVE } from "../flows/nat-state.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
@@ -121,7 +122,7 @@ export class Outbound {
 
   /** Creates `packet.entry` with a port of this VIP. `HELD`: no port is free. */
   #create(packet: HostPacket, leavesBy: OutboundVip, nowMs: number): Verdict {
-    const { nat, ports, counters, lent } = this.#parts;
+    const { nat, ports, counters, lent, traffic } = this.#parts;
     const { flow } = packet;
     const isTcp = flow.protocol === PROTOCOL_TCP;
     flow.vip = leavesBy.vip;
@@ -140,7 +141,8 @@ export class Outbound {
       nat.takePort(packet.entry, allocatedRange, allocatedUse);
       lent.begun(packet.entry);
     }
-    nat.counter[packet.entry] = counters.vipPlace(leavesBy.vipId);
+    nat.counter[packet.entry] = counters.counterOf(leavesBy.vipId, packet.dipId, OF_SNAT);
+    if (!isTcp) traffic.count(packet.entry, BEGUN);
     nat.setIdle(packet.entry, isTcp ? leavesBy.tcpIdleMs : leavesBy.udpIdleMs, leavesBy.resetsWhenIdle);
     return CONTINUE;
   }

@@ -188,7 +188,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   struct tally *tally = commit ? tally_of(endpoint) : 0;
   if (tally) {
     struct young_flow begun = {endpoint_key_of(hit), state->epoch, now, stage_after(hit, continues, tally, state, now)};
-    if (begun.stage == UNLOGGED) count_unlogged(skb, hit, tally);
+    if (begun.stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
     bpf_map_update_elem(&young_flows, &inside, &begun, BPF_ANY);
   }
   return translate_by(hit, &endpoint->in, endpoint->mss);
@@ -238,7 +238,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct endpoint *endpoint = bpf_map_lookup_elem(&vip_endpoints, &young->endpoint);
   if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
   struct tally *tally = commit && young->stage == UNLOGGED ? tally_of(endpoint) : 0;
-  if (tally) count_unlogged(skb, hit, tally);
+  if (tally) count_unlogged(skb, hit, tally, true);
   return translate_by(hit, &endpoint->out, endpoint->mss);
 }
 

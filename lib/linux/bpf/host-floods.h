@@ -22,7 +22,7 @@
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct tally {
   __u32 openings_due, strangers_due; // see `take_token`
-  __u32 packets, bytes;              // served without the log
+  __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
   __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
 };
 
@@ -51,8 +51,9 @@ static __always_inline bool may_admit_stranger(struct tally *tally, __u32 now) {
 }
 
 // Counts a packet that is served without the log.
-static __always_inline void count_unlogged(struct __sk_buff *skb, struct hit *hit, struct tally *tally) {
+static __always_inline void count_unlogged(struct __sk_buff *skb, struct hit *hit, struct tally *tally,
+                                           bool from_machine) {
   hit->is_unlogged = true;
-  __sync_fetch_and_add(&tally->packets, 1);
-  __sync_fetch_and_add(&tally->bytes, skb->len - ETH_HLEN - hit->outer_bytes);
+  __sync_fetch_and_add(&tally->packets[from_machine], 1);
+  __sync_fetch_and_add(&tally->bytes[from_machine], skb->len - ETH_HLEN - hit->outer_bytes);
 }

@@ -106,11 +106,14 @@ export class NewConnections {
   /** Returns what the kernel has counted at a place in `tallies` since the last call; null: nothing. */
   takeTally(place: number): Tally | null {
     const at = place * TALLY.words;
-    const packets = this.#increase(at + TALLY.packets);
-    const bytes = this.#increase(at + TALLY.bytes);
+    const packetsIn = this.#increase(at + TALLY.packets);
+    const packetsOut = this.#increase(at + TALLY.packets + 1);
+    const bytesIn = this.#increase(at + TALLY.bytes);
+    const bytesOut = this.#increase(at + TALLY.bytes + 1);
     const denied = this.#increase(at + TALLY.denied);
     const limited = this.#increase(at + TALLY.limited);
-    return packets + bytes + denied + limited === 0 ? null : { packets, bytes, denied, limited };
+    if (packetsIn + packetsOut + bytesIn + bytesOut + denied + limited === 0) return null;
+    return { packetsIn, packetsOut, bytesIn, bytesOut, denied, limited };
   }
 
   #increase(word: number): number {

@@ -18,6 +18,7 @@ import { resetFlows } from "../flows/reset-flows.js";
 import { getGeneration, rollback } from "../generation-service.js";
 import { applyObjects, checkDelete, deleteObjects, getObject, listObjects } from "../operator-service.js";
 import { onceVipIsKnown, onNewestState } from "../read-state.js";
+import { getTraffic } from "../traffic/get-traffic.js";
 import { rowsOf } from "./table.js";
 
 export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
@@ -86,6 +87,13 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
     ownAnswer: (answer) => ({ ...answer, flows: (answer.flows ?? []).map((flow) => ({ ...flow, captures: [] })) }),
     read: onNewestState,
     handle: findFlows,
+  },
+  getTraffic: {
+    does: "read traffic",
+    rights: READERS_AND_TENANTS,
+    own: ofTenant,
+    read: onNewestState,
+    handle: getTraffic,
   },
   resetFlows: {
     does: "end flows",

@@ -3,6 +3,7 @@ import { ananta } from "../../../proto/gen/wire.js";
 import { checkOwnName } from "../access/own-requests.js";
 import type { AnyAccess, Caller } from "../access/rights.js";
 import { askCaptures } from "../captures/capture-service.js";
+import { askTraffic } from "../traffic/ask-hosts.js";
 import { rowsOf } from "./table.js";
 
 /** Part of a message in which the sender names itself. */
@@ -42,6 +43,7 @@ export const REPLICA_ROWS = rowsOf(ananta.v1.ReplicaService, {
     handle: ({ followers }, stream) => followers.open(stream),
   },
   askCaptures: { does: "ask MUXes and hosts about captures", rights: { manager: "all" }, handle: askCaptures },
+  askTraffic: { does: "ask hosts about traffic", rights: { manager: "all" }, handle: askTraffic },
   confirmTicket: {
     does: "confirm requests that a replica has passed on",
     rights: { manager: "all" },

@@ -359,7 +359,7 @@ describe("from a VM", () => {
 });
 
 it("the traffic of a new VIP is counted, however many VIPs the host has had before", () => {
-  const bench = new AgentBench([dipItem(1), muxItem()], { layout: { ...SMALL_LAYOUT, vips: 2 } });
+  const bench = new AgentBench([dipItem(1), muxItem()], { layout: { ...SMALL_LAYOUT, counters: 2 } });
   for (let vipId = 1; vipId <= 5; vipId++) {
     const vip = `203.0.113.${9 + vipId}`;
     bench.change(upsert(endpointItem(80, 8_080, 1, vip)));

@@ -242,6 +242,16 @@ describe("packets that pass without the pipeline", () => {
     ]);
   });
 
+  it("count by direction, for member and client, as soon as an operator asks", () => {
+    const kernel = new Kernel();
+    const bench = connected(kernel);
+    kernel.pass(1, 2);
+    const finish = bench.agent.traffic.begin({ has: () => true, withClients: true }, bench.nowMs);
+    kernel.pass(30, 70);
+    const flows = { open: 1, recent: { packetsIn: 30, packetsOut: 70, bytesIn: 30_000, bytesOut: 70_000 } };
+    expect(finish(bench.nowMs)).toMatchObject({ members: [flows], clients: [flows] });
+  });
+
   it("keep the entry alive, and no longer than its idle time after the last one", () => {
     const kernel = new Kernel();
     const bench = connected(kernel, [...HOST, { ...endpointItem(80, 8_080), idleSeconds: 60 } as HostItem]);

@@ -23,7 +23,7 @@ import type { Answer, RegisteredHost, VirtualManager } from "./virtual-manager.j
 /** Same value as in `agent.ts`. */
 const TICK_MS = 20;
 const RELEASE_MS = 1_000;
-const LAYOUT = { dips: 64, vips: 16, endpoints: 64, outbounds: 64, flows: 32_768, endedFlows: 64 };
+const LAYOUT = { dips: 64, counters: 128, endpoints: 64, outbounds: 64, flows: 32_768, endedFlows: 64 };
 
 export class VirtualHost {
   readonly dataplane: AgentDataplane;

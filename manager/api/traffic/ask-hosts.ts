@@ -1,0 +1,104 @@
+/**
+ * Asks hosts for their traffic: those with a stream to this replica directly, and at the same time the others through
+ * all other replicas.
+ */
+import type { HostId } from "../../../lib/core/brands.js";
+import { type Counts, countsOf } from "../../../lib/dataplane/traffic-counts.js";
+import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
+import { ananta } from "../../../proto/gen/wire.js";
+import type { Host } from "../../state/hosts-and-muxes.js";
+import { replicas } from "../methods.js";
+import { askReplica } from "../other-replicas.js";
+import type { Parts } from "../parts.js";
+
+type Asking = Pick<Parts, "replica" | "agentStreams">;
+type Query = ananta.v1.TrafficQuery.$Properties;
+type Answer = readonly [HostId, ananta.v1.CountedTraffic | null];
+
+/** Times in ms beyond the window in which a host, and another replica, must answer. */
+const HOST_MS = 1_000;
+const REPLICA_MS = 1_500;
+/** Number of hosts in one request to another replica, so that its answer fits into a message. */
+const HOSTS_PER_REQUEST = 128;
+
+const REASONS = {
+  "no-answer": "it answered no replica in time",
+  "older-agent": "its agent is older and does not count by VIP",
+  overloaded: "it has too many questions at a time, or too many members for one answer; ask for one VIP",
+} as const;
+
+export interface MissingHost {
+  readonly host: string;
+  readonly cause: keyof typeof REASONS;
+  readonly reason: string;
+}
+
+export interface HostReadings {
+  readonly counted: readonly { readonly host: Host; readonly traffic: ananta.v1.CountedTraffic }[];
+  readonly missing: readonly MissingHost[];
+}
+
+/** Resolves as soon as all hosts have answered, and at the latest 1.5 s after the window. */
+export async function askHosts(parts: Asking, hosts: readonly Host[], query: Query): Promise<HostReadings> {
+  const answers = new Map<HostId, Answer[1]>();
+  const asked = questions(parts, hosts, query);
+  await new Promise<void>((resolve) => {
+    const taken = asked.map(async (question) => {
+      for (const [hostId, traffic] of await question) if (!answers.has(hostId)) answers.set(hostId, traffic);
+      if (answers.size === hosts.length) resolve(); // a replica that hangs delays nothing
+    });
+    void Promise.allSettled(taken).then(() => resolve());
+  });
+  const counted: HostReadings["counted"][number][] = [];
+  const missing: MissingHost[] = [];
+  for (const host of hosts) {
+    const traffic = answers.get(host.hostId);
+    if (traffic && !traffic.overloaded) counted.push({ host, traffic });
+    else {
+      const cause = traffic === undefined ? "no-answer" : traffic === null ? "older-agent" : "overloaded";
+      missing.push({ host: host.name, cause, reason: REASONS[cause] });
+    }
+  }
+  return { counted, missing };
+}
+
+function questions(parts: Asking, hosts: readonly Host[], query: Query): readonly Promise<Iterable<Answer>>[] {
+  const { replica, agentStreams } = parts;
+  const ids = hosts.map(({ hostId }) => hostId);
+  const connected = agentStreams.connectedHosts();
+  const elsewhere = ids.filter((id) => !connected.has(id));
+  const others = replica.members().filter(({ nodeId }) => nodeId !== replica.config.nodeId);
+  const asked: Promise<Iterable<Answer>>[] = [askHere(parts, ids, query)];
+  for (let from = 0; from < elsewhere.length; from += HOSTS_PER_REQUEST) {
+    const request = { hostIds: elsewhere.slice(from, from + HOSTS_PER_REQUEST), query };
+    for (const { apiAddress } of others)
+      asked.push(
+        askReplica(replica, apiAddress, replicas.askTraffic, request, windowOf(query) + REPLICA_MS).then((response) =>
+          (response as ananta.v1.AskTrafficResponse).hosts.map(({ hostId, traffic }): Answer => [
+            hostId as HostId,
+            traffic ?? null,
+          ]),
+        ),
+      );
+  }
+  return asked;
+}
+
+const windowOf = ({ windowMs }: Query): number => Math.min(windowMs ?? 0, TRAFFIC_WINDOW_MS_MAX);
+
+const askHere = ({ agentStreams }: Asking, hosts: readonly HostId[], query: Query) =>
+  agentStreams.countTraffic(hosts, query, windowOf(query) + HOST_MS);
+
+/** Handles the request of another replica. */
+export async function askTraffic(
+  parts: Asking,
+  { hostIds, query }: ananta.v1.AskTrafficRequest,
+): Promise<ananta.v1.AskTrafficResponse.$Properties> {
+  const answers = await askHere(parts, hostIds as HostId[], query ?? {});
+  return { hosts: [...answers].map(([hostId, traffic]) => ({ hostId, traffic })) };
+}
+
+export function countsFromWire(counts: ananta.v1.TrafficCounts | null | undefined): Counts {
+  const wire = counts ?? new ananta.v1.TrafficCounts();
+  return countsOf((name) => (Number.isFinite(wire[name]) && wire[name] > 0 ? wire[name] : 0));
+}

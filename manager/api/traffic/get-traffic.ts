@@ -1,0 +1,179 @@
+/** `ananta top` and `describe`: adds up the traffic that hosts count, by VIP, member and client (docs/traffic.md). */
+import type { DipId } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { addCounts, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
+import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import type { StateMachine } from "../../state/state-machine.js";
+import type { Parts } from "../parts.js";
+import { askHosts, countsFromWire, type HostReadings } from "./ask-hosts.js";
+import { type Member, type Service, serviceKey, trafficScope, type TrafficScope } from "./traffic-scope.js";
+
+type Request = ananta.v1.GetTrafficRequest;
+type Response = ananta.v1.GetTrafficResponse.$Properties;
+type WireRow = ananta.v1.TrafficRow.$Properties;
+
+const LIMIT_DEFAULT = 100;
+const LIMIT_MAX = 10_000;
+/** Maximum number of questions at a time, and the part of them that may be for one tenant. */
+const READS_MAX = 32;
+const TENANT_READS_MAX = 12;
+const RETRY_AFTER_MS = 500;
+
+export async function getTraffic(parts: Parts, request: Request): Promise<Response> {
+  const { replica, trafficReads: reads } = parts;
+  const { tenant, clients, order } = request;
+  const scope = trafficScope(replica.state, request);
+  const own = reads.filter((other) => other === tenant).length;
+  if (reads.length >= READS_MAX || (tenant !== "" && own >= TENANT_READS_MAX))
+    throw new AnantaError("STAGE_OVERLOADED", `${reads.length} questions about traffic are in progress; try again`, {
+      retryAfterMs: RETRY_AFTER_MS,
+    });
+  const windowMs = Math.min(request.windowMs, TRAFFIC_WINDOW_MS_MAX);
+  const query = { vipIds: [...scope.vipIds], dipIds: [...scope.dipIds], windowMs, clients, order };
+  reads.push(tenant);
+  try {
+    const readings = await askHosts(parts, scope.hosts, query);
+    return new Report(replica.state, scope, readings, request).toWire(windowMs);
+  } finally {
+    reads.splice(reads.indexOf(tenant), 1);
+  }
+}
+
+/** Sum of the flows of a VIP, or of one of its members or clients. */
+class Row {
+  readonly service: Service;
+  readonly total = noCounts();
+  /** Rates. */
+  readonly recent = noCounts();
+  open = 0;
+  sinceMs = 0;
+  member: Member | null = null;
+  remote = "";
+
+  constructor(service: Service) {
+    this.service = service;
+  }
+
+  add({ open, total, perSecond }: ananta.v1.CountedFlows, sinceMs: number): void {
+    this.open += open;
+    this.sinceMs = Math.max(this.sinceMs, sinceMs);
+    addCounts(this.total, countsFromWire(total));
+    addCounts(this.recent, countsFromWire(perSecond));
+  }
+
+  get isActive(): boolean {
+    return this.open + this.recent.packetsIn + this.recent.packetsOut > 0;
+  }
+}
+
+class Report {
+  readonly #state: StateMachine;
+  readonly #scope: TrafficScope;
+  readonly #readings: HostReadings;
+  readonly #request: Request;
+  readonly #limit: number;
+  readonly #missing: ReadonlySet<string>;
+  /** Start of the counters by name of the host. */
+  readonly #sinceMs: ReadonlyMap<string, number>;
+
+  constructor(state: StateMachine, scope: TrafficScope, readings: HostReadings, request: Request) {
+    this.#state = state;
+    this.#scope = scope;
+    this.#readings = readings;
+    this.#request = request;
+    this.#limit = Math.min(request.limit || LIMIT_DEFAULT, LIMIT_MAX);
+    this.#missing = new Set(readings.missing.map(({ host }) => host));
+    this.#sinceMs = new Map(readings.counted.map(({ host, traffic }) => [host.name, traffic.sinceMs]));
+  }
+
+  toWire(windowMs: number): Response {
+    const { members, clients, order } = this.#request;
+    const lists = [this.#vips(), members ? this.#members() : [], clients ? this.#clients() : []];
+    const [vipRows = [], memberRows = [], clientRows = []] = lists.map((rows) =>
+      rows
+        .sort(busiestFirst(order))
+        .slice(0, this.#limit)
+        .map((row) => this.#rowToWire(row, windowMs > 0)),
+    );
+    const ofServices = [...new Set([...this.#scope.services.values()].map((service) => service.members))];
+    return {
+      vips: vipRows,
+      members: memberRows,
+      clients: clientRows,
+      hasMore: lists.some((rows) => rows.length > this.#limit),
+      missingHosts: this.#readings.missing.filter(({ host }) => ofServices.some(({ hosts }) => hosts.has(host))),
+      windowMs,
+    };
+  }
+
+  /** Adds each item of the hosts to the row of its service and key. */
+  #sum<Key>(list: "members" | "clients", keyOf: (flows: ananta.v1.CountedFlows) => Key): Map<Service, Map<Key, Row>> {
+    const sums = new Map([...this.#scope.services.values()].map((service) => [service, new Map<Key, Row>()]));
+    for (const { traffic } of this.#readings.counted)
+      for (const flows of traffic[list]) {
+        const service = this.#scope.services.get(serviceKey(flows.vipId, flows.outbound));
+        if (service === undefined) continue; // the VIP was deleted, or was not asked for
+        const rows = sums.get(service)!; // all services have one
+        const row = rows.get(keyOf(flows)) ?? new Row(service);
+        rows.set(keyOf(flows), row);
+        row.add(flows, traffic.sinceMs);
+      }
+    return sums;
+  }
+
+  #vips(): Row[] {
+    const all = [...this.#sum("members", () => 0)].map(([service, rows]) => rows.get(0) ?? new Row(service));
+    return all.filter((row) => row.service.isConfigured || row.isActive);
+  }
+
+  #members(): Row[] {
+    const found: Row[] = [];
+    let withoutTraffic = 0;
+    for (const [service, rows] of this.#sum("members", ({ dipId }) => dipId as DipId)) {
+      for (const [dipId, row] of rows) {
+        row.member = service.members.byId.get(dipId) ?? (row.isActive ? this.#formerMember(dipId) : null);
+        if (row.member !== null) found.push(row);
+      }
+      for (const [dipId, member] of service.members.byId) {
+        if (withoutTraffic > this.#limit) break; // they come last
+        if (rows.has(dipId)) continue;
+        withoutTraffic++;
+        found.push(Object.assign(new Row(service), { member }));
+      }
+    }
+    return found;
+  }
+
+  #formerMember(dipId: DipId): Member | null {
+    const dip = this.#state.dip(dipId);
+    if (dip === null) return null;
+    const hostId = this.#state.dipAt(dip.tenant, dip.address)?.hostId ?? null;
+    const host = hostId === null ? "" : (this.#state.host(hostId)?.name ?? "");
+    return { dip: dip.address, host, health: "left", reason: "it is in no pool of the VIP, and still has flows" };
+  }
+
+  #clients(): Row[] {
+    return [...this.#sum("clients", ({ remote }) => remote).values()].flatMap((rows) =>
+      [...rows].map(([remote, row]) => Object.assign(row, { remote })),
+    );
+  }
+
+  #rowToWire(row: Row, hasRates: boolean): WireRow {
+    const { service, member, remote, open } = row;
+    const { ref, spec } = service.vip;
+    const named = { tenant: ref.tenant, vip: ref.name, address: spec.address, outbound: service.isOutbound };
+    const perSecond: Counts | null = hasRates ? row.recent : null;
+    if (remote !== "") return { ...named, remote, open, perSecond };
+    const hosts = member === null ? [...service.members.hosts] : [member.host];
+    const missingHosts = hosts.filter((host) => this.#missing.has(host)).length;
+    const sinceMs = hosts.reduce((newest, host) => Math.max(newest, this.#sinceMs.get(host) ?? 0), row.sinceMs);
+    const isUnknown = missingHosts > 0 && sinceMs === 0;
+    return {
+      ...named,
+      ...(member ?? { memberHealth: { ...service.members.countByHealth } }),
+      ...(isUnknown ? {} : { open, total: row.total, perSecond, sinceMs }),
+      missingHosts,
+    };
+  }
+}

@@ -1,0 +1,105 @@
+/** The VIPs, members and hosts that a question about traffic concerns, from the replicated state. */
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { AnantaError } from "../../../lib/core/errors.js";
+import { DEFAULT_TENANT } from "../../../lib/objects/kinds.js";
+import type { Host } from "../../state/hosts-and-muxes.js";
+import type { PoolObject, Stored, VipObject } from "../../state/objects.js";
+import type { StateMachine } from "../../state/state-machine.js";
+import { isVip } from "../../state/vip-map.js";
+import { memberStatus } from "../objects/status.js";
+
+/** Names; empty: all. */
+export interface TrafficSelection {
+  readonly tenant: string;
+  readonly vip: string;
+  readonly pool: string;
+}
+
+export interface Member {
+  readonly dip: string;
+  /** As in `MemberStatus`. */
+  readonly host: string;
+  readonly health: string;
+  readonly reason: string;
+}
+
+/** Machines of some pools. VIPs with the same pools share one object. */
+export interface Members {
+  readonly byId: ReadonlyMap<DipId, Member>;
+  readonly countByHealth: Readonly<Record<string, number>>;
+  readonly hosts: ReadonlySet<string>;
+}
+
+/** The inbound or the outbound flows of a VIP. */
+export interface Service {
+  readonly vip: VipObject;
+  readonly isOutbound: boolean;
+  readonly members: Members;
+  /** False: the VIP has no such rules, but former ones may have left flows. */
+  readonly isConfigured: boolean;
+}
+
+export interface TrafficScope {
+  /** By `serviceKey`. */
+  readonly services: ReadonlyMap<number, Service>;
+  /** Hosts that may have flows of these services. Former members keep theirs, so all hosts of the tenant count. */
+  readonly hosts: readonly Host[];
+  /** Filters for the hosts; empty: all. */
+  readonly vipIds: readonly number[];
+  readonly dipIds: readonly number[];
+}
+
+export const serviceKey = (vipId: number, isOutbound: boolean): number => 2 * vipId + (isOutbound ? 1 : 0);
+
+/** Throws NOT_FOUND for an unknown VIP or pool. */
+export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
+  const tenant = selection.tenant || (selection.vip || selection.pool ? DEFAULT_TENANT : null);
+  const named = <Kind extends "Vip" | "BackendPool">(kind: Kind, name: string): Stored<Kind> => {
+    const object = state.object({ kind, tenant: tenant ?? DEFAULT_TENANT, name });
+    if (object === null) throw new AnantaError("NOT_FOUND", `${kind} "${name}" does not exist in tenant "${tenant}"`);
+    return object as Stored<Kind>;
+  };
+  const vips = selection.vip === "" ? state.objects("Vip", tenant).filter(isVip) : [named("Vip", selection.vip)];
+  const pool = selection.pool === "" ? null : named("BackendPool", selection.pool);
+  const known = new Map<string, Members>();
+  const services = new Map<number, Service>();
+  for (const vip of vips)
+    for (const isOutbound of [false, true]) {
+      const names = poolsOf(vip, isOutbound).filter((name) => pool === null || name === pool.ref.name);
+      if (pool !== null && names.length === 0) continue;
+      const key = [vip.ref.tenant, ...names].join(" ");
+      const members = known.get(key) ?? membersOf(state, vip.ref.tenant, names);
+      known.set(key, members);
+      const isConfigured = names.length > 0 || (!isOutbound && vip.spec.outbound === null);
+      services.set(serviceKey(vip.vipId, isOutbound), { vip, isOutbound, members, isConfigured });
+    }
+  const ofPool = pool === null ? null : new Set([...known.values()].flatMap(({ byId }) => [...byId.keys()]));
+  const isWanted = (id: DipId): boolean => ofPool?.has(id) ?? (tenant === null || state.dip(id)?.tenant === tenant);
+  return {
+    services,
+    hosts: services.size === 0 ? [] : state.hosts().filter(({ dips }) => dips.some(isWanted)),
+    vipIds: tenant === null ? [] : [...new Set([...services.values()].map(({ vip }) => vip.vipId))],
+    dipIds: [...(ofPool ?? [])],
+  };
+}
+
+function poolsOf({ spec }: VipObject, isOutbound: boolean): readonly string[] {
+  if (isOutbound) return spec.outbound?.pools ?? [];
+  return [...new Set([...spec.rules, ...spec.inboundNat].map(({ pool }) => pool))];
+}
+
+function membersOf(state: StateMachine, tenant: string, pools: readonly string[]): Members {
+  const byId = new Map<DipId, Member>();
+  for (const name of pools) {
+    const pool = state.object({ kind: "BackendPool", tenant, name }) as PoolObject | null;
+    for (const { dip, host, health, reason } of pool === null ? [] : memberStatus(pool, state)) {
+      const dipId = state.dipAt(tenant, dip as IpAddress)?.dipId;
+      // A machine in several pools is up only if it is up in all of them.
+      if (dipId === undefined || (byId.get(dipId)?.health ?? "up") !== "up") continue;
+      byId.set(dipId, { dip: dip ?? "", host: host ?? "", health: health ?? "", reason: reason ?? "" });
+    }
+  }
+  const countByHealth: Record<string, number> = {};
+  for (const { health } of byId.values()) countByHealth[health] = (countByHealth[health] ?? 0) + 1;
+  return { byId, countByHealth, hosts: new Set([...byId.values()].flatMap(({ host }) => host || [])) };
+}

@@ -1,0 +1,75 @@
+/**
+ * [pure] Counters by set of labels, with a bound on the number of sets. A set keeps its place while it exists, so that
+ * its series go on. If there is no room, the busiest new sets take the places of those without a packet for an hour.
+ * The traffic of all others goes to one set whose labels are empty, so that sums stay right.
+ */
+import { addCounts, type Counts, noCounts } from "../lib/dataplane/traffic-counts.js";
+
+const IDLE_MS = 3_600_000;
+
+export interface Series<Facts> {
+  readonly labels: Readonly<Record<string, string>>;
+  /** Number of open flows; null: unknown. */
+  readonly open: number | null;
+  /** In a reading, the increase since the last one. Otherwise the sum of all increases. */
+  readonly counts: Counts;
+  /** Further values of the newest reading. Null for the set of all others. */
+  readonly facts: Facts | null;
+}
+
+interface Kept<Facts> extends Series<Facts> {
+  /** Time in ms of the last reading with packets or open flows. */
+  readonly activeAtMs: number;
+}
+
+const packetsOf = ({ counts }: Series<unknown>): number => counts.packetsIn + counts.packetsOut;
+const isActive = (series: Series<unknown>): boolean => packetsOf(series) > 0 || (series.open ?? 0) > 0;
+
+export class BoundedSeries<Facts> {
+  readonly #capacity: number;
+  #kept = new Map<string, Kept<Facts>>();
+  #others: Series<Facts> | null = null;
+
+  constructor(capacity: number) {
+    this.#capacity = capacity;
+  }
+
+  all(): readonly Series<Facts>[] {
+    return [...this.#kept.values(), ...(this.#others === null ? [] : [this.#others])];
+  }
+
+  /** Takes a reading of all sets that exist. Missing ones are forgotten. */
+  update(readings: Iterable<Series<Facts>>, nowMs: number): void {
+    const kept = new Map<string, Kept<Facts>>();
+    const keep = (reading: Series<Facts>, before?: Kept<Facts>): void => {
+      const counts = before?.counts ?? noCounts();
+      addCounts(counts, reading.counts);
+      const activeAtMs = isActive(reading) ? nowMs : (before?.activeAtMs ?? -Infinity);
+      kept.set(keyOf(reading), { ...reading, counts, activeAtMs });
+    };
+    const fresh: Series<Facts>[] = [];
+    let hasOthers = false;
+    let idleCount = 0;
+    for (const reading of readings) {
+      const before = this.#kept.get(keyOf(reading));
+      if (before !== undefined) keep(reading, before);
+      else if (isActive(reading) || idleCount++ <= this.#capacity) fresh.push(reading);
+    }
+    const idle = [...kept].filter(([, { activeAtMs }]) => nowMs - activeAtMs >= IDLE_MS).map(([key]) => key);
+    const counts = this.#others?.counts ?? noCounts();
+    let open = 0;
+    for (const reading of fresh.sort((a, b) => packetsOf(b) - packetsOf(a) || (b.open ?? 0) - (a.open ?? 0))) {
+      if (kept.size === this.#capacity && isActive(reading) && idle.length > 0) kept.delete(idle.pop()!);
+      if (kept.size < this.#capacity) keep(reading);
+      else {
+        hasOthers = true;
+        open += reading.open ?? 0;
+        addCounts(counts, reading.counts);
+      }
+    }
+    this.#kept = kept;
+    if (hasOthers || this.#others !== null) this.#others = { labels: {}, open, counts, facts: null };
+  }
+}
+
+const keyOf = ({ labels }: Series<unknown>): string => Object.values(labels).join(" ");
