@@ -19,6 +19,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   wait: async () => (await import("./commands/wait.js")).waitCommand,
   delete: async () => (await import("./commands/delete.js")).deleteCommand,
   status: async () => (await import("./commands/status.js")).statusCommand,
+  top: async () => (await import("./commands/top.js")).topCommand,
   cluster: async () => (await import("./commands/cluster.js")).clusterCommand,
   server: async () => (await import("./commands/server.js")).serverCommand,
   token: async () => (await import("./commands/token.js")).tokenCommand,

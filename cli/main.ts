@@ -88,6 +88,9 @@ function terminal(stream: NodeJS.WriteStream): Terminal {
     get columns() {
       return stream.columns;
     },
+    get rows() {
+      return stream.rows;
+    },
   };
 }
 

@@ -15,6 +15,7 @@ import { labelText, ownCells, protocolText, statusCell } from "../objects/object
 import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/resource-types.js";
 import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";
 import { STALE, reportAge, surveyedView, warnIfNoObjects } from "../reading.js";
+import { trafficSection } from "../traffic/traffic-tables.js";
 import { refOf } from "../vip-address.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { blockOf, metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../message-parts.js";
@@ -72,7 +73,8 @@ async function describeObject(context: Context, { type }: Target, name: string, 
     ["Changed at", `index ${statusOf(object).updatedIndex}`],
   ];
   const scene = { context, client, tenant: ref.tenant, stale, object };
-  return (await (DESCRIBERS[kind] ?? describeColumns)(scene, head)) + conditions(context, object);
+  const described = await (DESCRIBERS[kind] ?? describeColumns)(scene, head);
+  return described + (await trafficSection(client, ref, context.paint)) + conditions(context, object);
 }
 
 type Describer = (scene: Scene, head: readonly (readonly [string, Cell])[]) => string | Promise<string>;

@@ -59,6 +59,8 @@ export interface Terminal {
   readonly isTty: boolean;
   /** Present width in characters. Undefined or 0: unknown. */
   readonly columns?: number | undefined;
+  /** Present height in lines, likewise. */
+  readonly rows?: number | undefined;
 }
 
 export interface Files {

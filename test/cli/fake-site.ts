@@ -366,6 +366,7 @@ export class FakeSite {
         const at = Number(request.page ?? "");
         return { ...this.history[at], nextPage: at + 1 < this.history.length ? String(at + 1) : "" };
       }),
+      handle(operator.getTraffic, ({ windowMs }) => ({ windowMs })),
       handle(operator.dipSockets, () => this.dipSockets),
       handle(operator.checkMembers, () => this.memberChecks),
       handle(operator.explainFlow, () => this.explanation),

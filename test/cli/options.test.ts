@@ -32,6 +32,7 @@ const LINES: readonly string[] = [
   ...["reach --from 198.51.100.0/24 --to web", "path show web"],
   ...["capture start --vip web", "capture list"],
   "history",
+  "top web",
 ];
 
 /** Commands whose options concern only files, this machine or the form of the output. They have their own tests. */
@@ -54,8 +55,10 @@ const VALUES: Readonly<Record<string, string>> = {
   "--from-index": "5",
   "--horizon": "1h",
   "--host": "host-1",
+  "--interval": "1s",
   "--limit": "5",
   "--name": "mine",
+  "--pool": "web",
   "--reason": "other",
   "--remote": "198.51.100.9",
   "--replacing": "2",

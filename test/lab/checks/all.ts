@@ -27,6 +27,7 @@ import { scope } from "./scope.js";
 import { security } from "./security.js";
 import { smallSites } from "./small-sites.js";
 import { tenants } from "./tenants.js";
+import { traffic } from "./traffic.js";
 import { twoServers } from "./two-servers.js";
 
 /** Checks of the site of the lab. */
@@ -39,6 +40,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...path,
   ...health,
   ...flowRecords,
+  traffic,
   ...captures,
   ...resets,
   ...scope,

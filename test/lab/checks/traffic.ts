@@ -1,0 +1,134 @@
+/** The numbers of `ananta top` equal what the client's own firewall has counted, on each way through a host. */
+import { resolve } from "node:path";
+import type { TrafficReport } from "../../../cli/traffic/traffic-report.js";
+import { type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
+import { ananta } from "../site/ananta.js";
+import { on, Program, until } from "../site/commands.js";
+import { apply, vipOnly } from "../site/objects.js";
+import { CLIENT, CONTAINER, MACHINES } from "../site/plan.js";
+import { OPS_ADDRESS } from "../site/site-file.js";
+import { type Check, expect, settle } from "./check.js";
+import { listening } from "./tools.js";
+
+const VIP = "203.0.113.88";
+/** No other VIP leads to this port of the machines, so the kernel begins their flows. */
+const PORT = 7788;
+const RULES = `{ name: http, protocol: tcp, port: 80, pool: web, backendPort: ${PORT} }
+    - { name: closed, protocol: tcp, port: 81, pool: web, backendPort: ${PORT + 1} }
+    - { name: flooded, protocol: udp, port: 53, pool: ${CONTAINER.name}, backendPort: ${PORT} }`;
+const FIREWALL = `table ip traffic {
+  chain in { type filter hook output priority 0; ip daddr ${VIP} counter; }
+  chain out { type filter hook input priority 0; ip saddr ${VIP} counter; }
+}`;
+const [REQUESTS, REFUSED, HELD, DATAGRAMS, MEGABYTES] = [40, 5, 3, 10_000, 10];
+
+const top = async (): Promise<TrafficReport> =>
+  JSON.parse(await ananta("top counted --interval 1s -o json")) as TrafficReport;
+
+/** Totals of the VIP, and those of the client's firewall. */
+async function read(): Promise<{ readonly report: TrafficReport; readonly client: Counts }> {
+  await settle();
+  const report = await top();
+  const rules = await on("client", "nft list table ip traffic");
+  const [packetsIn = 0, bytesIn = 0, packetsOut = 0, bytesOut = 0] = [
+    ...rules.matchAll(/packets (\d+) bytes (\d+)/g),
+  ].flatMap((found) => found.slice(1).map(Number));
+  return { report, client: { ...noCounts(), packetsIn, bytesIn, packetsOut, bytesOut } };
+}
+
+/** Runs the script on the client. Returns its output, and what the hosts and the client have counted meanwhile. */
+async function during(script: string) {
+  const before = await read();
+  const output = await on("client", script);
+  const after = await read();
+  const gained = (of: (reading: typeof after) => Counts | null | undefined): Counts =>
+    countsOf((name) => (of(after)?.[name] ?? 0) - (of(before)?.[name] ?? 0));
+  return {
+    output,
+    hosts: gained(({ report }) => report.vips[0]?.total),
+    client: gained(({ client }) => client),
+    ofMember: (address: string) => gained(({ report }) => report.members.find(({ dip }) => dip === address)?.total),
+  };
+}
+
+const sizes = ({ packetsIn, bytesIn, packetsOut, bytesOut }: Counts): string =>
+  `${packetsIn} packets with ${bytesIn} bytes in, ${packetsOut} with ${bytesOut} out`;
+const isNear = (value: number, wanted: number, part: number): boolean => Math.abs(value - wanted) <= part * wanted;
+
+/** Number of packets that the container's host has read from the kernel's log, or has served without it. */
+async function packetsOfHost(kind: "tracked" | "untracked"): Promise<number> {
+  const metrics = await on(`host${CONTAINER.host}`, `curl -sf http://${OPS_ADDRESS}/metrics`);
+  return Number(new RegExp(`^ananta_agent_${kind}_packets_total (\\d+)`, "m").exec(metrics)?.[1]);
+}
+
+/** Short connections pass the kernel's log. The long one becomes a known flow. */
+async function smallPackets(): Promise<string> {
+  const before = await packetsOfHost("tracked");
+  const { output, hosts, client, ofMember } = await during(
+    `for i in $(seq ${REQUESTS - 1}); do curl -sSf -m 10 http://${VIP}/who; done
+     curl -sSf -m 30 --rate 200/s "http://${VIP}/who?[1-200]" | uniq
+     for i in $(seq ${REFUSED}); do nc -w 3 ${VIP} 81 </dev/null || true; done`,
+  );
+  expect((await packetsOfHost("tracked")) > before, "the kernel has logged no packet");
+  expect(sizes(hosts) === sizes(client), `hosts: ${sizes(hosts)}; client: ${sizes(client)}`);
+  expect(hosts.connections === REQUESTS + REFUSED && hosts.resetsByMember === REFUSED, JSON.stringify(hosts));
+  for (const { name, ipv4 } of MACHINES) {
+    const total = ofMember(ipv4);
+    const served = output.split("\n").filter((line) => line === name).length;
+    expect(total.connections - total.resetsByMember === served, `${name} served ${served}: ${JSON.stringify(total)}`);
+  }
+  return `${hosts.connections} connections, ${hosts.resetsByMember} resets, ${sizes(hosts)}, as the client counted`;
+}
+
+/** The kernel joins and cuts these segments on their way, so each place sees other numbers of headers. */
+async function download(): Promise<string> {
+  const { hosts, client } = await during(`curl -sSf -m 50 -o /dev/null http://${VIP}/${MEGABYTES * 2 ** 20}`);
+  const { bytesOut, packetsOut } = hosts;
+  const isWhole = bytesOut > MEGABYTES * 2 ** 20 && isNear(bytesOut, client.bytesOut, 0.1);
+  return expect(
+    isWhole && isNear(bytesOut / packetsOut, 1_440, 0.05),
+    `${MEGABYTES} MiB as ${bytesOut} bytes in ${packetsOut} packets`,
+  );
+}
+
+/** Above the endpoint's limit the kernel counts datagrams without its log. */
+async function flood(): Promise<string> {
+  const before = await packetsOfHost("untracked");
+  const { hosts } = await during(`for i in $(seq ${DATAGRAMS}); do echo >/dev/udp/${VIP}/53; done`);
+  const unlogged = (await packetsOfHost("untracked")) - before;
+  return expect(
+    isNear(hosts.packetsIn, DATAGRAMS, 0.01) && hosts.bytesIn === 29 * hosts.packetsIn && hosts.packetsOut === 0,
+    `${hosts.packetsIn} of ${DATAGRAMS} datagrams, ${unlogged} of them not logged`,
+  );
+}
+
+async function openConnections(): Promise<string> {
+  const held = Array.from({ length: HELD }, () => new Program("client", `nc ${VIP} 80`));
+  await until("open connections", 10, async () => {
+    const open = await on("client", `ss -Hnt state established dst ${VIP}`);
+    return open.trim().split("\n").length === HELD;
+  });
+  const { vips, clients } = await top();
+  await Promise.all(held.map((program) => program.stop()));
+  const seen = `${vips[0]?.open} open, of ${clients.map(({ remote, open }) => `${remote} ${open}`).join(", ")}`;
+  return expect(seen === `${HELD} open, of ${CLIENT.ipv4} ${HELD}`, seen);
+}
+
+export const traffic: Check = {
+  title: "top counts the connections, packets, bytes and resets that the client has counted",
+  async run() {
+    const service = resolve("dist", "test", "lab", "programs", "counted-service.js");
+    for (const { name } of MACHINES) void new Program(name, `node ${service} ${name} ${PORT}`);
+    for (const { name } of MACHINES) await listening(name, PORT);
+    await apply([vipOnly("counted", VIP, RULES)]);
+    await until("the route", 20, () => on("client", `curl -sf -m 5 http://${VIP}/who`));
+    await on("client", `nft '${FIREWALL}'`);
+    try {
+      return [await smallPackets(), await openConnections(), await download(), await flood()].join("; ");
+    } finally {
+      await on("client", "nft delete table ip traffic");
+      await ananta("flow reset --vip counted");
+      await ananta("delete vip/counted");
+    }
+  },
+};
