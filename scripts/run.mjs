@@ -19,6 +19,7 @@ const PROGRAMS = {
   diagnosis: { main: "dist/test/lab/diagnosis/main.js", usage: "test/lab/diagnosis", cwd: root },
   "upgrade-test": { main: "dist/test/upgrade/main.js", usage: "test/upgrade" },
   interface: { main: "dist/test/released/main.js", usage: "test/released" },
+  screenshot: { main: "test/screenshot/main.ts", usage: "test/screenshot", cwd: root },
   mutants: { main: "test/mutants/main.ts" },
 };
 

@@ -5,6 +5,7 @@ import { environmentName } from "../../lib/runtime/settings.js";
 import type { ConnectionOptions } from "../connection.js";
 import { isFormCommand, runForm, type RunCommand } from "../console/form-commands.js";
 import { SiteFacts } from "../console/site-facts.js";
+import { readRecentFlows, readVipPage } from "../console/vip-page.js";
 import { WebServer } from "../console/web-server.js";
 import type { Context } from "../context.js";
 import { ownPackage } from "../package-folder.js";
@@ -23,13 +24,16 @@ async function serve(context: Context, command: Command, run: RunCommand) {
   if (!/^\d{1,5}$/.test(text) || port > 65_535) throw new UsageError(`--port: "${text}" is not a port; use 1 to 65535`);
   const { shell } = context;
   const token = hex(shell.env.entropy(16));
-  const facts = new SiteFacts(context.client(command));
+  const client = context.client(command);
+  const facts = new SiteFacts(client);
   const formShell = { ...shell, variables: { ...shell.variables, ...connectionVariables(command) } };
-  const answers: Readonly<Record<string, () => Promise<unknown>>> = {
+  const answers: Readonly<Record<string, (body: unknown) => Promise<unknown>>> = {
     "/api/cluster": facts.cluster,
     "/api/vips": facts.vips,
     "/api/snat": facts.snat,
     "/api/events": facts.events,
+    "/api/vip": (body) => readVipPage(client, body),
+    "/api/vip-flows": (body) => readRecentFlows(client, body),
   };
   const server = new WebServer({
     port,
@@ -39,7 +43,7 @@ async function serve(context: Context, command: Command, run: RunCommand) {
       isFormCommand(path)
         ? runForm(path, body, formShell, run)
         : Object.hasOwn(answers, path)
-          ? answers[path]!() // it is an own property
+          ? answers[path]!(body) // it is an own property
           : Promise.resolve(undefined),
   });
   const used = await server.start();

@@ -43,7 +43,7 @@ function vipOf(form: Form): readonly string[] {
   return ["--tenant", wordOf({ tenant }, "tenant"), wordOf({ vip }, "vip")];
 }
 
-function wordOf(form: Form, name: string): string {
+export function wordOf(form: Form, name: string): string {
   const value = form[name];
   const word = typeof value === "string" ? value.trim() : "";
   if (/^[A-Za-z0-9[][A-Za-z0-9.:[\]-]{0,127}$/.test(word)) return word;

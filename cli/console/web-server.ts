@@ -13,14 +13,13 @@ const BODY_BYTES_MAX = 4_096;
 /** Folder of the chart library, which npm may install beside this package. */
 const chartFolder = (): string => dirname(createRequire(import.meta.url).resolve("uplot"));
 
-const SCRIPTS = ["charts", "console", "elements", "events", "forms", "links", "other-hosts", "site", "vips"];
+const SCRIPTS = "charts console elements events forms links other-hosts site tables vip vips".split(" ");
+const STYLES = "console site vip vips".split(" ");
 
 /** Files by path, relative to the folder of the package or of the chart library. No others are served. */
 const FILES: Readonly<Record<string, readonly [string, string]>> = {
   "/": ["cli/console/page/index.html", "text/html"],
-  "/console.css": ["cli/console/page/console.css", "text/css"],
-  "/site.css": ["cli/console/page/site.css", "text/css"],
-  "/vips.css": ["cli/console/page/vips.css", "text/css"],
+  ...Object.fromEntries(STYLES.map((name) => [`/${name}.css`, [`cli/console/page/${name}.css`, "text/css"]])),
   ...Object.fromEntries(SCRIPTS.map((name) => [`/${name}.js`, [`cli/console/page/${name}.js`, "text/javascript"]])),
   "/uplot.js": ["uPlot.esm.js", "text/javascript"],
   "/uplot.css": ["uPlot.min.css", "text/css"],

@@ -1,9 +1,10 @@
 /** The console's page in a real browser, with a large site whose data the test makes up. */
 import type { Browser, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import type { RecentFlow, VipPage } from "../../cli/console/vip-page.js";
 import { WebServer } from "../../cli/console/web-server.js";
 import { ownPackage } from "../../cli/package-folder.js";
-import { browserPath, openBrowser, screenshot } from "../kit/browser.js";
+import { browserPath, cutTexts, openBrowser, screenshot } from "../kit/browser.js";
 
 const TOKEN = "0123456789abcdef";
 const NASTY = '<img src=x onerror="document.title=1">';
@@ -33,6 +34,37 @@ const vip = (n: number) => ({
     ...(n % 500 === 0 ? [{ dip: "10.0.0.2", health: "down", reason: "connection refused", share: 0 }] : []),
   ],
 });
+const COUNTS = {
+  ...{ connections: 1_000, packetsIn: 123_400, packetsOut: 999_900, bytesIn: 2e9, bytesOut: 123.4e9 },
+  ...{ resetsByRemote: 3, resetsByMember: 2, resetsByHost: 1 },
+};
+function vipPage(atMs: number): VipPage {
+  const named = { tenant: "shop", vip: "web-4", address: ADDRESS, flows: "inbound" } as const;
+  const row = { ...named, open: 12, total: COUNTS, perSecond: COUNTS, since: "2026-05-01T12:00:00Z", missingHosts: 0 };
+  const unknown = { open: null, total: null, perSecond: null, since: null, missingHosts: 1 };
+  const whole = { ...row, members: { up: 1, down: 1, silent: 1 }, missingHosts: 1 };
+  return {
+    address: ADDRESS,
+    description: NASTY,
+    state: "serving",
+    rules: [{ name: "r".repeat(63), protocol: "tcp_udp", port: "443", pools: ["p".repeat(63)], backendPort: "8443" }],
+    problems: [`no numbers from ${LONG}: it answered no replica in time`],
+    traffic: {
+      ...{ at: new Date(atMs).toISOString(), windowMs: 1_000, hasMore: false, missingHosts: [] },
+      vips: [whole, { ...whole, flows: "outbound" }],
+      members: [
+        { ...row, dip: "10.0.0.1", host: "host-1", health: "up", reason: "" },
+        { ...row, dip: "10.0.0.2", host: "host-2", health: "down", reason: "connection refused" },
+        { ...row, ...unknown, dip: ADDRESS, host: LONG, health: "silent", reason: "its host does not answer" },
+      ],
+      clients: [{ ...row, remote: ADDRESS }],
+    },
+  };
+}
+const RESET_FLOW: RecentFlow = {
+  ...{ lastAtMs: 1, protocol: "tcp", remote: `[${ADDRESS}]:40000`, member: `[${ADDRESS}]:8443`, isOutbound: false },
+  ...{ lastedMs: 5_000, bytes: 1_234, result: "reset by the server after 5.0 s without data", isFine: false },
+};
 /** Number of pixels by which the page is wider than the window. */
 const overflow = (page: Page): Promise<number> =>
   page.evaluate<number>("document.documentElement.scrollWidth - innerWidth");
@@ -43,6 +75,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
   let leader = 1;
   let tick = 1_700_000_000_000;
   const forms: unknown[] = [];
+  const flowForms: unknown[] = [];
   const answers: Readonly<Record<string, (body: unknown) => unknown>> = {
     "/api/cluster": () => ({
       atMs: (tick += 100),
@@ -72,6 +105,11 @@ describe.skipIf(browserPath === null)("the console's page", () => {
       { vip: "203.0.0.1", inUse: 3_100, owned: 9_000, stock: 129_024, exhaustedInSeconds: null },
     ],
     "/api/events": () => [{ index: 1, atMs: 1, actor: "operator/anna", action: "created", kind: "Vip", name: NASTY }],
+    "/api/vip": () => vipPage(tick),
+    "/api/vip-flows": (body) => {
+      flowForms.push(body);
+      return { flows: (body as { failed: boolean }).failed ? [] : [RESET_FLOW], missingHosts: [LONG] };
+    },
     "/api/scope": (body) => {
       forms.push(body);
       return { code: 1, text: `LB configuration: ${NASTY}` };
@@ -113,7 +151,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     const drawn = await names("hosts");
     expect(drawn, "one with a problem is drawn, whatever is drained").toContain(LONG);
     expect(await page.locator(".field button").count()).toBe(500 - drawn.length);
-    expect(await overflow(page), "long names are cut off").toBeLessThanOrEqual(0);
+    expect(await overflow(page), "long names take more lines").toBeLessThanOrEqual(0);
     expect(await page.locator("#links path.down").count(), "a BGP session that is down, and a silent host").toBe(2);
     await page.getByRole("button", { name: /^mux-3/ }).click();
     const detail = page.getByText("BGP with 10.20.0.1, 10.20.0.2 (down)");
@@ -172,6 +210,38 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     const name = await page.getByRole("rowheader", { name: "shop/web-4" }).boundingBox();
     expect(name?.width, "a long address leaves room for the name").toBeGreaterThan(150);
     await page.screenshot({ path: screenshot("console-dark-400px"), fullPage: true });
+  });
+
+  test.each([400, 800, 1_400])("cuts off no text at %i px, on either page", async (width) => {
+    await page.setViewportSize({ width, height: 900 });
+    await expect.poll(() => cutTexts(page)).toEqual([]);
+    await page.getByRole("link", { name: "shop/web-4", exact: true }).click();
+    await page.getByText("reset by the server").waitFor();
+    await page.getByText("down: connection refused").waitFor();
+    await expect.poll(() => cutTexts(page)).toEqual([]);
+    await page.screenshot({ path: screenshot(`console-vip-${width}px`), fullPage: true });
+    await page.goBack();
+    await page.getByRole("searchbox").waitFor();
+  });
+
+  test("the page of a VIP adds up both kinds of flows, and marks numbers that lack a host", async () => {
+    await page.getByRole("link", { name: "shop/web-4", exact: true }).click();
+    await page.getByText(`no numbers from ${LONG}`).waitFor();
+    expect(await page.title()).toBe("shop/web-4 – Ananta");
+    expect(await page.locator("#vip-totals dd").allInnerTexts()).toEqual([
+      ...["1 of 3", "2.0 k+", "4.0 GB+", "246.8 GB+", "6+", "4+", "2+"],
+    ]);
+    expect(await page.locator("#vip-open-legend b").innerText()).toBe("24");
+    const silent = await page
+      .locator("#vip-members tbody tr", { hasText: "silent" })
+      .locator(".number")
+      .allInnerTexts();
+    expect(new Set(silent)).toEqual(new Set(["?"]));
+    await page.getByRole("checkbox", { name: "only failed ones" }).check();
+    await page.getByText("The hosts have no such record.").waitFor();
+    expect(flowForms.at(-1)).toEqual({ tenant: "shop", name: "web-4", failed: true });
+    await page.getByRole("link", { name: "VIPs" }).click();
+    await page.getByRole("searchbox").waitFor();
   });
 
   test("notes that data is old: a list among the problems, the state of the site in the header", async () => {

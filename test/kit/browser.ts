@@ -1,7 +1,7 @@
 /** A headless Chromium for tests of pages. It is found on the PATH, or in the variable CHROMIUM. */
 import { accessSync, constants, mkdirSync } from "node:fs";
 import { delimiter, join } from "node:path";
-import { type Browser, chromium } from "playwright-core";
+import { type Browser, chromium, type Page } from "playwright-core";
 
 const NAMES = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -37,3 +37,26 @@ export function screenshot(name: string): string {
   mkdirSync(folder, { recursive: true });
   return join(folder, `${name}.png`);
 }
+
+/** Runs in the page. Lists that scroll up and down show all their text, and so does a chart in its frame. */
+const CUT_TEXTS = `(() => {
+  const pen = document.createElement("canvas").getContext("2d");
+  const isCut = (node) => {
+    const style = getComputedStyle(node);
+    if (node.placeholder) {
+      pen.font = style.font || style.fontSize + " " + style.fontFamily;
+      const room = node.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight);
+      return pen.measureText(node.placeholder).width > room;
+    }
+    if (node.textContent.trim() === "") return false;
+    const isTooHigh = style.overflowY === "hidden" && node.scrollHeight > node.clientHeight + 1;
+    const isTooWide = node.clientWidth > 0 && node.scrollWidth > node.clientWidth + 1;
+    return isTooHigh || isTooWide || node.getBoundingClientRect().right > innerWidth + 1;
+  };
+  return [...document.querySelectorAll("body *")]
+    .filter((node) => node.checkVisibility() && isCut(node))
+    .map((node) => node.tagName + "#" + node.id + ": " + (node.placeholder || node.textContent.trim().slice(0, 60)));
+})()`;
+
+/** Returns the beginnings of the texts that are cut off, or that leave their box or the window. */
+export const cutTexts = (page: Page): Promise<readonly string[]> => page.evaluate<string[]>(CUT_TEXTS);

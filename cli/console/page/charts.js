@@ -1,57 +1,65 @@
-/** The last minutes of all MUXes and of all hosts: packets per second, and processors in use. */
+/** Charts of the last minutes, each with one or two lines. */
 import uPlot from "./uplot.js";
-import { element, short, write } from "./elements.js";
+import { element, write } from "./elements.js";
 
 const SECONDS = 300;
 /** Length in s of the time axis when the page has just been opened. */
 const SECONDS_MIN = 30;
 const HEIGHT = 150;
-const PARTS = [
-  { name: "MUXes", of: "muxes", colour: "--first" },
-  { name: "Hosts", of: "hosts", colour: "--second" },
-];
+const COLOURS = ["--first", "--second"];
+/** Width in pixels of a character at an axis. */
+const CHARACTER = 7;
 
-/** Sum of the known values; null if none is known. */
-function total(items, field) {
-  const known = items.flatMap((item) => item[field] ?? []);
-  return known.length === 0 ? null : known.reduce((sum, value) => sum + value, 0);
-}
+const charts = [];
 
 const timeTexts = (_plot, times) =>
   times.map((time) => new Date(time * 1_000).toLocaleTimeString("en-GB").replace(/:00$/, ""));
 
-class Chart {
+/** Width in pixels of the axis with these labels. */
+const widthOf = (_plot, labels) => 10 + CHARACTER * Math.max(4, ...(labels ?? []).map(({ length }) => length));
+
+export class Chart {
   #place;
   #legend;
-  #field;
+  #names;
   #format;
   #least;
-  #rows = [[], [], []];
+  #rows;
   #plot = null;
 
-  /** `least`: end of the axis when all values are small. */
-  constructor(id, field, format, least) {
+  /** `names`: of the lines. `least`: end of the axis when all values are small. */
+  constructor(id, names, format, least) {
     this.#place = document.getElementById(id);
     this.#legend = document.getElementById(`${id}-legend`);
-    this.#field = field;
+    this.#names = names;
     this.#format = format;
     this.#least = least;
-    this.#legend.append(
-      ...PARTS.map(({ name, of }) => element("span", { class: `key ${of}` }, `${name} `, element("b", {}, "–"))),
-    );
+    this.#legend.append(...names.map((name) => element("span", { class: "key" }, `${name} `, element("b"))));
+    this.clear();
     new ResizeObserver(() => this.#plot?.setSize(this.#size())).observe(this.#place);
+    charts.push(this);
   }
 
-  add(cluster) {
-    const values = PARTS.map(({ of }) => total(cluster[of], this.#field));
+  clear() {
+    this.#rows = [[], ...this.#names.map(() => [])];
+    this.#plot?.destroy();
+    this.#plot = null;
+    this.#showNewest([]);
+  }
+
+  /** `values`: one for each line; null if it is unknown. */
+  add(atMs, values) {
     const [times] = this.#rows;
-    [cluster.atMs / 1_000, ...values].forEach((value, row) => this.#rows[row].push(value));
-    while (times[0] < cluster.atMs / 1_000 - SECONDS) for (const row of this.#rows) row.shift();
-    [...this.#legend.querySelectorAll("b")].forEach((node, at) =>
-      write(node, values[at] === null ? "–" : this.#format(values[at])),
-    );
+    [atMs / 1_000, ...values].forEach((value, row) => this.#rows[row].push(value));
+    while (times[0] < atMs / 1_000 - SECONDS) for (const row of this.#rows) row.shift();
+    this.#showNewest(values);
     if (this.#plot === null) this.#plot = this.#make();
     else this.#plot.setData(this.#rows);
+  }
+
+  #showNewest(values) {
+    for (const [at, node] of this.#legend.querySelectorAll("b").entries())
+      write(node, (values[at] ?? null) === null ? "–" : this.#format(values[at]));
   }
 
   /** Lines and axes have the colours of the page at the time when the chart is made. */
@@ -80,22 +88,21 @@ class Chart {
         ...this.#size(),
         legend: { show: false },
         cursor: { show: false },
-        padding: [8, 16, 0, 0],
+        padding: [8, 26, 0, 0],
         scales: {
           x: { range: (_plot, least, most) => [Math.min(least, most - SECONDS_MIN), most] },
           y: { range: (_plot, _least, most) => [0, Math.max((most ?? 0) * 1.1, this.#least)] },
         },
         axes: [
           { ...axis, grid: { show: false }, size: 24, space: 80, values: timeTexts },
-          { ...axis, size: 48, space: 36, values: (_plot, splits) => splits.map((split) => this.#format(split)) },
+          { ...axis, size: widthOf, space: 36, values: (_plot, splits) => splits.map((split) => this.#format(split)) },
         ],
         series: [
           {},
-          ...PARTS.map(({ name, colour: stroke }) => ({
+          ...this.#names.map((name, at) => ({
             label: name,
-            stroke: colour(stroke),
+            stroke: colour(COLOURS[at]),
             width: 1.75,
-            spanGaps: true,
             points: { show: false },
           })),
         ],
@@ -104,12 +111,6 @@ class Chart {
       this.#place,
     );
   }
-}
-
-const charts = [new Chart("packets", "packets", short, 10), new Chart("cpu", "cpu", (value) => value.toFixed(2), 0.1)];
-
-export function showCharts(cluster) {
-  for (const chart of charts) chart.add(cluster);
 }
 
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {

@@ -2,11 +2,11 @@
  * The console's page: asks its server for data while it is visible, and passes the answers to the parts of the page. When
  * an answer fails or is late, the last one stays, with a note.
  */
-import { showCharts } from "./charts.js";
 import { element, keep, write } from "./elements.js";
 import { observe, showChanges } from "./events.js";
 import { runScope, useForms } from "./forms.js";
 import { showSite } from "./site.js";
+import { beginVip, showNoFlows, showNoVip, showRecentFlows, showVip } from "./vip.js";
 import { onTest, showPorts, showVips } from "./vips.js";
 
 const $ = (selector) => document.querySelector(selector);
@@ -16,6 +16,9 @@ const PROBLEMS = 5;
 const LATE_MS = 5_000;
 /** Reason why a list has no new data, by its name. */
 const outdated = new Map();
+/** Tenant and name of the VIP whose page is open; null: that of the site is. */
+let openVip = null;
+let isLoggedIn = false;
 
 // The token stays in this tab, and leaves the address line, where others may read it.
 if (/^#[0-9a-f]{16,}$/.test(location.hash)) {
@@ -42,9 +45,37 @@ async function ask(path, form) {
 
 function logIn(isNeeded) {
   $("#login").hidden = !isNeeded;
-  $("main").hidden = isNeeded;
-  $("nav").hidden = isNeeded;
+  isLoggedIn = !isNeeded;
+  showPage();
   if (isNeeded) $("#token").select();
+}
+
+function showPage() {
+  $("nav").hidden = !isLoggedIn;
+  $("#site-page").hidden = !isLoggedIn || openVip !== null;
+  $("#vip-page").hidden = !isLoggedIn || openVip === null;
+}
+
+/** Opens the page that the address names: "#vip/TENANT/NAME", or a part of the site's. */
+function navigate() {
+  const [, tenant, name] = /^#vip\/([^/]+)\/([^/]+)$/.exec(location.hash) ?? [];
+  const vip = name === undefined ? null : { tenant, name };
+  const wasOfVip = openVip !== null;
+  openVip = vip;
+  document.title = vip === null ? "Ananta" : `${tenant}/${name} – Ananta`;
+  showPage();
+  if (vip === null) {
+    if (wasOfVip) document.getElementById(location.hash.slice(1))?.scrollIntoView();
+    return;
+  }
+  beginVip(vip);
+  scrollTo(0, 0);
+  $("#vip-name").focus({ preventScroll: true });
+  const isOpen = () => openVip === vip;
+  // The answer about rates takes a second, over which they are measured.
+  follow("/api/vip", 1_000, showVip, showNoVip, { form: () => vip, isOpen, includesWait: true });
+  const flowsForm = () => ({ ...vip, failed: $("#only-failed").checked });
+  follow("/api/vip-flows", 3_000, showRecentFlows, showNoFlows, { form: flowsForm, isOpen });
 }
 
 function showCluster(cluster) {
@@ -70,9 +101,8 @@ function showCluster(cluster) {
   $("#problems details").hidden = more.length === 0;
   write($("#problems summary"), `and ${more.length} more`);
   showTexts($("#problems details ul"), more);
-  $("main").classList.remove("old");
+  $("#site-page").classList.remove("old");
   showSite(cluster);
-  showCharts(cluster);
   observe(cluster);
 }
 
@@ -95,22 +125,27 @@ function showHealth(state, text) {
 function showNoCluster(reason) {
   showHealth("unhealthy", `no new data: ${reason}`);
   $("#replicas").replaceChildren();
-  $("main").classList.add("old");
+  $("#site-page").classList.add("old");
 }
 
-/** Asks again and again while the page is visible. `failed` is called with the reason why there is no answer. */
-async function follow(path, everyMs, show, failed) {
-  for (;;) {
+/**
+ * Asks again and again while the page is visible, and until `isOpen` returns false. `failed` is called with the reason
+ * why there is no answer. `form` returns the question. `includesWait`: the time for an answer is a part of `everyMs`.
+ */
+async function follow(path, everyMs, show, failed, { form, isOpen = () => true, includesWait = false } = {}) {
+  while (isOpen()) {
+    const askedMs = performance.now();
     if (!document.hidden && $("#login").hidden) {
-      const late = setTimeout(() => failed(`no answer for ${LATE_MS / 1_000} s`), LATE_MS);
+      const late = setTimeout(() => isOpen() && failed(`no answer for ${LATE_MS / 1_000} s`), LATE_MS);
       try {
-        show(await ask(path));
+        const answer = await ask(path, form?.());
+        if (isOpen()) show(answer);
       } catch (error) {
-        if ($("#login").hidden) failed(error.message);
+        if (isOpen() && $("#login").hidden) failed(error.message);
       }
       clearTimeout(late);
     }
-    await new Promise((resolve) => setTimeout(resolve, everyMs));
+    await new Promise((resolve) => setTimeout(resolve, everyMs - (includesWait ? performance.now() - askedMs : 0)));
   }
 }
 
@@ -128,6 +163,8 @@ $("#login").addEventListener("submit", (event) => {
   $("#login").hidden = true;
   showHealth("", "connecting");
 });
+addEventListener("hashchange", navigate);
+navigate();
 useForms(ask);
 onTest(runScope);
 follow("/api/cluster", 500, showCluster, showNoCluster);

@@ -37,7 +37,11 @@ export function write(node, text) {
 export function short(number) {
   if (number === null || number === undefined) return "–";
   if (number < 999.5) return String(Math.round(number));
-  return number < 999_950 ? `${(number / 1e3).toFixed(1)} k` : `${(number / 1e6).toFixed(1)} M`;
+  const power = Math.min(Math.max(Math.floor(Math.log10(number / 0.99995) / 3), 1), 5);
+  return `${(number / 1_000 ** power).toFixed(1)} ${"kMGTP"[power - 1]}`;
 }
+
+/** Short text for a number of bytes: "950 B", "12.3 kB". */
+export const bytes = (number) => `${short(number)}${number < 999.5 ? " " : ""}B`;
 
 export const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;

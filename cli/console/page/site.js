@@ -1,4 +1,5 @@
 /** The site as a drawing: routers, the MUXes that they send to, the hosts behind them, and the machines of each host. */
+import { Chart } from "./charts.js";
 import { count, element, keep, short, write } from "./elements.js";
 import { drawLinks } from "./links.js";
 import { showOthers } from "./other-hosts.js";
@@ -7,14 +8,23 @@ const at = (id) => document.getElementById(id);
 /** Number of hosts that are drawn with their machines. The others are small squares below. */
 const HOSTS_DRAWN = 10;
 const MACHINES_DRAWN = 4;
-/** Number of machines in the line about a chosen host. */
-const MACHINES_NAMED = 30;
 /** Time in ms for which the same hosts stay in the drawing. */
 const SAME_HOSTS_MS = 30_000;
 
 let drawn = { untilMs: 0, names: new Set() };
 let chosen = null;
 let last = null;
+
+const CHARTS = {
+  packets: new Chart("packets", ["MUXes", "Hosts"], short, 10),
+  cpu: new Chart("cpu", ["MUXes", "Hosts"], (value) => value.toFixed(2), 0.1),
+};
+
+/** Sum of the known values; null if none is known. */
+function total(items, field) {
+  const known = items.flatMap((item) => item[field] ?? []);
+  return known.length === 0 ? null : known.reduce((sum, value) => sum + value, 0);
+}
 
 export function showSite(cluster) {
   last = cluster;
@@ -30,6 +40,8 @@ export function showSite(cluster) {
   );
   describeChosen();
   draw();
+  for (const [field, chart] of Object.entries(CHARTS))
+    chart.add(cluster.atMs, [total(muxes, field), total(hosts, field)]);
 }
 
 /** Addresses of all routers with which MUXes speak BGP. Without any, one router stands for the network. */
@@ -62,7 +74,7 @@ function hostsToDraw(hosts) {
 }
 
 function makeNode({ kind, name }) {
-  const inside = [element("span", { class: "name", title: name }, name), element("span", { class: "rate" })];
+  const inside = [element("span", { class: "name" }, name), element("span", { class: "rate" })];
   const node =
     kind === "mux" || kind === "host"
       ? element("button", { type: "button", class: "node", click: () => choose(kind, name) }, ...inside)
@@ -114,8 +126,7 @@ function describeChosen() {
 function describe(kind, { name, state, packets, cpu, flows, drops, machines, routers, clients }) {
   const load = `${short(packets)} packets/s, ${cpu === null ? "–" : Math.round(cpu * 100)} % of a processor`;
   if (kind === "host") {
-    const named = machines.slice(0, MACHINES_NAMED).map(({ address }) => address);
-    if (machines.length > MACHINES_NAMED) named.push("…");
+    const named = machines.map(({ address }) => address);
     return `${name} is ${state}: ${load}. ${count(machines.length, "machine")}: ${named.join(", ")}`;
   }
   const peers = routers.map(({ address, isUp }) => `${address}${isUp ? "" : " (down)"}`);

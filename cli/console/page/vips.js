@@ -64,7 +64,11 @@ function makeRow(vip) {
   return element(
     "tr",
     {},
-    element("th", { scope: "row" }, element("span", { class: "tenant" }, `${tenant}/`), name),
+    element(
+      "th",
+      { scope: "row" },
+      element("a", { href: `#vip/${tenant}/${name}` }, element("span", { class: "tenant" }, `${tenant}/`), name),
+    ),
     element(
       "td",
       {},
