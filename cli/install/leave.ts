@@ -105,6 +105,8 @@ export async function takeBack(on: Surroundings, cause: unknown): Promise<void> 
     const isJoin = setup.command === "join";
     // The site may know the key, and only that key gets the name again.
     if (isJoin && site.record() === null && cause instanceof AnantaError && cause.outcomeUnknown) return;
+    // If the site does not answer, the next run finishes this one and needs no new token.
+    if (isJoin) await site.leave({ dryRun: true });
     await undo(on, await writeSetup(machine, { ...setup, stage: isJoin ? "leaving" : "removing" }));
   } catch (caught) {
     if (!(caught instanceof AnantaError)) throw caught;

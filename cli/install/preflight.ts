@@ -67,7 +67,10 @@ export async function checkServer(on: Surroundings, setup: Setup, record: Server
     if (role === "manager") continue;
     for (const finding of await machine.inspect(role, firstSettingsOf(setup, record, role))) {
       if (finding.stopsStart === true)
-        throw new AnantaError("FAILED_PRECONDITION", `${programOf(role)} cannot run here: ${sentence(finding)}`);
+        throw new AnantaError(
+          "FAILED_PRECONDITION",
+          `this server is unfit for ${programOf(role)}: ${sentence(finding)}`,
+        );
       if (finding.level !== "ok") warnings.add(`${finding.name}: ${sentence(finding)}`);
     }
   }

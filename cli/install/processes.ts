@@ -18,6 +18,9 @@ const WANTS_FOLDERS = ["multi-user", "timers"].map((target) => `${UNIT_FOLDER}/$
 
 /** Time in ms for a started process to serve. A Manager that joins may have to fetch a large snapshot. */
 const SERVING_MS = 60_000;
+/** Time in ms for it to hear of any Manager, which shows in these checks. */
+const CONTACT_MS = 15_000;
+const OF_CONTACT = ["leader", "replica"];
 const POLL_MS = 100;
 /** Checks of a MUX that fail until the operator has configured the router. */
 export const OF_THE_ROUTER: ReadonlySet<string> = new Set(["routes", "path"]);
@@ -84,16 +87,17 @@ export class Processes {
 
   /** Resolves when the process passes all its checks except the `excused` ones. */
   async untilServing(role: Role, excused: ReadonlySet<string>): Promise<void> {
-    const untilMs = this.#clock.nowMs() + SERVING_MS;
+    const startMs = this.#clock.nowMs();
     for (;;) {
       const failed = (await this.failedChecks(role)) ?? new Map([["process", "it does not answer"]]);
       const reasons = [...failed].flatMap(([name, reason]) => (excused.has(name) ? [] : `${name}: ${reason}`));
       if (reasons.length === 0) return;
-      if (this.#clock.nowMs() >= untilMs)
+      const isAlone = OF_CONTACT.some((name) => failed.has(name) && !excused.has(name));
+      if (this.#clock.nowMs() - startMs >= (isAlone ? CONTACT_MS : SERVING_MS))
         throw new AnantaError(
           "FAILED_PRECONDITION",
-          `${programOf(role)} does not serve (${reasons.join("; ")}); check that firewalls let the other servers reach ` +
-            `the Managers' TCP ports 7100 and 7400, and see: journalctl -u ${programOf(role)}`,
+          `${programOf(role)} does not serve (${reasons.join("; ")}); check that the Managers run and that firewalls let servers reach ` +
+            `their TCP ports 7100 and 7400, and see: journalctl -u ${programOf(role)}`,
         );
       await this.pause(POLL_MS);
     }

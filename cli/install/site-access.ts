@@ -35,8 +35,8 @@ export interface SiteAccess {
   drainOf(host: string): Promise<string | null>;
   /** True if the host has members that are up, and all their pools have such members on other hosts, too. */
   canSpare(host: string): Promise<boolean>;
-  drain(host: string, reason: string): Promise<void>;
-  undrain(host: string): Promise<void>;
+  drain(host: string, reason: string): Promise<unknown>;
+  undrain(host: string): Promise<unknown>;
 }
 
 /** Time limit in ms for the first Manager to elect itself and raise the feature level. */
@@ -75,7 +75,7 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
         .filter((members) => members.some((member) => member.host === host));
       return served.length > 0 && served.every((members) => members.some((member) => member.host !== host));
     },
-    drain: async (host, reason) => void (await client().change(operator.drainHost, { host, reason })),
-    undrain: async (host) => void (await client().change(operator.undrainHost, { host })),
+    drain: (host, reason) => client().change(operator.drainHost, { host, reason }),
+    undrain: (host) => client().change(operator.undrainHost, { host }),
   };
 }

@@ -40,7 +40,7 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     "init",
     { takenPorts: [7_400] },
   ],
-  "ananta-mux cannot run here: eth0 is down; run: ip link set eth0 up": [
+  "this server is unfit for ananta-mux: eth0 is down; run: ip link set eth0 up": [
     "init",
     { findings: [obstacle("interface", "eth0 is down", "ip link set eth0 up")] },
   ],
@@ -66,7 +66,7 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
       outputs: { journalctl: "ananta: the disk is full (STORAGE_FAILED)\nFailed." },
     },
   ],
-  "ananta-manager does not serve (leader: none is known); check that firewalls let the other servers reach the Managers' TCP ports 7100 and 7400, and see: journalctl -u ananta-manager":
+  "ananta-manager does not serve (leader: none is known); check that the Managers run and that firewalls let servers reach their TCP ports 7100 and 7400, and see: journalctl -u ananta-manager":
     [JOIN, { notReady: { manager: { leader: "none is known" } } }],
   "web1 is the last server, and the site has VIPs; --force ends the site with all its objects": [
     "leave",

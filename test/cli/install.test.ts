@@ -171,6 +171,16 @@ describe("join", () => {
     expect((await machine.run(JOIN)).code).toBe(0);
   });
 
+  test("stays unfinished if the site dies meanwhile, and then goes on with the same key", async () => {
+    const machine = new FakeMachine();
+    machine.notReady = { manager: { leader: "none is known" } };
+    machine.failure = refusing("ask to leave");
+    expect((await machine.run(JOIN)).err).toContain("the setup is unfinished");
+    const members = [...machine.site.members];
+    Object.assign(machine, { notReady: {}, failure: () => null });
+    expect([(await machine.run(JOIN)).code, [...machine.site.members]]).toEqual([0, members]);
+  });
+
   test("with a name that is taken writes nothing", async () => {
     const machine = new FakeMachine();
     machine.site.members.set("web1", "another key");
@@ -335,7 +345,8 @@ describe("restart", () => {
     const machine = await after(JOIN);
     machine.notReady = { manager: { leader: "none is known" } };
     machine.failure = refusing("drain");
-    expect(await machine.run("restart")).toMatchObject({ code: 0, err: expect.stringContaining("cannot be drained") });
+    const { code, err } = await machine.run("restart");
+    expect([code, err]).toEqual([0, expect.stringContaining("cannot be drained")]);
   });
 
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
