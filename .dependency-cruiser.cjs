@@ -28,7 +28,11 @@ module.exports = {
       comment: "Every package that the product imports must be a dependency in package.json.",
       severity: "error",
       from: { pathNot: "^test/(?!lab/)" },
-      to: { dependencyTypes: ["npm-no-pkg", "npm-unknown", "npm-dev"], pathNot: "^node_modules/@types/" },
+      to: {
+        dependencyTypes: ["npm-no-pkg", "npm-unknown", "npm-dev"],
+        // The client of Kubernetes is an optional peer, and for the tests also a dev dependency.
+        pathNot: "^node_modules/(@types|@kubernetes)/",
+      },
     },
     {
       name: "core-imports-nothing",
@@ -121,6 +125,19 @@ module.exports = {
       to: { path: "^(manager|mux|agent|cli|lib/linux|test)/" },
     },
     {
+      name: "kubernetes-is-a-client",
+      comment: "The controller talks to Managers through lib/client.",
+      severity: "error",
+      from: { path: "^kubernetes/" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux)/" },
+    },
+    {
+      name: "nothing-imports-kubernetes",
+      severity: "error",
+      from: { pathNot: "^(kubernetes|test)/" },
+      to: { path: "^kubernetes/" },
+    },
+    {
       name: "nothing-imports-test",
       severity: "error",
       from: { pathNot: "^test/" },
@@ -179,7 +196,7 @@ module.exports = {
       severity: "error",
       from: {
         pathNot:
-          "^(lib/runtime|lib/linux|cli(?!/start)|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^cli/start/launcher|^agent/health/tls-session\\.ts$",
+          "^(lib/runtime|lib/linux|cli(?!/start)|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^cli/start/launcher|^agent/health/tls-session\\.ts$|^kubernetes/(api/https-api\\.ts$|cluster/)",
       },
       to: {
         path: "^(node:)?(net|dgram|tls|http|https|http2|child_process|worker_threads|cluster|fs|fs/promises)$|^node_modules/(level|classic-level|memory-level|@grpc/reflection|grpc-health-check)/",

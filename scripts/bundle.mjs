@@ -10,11 +10,18 @@ const root = resolve(dirname(fileURLToPath(import.meta.url)), "..");
 const dist = join(root, "dist");
 const bundle = join(dist, "bundle");
 /** Folder of the sources of each program. `dist/NAME/main.js` starts it. */
-const PROGRAMS = { cli: "cli", manager: "manager", mux: "mux", agent: "agent", fabric: "cli/start" };
+const PROGRAMS = {
+  cli: "cli",
+  manager: "manager",
+  mux: "mux",
+  agent: "agent",
+  fabric: "cli/start",
+  kubernetes: "kubernetes",
+};
 /** Programs that set V8's options, which must happen before other code is loaded. */
 const SERVERS = ["manager", "mux", "agent"];
-/** Packages that are native or read files beside their modules. */
-const LEFT_OUT = /^(koffi|classic-level|grpc-health-check|pino|uplot)$/;
+/** Packages that are native, optional, or read files beside their modules. */
+const LEFT_OUT = /^(koffi|classic-level|grpc-health-check|pino|uplot|@kubernetes\/client-node)$/;
 
 /** The folder of an installed package that has this module. */
 const packageOf = (id) => /^.*\/node_modules\/(?:@[^/]+\/)?[^/]+/.exec(id.replaceAll("\\", "/"))?.[0];

@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { runNode } from "./child.mjs";
 import { root } from "./setup.mjs";
 
-const COMMANDS = ["ananta", "ananta-manager", "ananta-mux", "ananta-agent"];
+const COMMANDS = ["ananta", "ananta-manager", "ananta-mux", "ananta-agent", "ananta-kubernetes"];
 /** First of 100 ports on loopback. */
 const PORTS = 18_800;
 const startedAt = performance.now();

@@ -1,0 +1,34 @@
+/** The API server of Kubernetes, as far as the controller needs it. Bodies are plain JSON. */
+
+export interface KubernetesApi {
+  /** Rejects with `ApiError` if the server refuses. A PATCH is a JSON merge patch (RFC 7386). */
+  request(method: "GET" | "POST" | "PUT" | "PATCH", path: string, body?: object): Promise<unknown>;
+  /** Passes on the events of a watch. Resolves when the server ends it, and rejects when the signal does. */
+  watch(path: string, signal: AbortSignal, listener: (event: WatchEvent) => void): Promise<void>;
+}
+
+export interface WatchEvent {
+  readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";
+  readonly object: unknown;
+}
+
+export const NOT_FOUND = 404;
+export const CONFLICT = 409;
+/** The server has forgotten the resource version of a watch or of a list's next page. */
+export const GONE = 410;
+
+export class ApiError extends Error {
+  override readonly name = "ApiError";
+  /** HTTP status. */
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export const hasStatus = (caught: unknown, ...statuses: readonly number[]): boolean =>
+  caught instanceof ApiError && statuses.includes(caught.status);
+
+export const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));

@@ -1,0 +1,108 @@
+/**
+ * The real API server. The official client reads the kubeconfig and signs each request, which covers tokens that
+ * rotate, client certificates, plugins and proxies. The requests themselves use connections that stay open
+ * (docs/decisions/0116-kubernetes-client.md).
+ */
+import type { IncomingMessage } from "node:http";
+import { Agent, request, type RequestOptions } from "node:https";
+import { AnantaError } from "../../lib/core/errors.js";
+import { ApiError, type KubernetesApi, messageOf, type WatchEvent } from "./api.js";
+
+/** Longest silence in ms of the server during a request. */
+const REQUEST_SILENCE_MS = 10_000;
+/** The same during a watch, in which the server sends a bookmark every minute. */
+const WATCH_SILENCE_MS = 90_000;
+
+interface Access {
+  readonly server: string;
+  /** True if `sign` also sets an agent that must be used. */
+  readonly hasProxy: boolean;
+  /** Adds the credentials and the server's authority to a request. */
+  sign(options: RequestOptions): Promise<void>;
+}
+
+export class HttpsApi implements KubernetesApi {
+  readonly #access: Access;
+  readonly #agent = new Agent({ keepAlive: true });
+
+  constructor(access: Access) {
+    this.#access = access;
+  }
+
+  /** Uses the file, or with null the service account of the pod. It never looks for a kubeconfig by itself. */
+  static async open(kubeconfig: string | null): Promise<HttpsApi> {
+    if (kubeconfig === null && process.env["KUBERNETES_SERVICE_HOST"] === undefined)
+      throw new AnantaError("INVALID_ARGUMENT", "this is not a pod; name the cluster with --kubeconfig FILE");
+    const client = await import("@kubernetes/client-node").catch((caught: unknown) => {
+      const remedy = "install it beside ananta: npm install --global @kubernetes/client-node@1";
+      throw new AnantaError(
+        "FAILED_PRECONDITION",
+        `the Kubernetes client is missing (${messageOf(caught)}); ${remedy}`,
+      );
+    });
+    const config = new client.KubeConfig();
+    try {
+      if (kubeconfig === null) config.loadFromCluster();
+      else config.loadFromFile(kubeconfig);
+    } catch (caught) {
+      throw new AnantaError("INVALID_ARGUMENT", `cannot read the kubeconfig ${kubeconfig ?? ""}: ${messageOf(caught)}`);
+    }
+    const { server = "", proxyUrl } = config.getCurrentCluster() ?? {};
+    if (!server.startsWith("https://"))
+      throw new AnantaError("INVALID_ARGUMENT", "the current context of the kubeconfig names no server with https://");
+    return new HttpsApi({
+      server: server.replace(/\/$/, ""),
+      hasProxy: proxyUrl !== undefined,
+      sign: (options) => config.applyToHTTPSOptions(options),
+    });
+  }
+
+  async request(method: string, path: string, body?: object): Promise<unknown> {
+    return JSON.parse(await textOf(await this.#send(path, { method, timeout: REQUEST_SILENCE_MS }, body)));
+  }
+
+  async watch(path: string, signal: AbortSignal, listener: (event: WatchEvent) => void): Promise<void> {
+    let rest = "";
+    for await (const chunk of await this.#send(path, { method: "GET", timeout: WATCH_SILENCE_MS, signal })) {
+      const lines = (rest + (chunk as string)).split("\n");
+      rest = lines.pop() ?? "";
+      for (const line of lines) listener(JSON.parse(line) as WatchEvent);
+    }
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  async #send(path: string, given: RequestOptions, body?: object): Promise<IncomingMessage> {
+    const type = given.method === "PATCH" ? "application/merge-patch+json" : "application/json";
+    const headers = { accept: "application/json", "content-type": type, "user-agent": "ananta-kubernetes" };
+    const options: RequestOptions = { ...given, headers };
+    await this.#access.sign(options);
+    const { server, hasProxy } = this.#access;
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      const sent = request(server + path, hasProxy ? options : { ...options, agent: this.#agent }, resolve);
+      sent.on("timeout", () => sent.destroy(new Error(`${server} is silent`))).on("error", reject);
+      sent.end(body === undefined ? undefined : JSON.stringify(body));
+    });
+    response.setEncoding("utf8");
+    const status = response.statusCode ?? 0;
+    if (status < 300) return response;
+    throw new ApiError(status, reasonIn(await textOf(response)));
+  }
+}
+
+async function textOf(response: IncomingMessage): Promise<string> {
+  let text = "";
+  for await (const chunk of response) text += chunk as string;
+  return text;
+}
+
+/** The server answers with a `Status`, and a proxy in front of it with any text. */
+function reasonIn(text: string): string {
+  try {
+    return (JSON.parse(text) as { message?: string }).message ?? text;
+  } catch {
+    return text.slice(0, 200);
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * The controller for Services of the type LoadBalancer. Any number of replicas run, and the one that holds the Lease
+ * works. It is not on the path of packets: while no replica works, the site serves what it has.
+ *
+ *     API server --> reconcile/cluster-view --> translate/ --> reconcile/site-view --> Managers
+ *         ^                                                            |
+ *         +------------------ reconcile/status-writer <----------------+
+ */
+import type { ObjectClient } from "../lib/client/index.js";
+import type { Check } from "../lib/runtime/ops-http.js";
+import type { KubernetesApi } from "./api/api.js";
+import { Election } from "./api/lease.js";
+import type { Resource } from "./api/reflector.js";
+import { type ControllerEnv, persist } from "./pause.js";
+import { Reconciler, type ReconcilerStatus } from "./reconcile/reconciler.js";
+import type { ControllerSettings } from "./settings.js";
+
+export interface ControllerOptions extends Pick<
+  ControllerSettings,
+  "tenant" | "cluster" | "loadBalancerClass" | "defaultClass" | "nodeHealthPort" | "leaseNamespace"
+> {
+  readonly api: KubernetesApi;
+  readonly client: ObjectClient;
+  /** Name of this replica in the Lease. */
+  readonly holder: string;
+}
+
+export class Controller {
+  readonly #env: ControllerEnv;
+  readonly #options: ControllerOptions;
+  readonly #election: Election;
+  readonly #end = new AbortController();
+  #running: Promise<void> | null = null;
+  #reconciler: Reconciler | null = null;
+
+  constructor(env: ControllerEnv, options: ControllerOptions) {
+    const { api, holder, leaseNamespace: namespace, loadBalancerClass } = options;
+    this.#env = env;
+    this.#options = options;
+    this.#election = new Election(env, api, { namespace, name: loadBalancerClass.replace("/", "."), holder });
+  }
+
+  start(): Promise<void> {
+    this.#running ??= this.#election.run(this.#end.signal, (signal) => this.#work(signal));
+    return Promise.resolve();
+  }
+
+  async stop(): Promise<void> {
+    this.#end.abort();
+    await this.#running;
+  }
+
+  /** Null while this replica stands by. */
+  status(): ReconcilerStatus | null {
+    return this.#reconciler?.status() ?? null;
+  }
+
+  readiness(): readonly Check[] {
+    const check = (name: string, reason: string | null): Check =>
+      reason === null ? { name, ok: true } : { name, ok: false, reason };
+    const status = this.status();
+    const work =
+      status?.problem ?? (this.#election.isHolder && status === null ? "the cluster is not known yet" : null);
+    return [check("lease", this.#election.problem), check("reconciling", work)];
+  }
+
+  async #work(signal: AbortSignal): Promise<void> {
+    const { tenant, loadBalancerClass, defaultClass: isDefaultClass } = this.#options;
+    const cluster = this.#options.cluster ?? (await this.#clusterIdentity(signal));
+    if (cluster === null) return;
+    const owner = { tenant, cluster, loadBalancerClass };
+    this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner, isDefaultClass }, signal);
+    await this.#reconciler.run();
+    this.#reconciler = null;
+  }
+
+  /** The namespace kube-system lives as long as its cluster, so its UID identifies that. Null after the signal. */
+  #clusterIdentity(signal: AbortSignal): Promise<string | null> {
+    return persist(this.#env, signal, "cannot read the identity of the cluster", async () => {
+      const namespace = (await this.#options.api.request("GET", "/api/v1/namespaces/kube-system")) as Resource;
+      return namespace.metadata.uid;
+    });
+  }
+}

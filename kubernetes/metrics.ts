@@ -1,0 +1,46 @@
+/** Metrics of the controller. A replica that stands by has only the first one. */
+import type { Metric, Sample } from "../lib/runtime/metrics.js";
+import type { Controller } from "./controller.js";
+import type { ReconcilerStatus } from "./reconcile/reconciler.js";
+
+export function controllerMetrics(controller: Controller): readonly Metric[] {
+  const ifActive = (read: (status: ReconcilerStatus) => readonly Sample[]) => (): readonly Sample[] => {
+    const status = controller.status();
+    return status === null ? [] : read(status);
+  };
+  return [
+    {
+      name: "ananta_kubernetes_active",
+      help: "1 if this replica holds the Lease and works.",
+      type: "gauge",
+      read: () => [{ value: Number(controller.status() !== null) }],
+    },
+    {
+      name: "ananta_kubernetes_services",
+      help: "Services by the reason of their condition.",
+      type: "gauge",
+      labels: ["reason"],
+      read: ifActive(({ services }) => [...services].map(([reason, value]) => ({ labels: { reason }, value }))),
+    },
+    {
+      name: "ananta_kubernetes_queue_length",
+      help: "Changes that wait to be sent to the site or to the API server.",
+      type: "gauge",
+      labels: ["queue"],
+      read: ifActive(({ waitingGroups, waitingStatuses }) => [
+        { labels: { queue: "site" }, value: waitingGroups },
+        { labels: { queue: "status" }, value: waitingStatuses },
+      ]),
+    },
+    {
+      name: "ananta_kubernetes_passes_total",
+      help: "Passes over changed Services since this replica became active.",
+      type: "counter",
+      labels: ["result"],
+      read: ifActive(({ passes, failedPasses }) => [
+        { labels: { result: "done" }, value: passes },
+        { labels: { result: "failed" }, value: failedPasses },
+      ]),
+    },
+  ];
+}

@@ -1,0 +1,67 @@
+/**
+ * Sends many independent changes in few requests. The Managers take a request as a whole or not at all, so after a
+ * refusal the changes that it names are taken out, and the others are sent again. One wrong Service thus holds up no
+ * other one.
+ */
+import { AnantaError, type ErrorCode } from "../../lib/client/index.js";
+
+export interface Batching<Change, Part> {
+  /** Returns the objects or names that a change still has to send. Changes may have parts in common. */
+  partsOf(change: Change): readonly Part[];
+  /** Share of a request that a part takes, 0 to 1. */
+  shareOf(part: Part): number;
+  send(parts: readonly Part[]): Promise<void>;
+}
+
+/** Codes that say that something is wrong with the request. All others are about the Managers or the caller. */
+const REFUSALS: readonly ErrorCode[] = ["INVALID_ARGUMENT", "FAILED_PRECONDITION", "ALREADY_EXISTS"];
+
+/** Returns the reasons of the changes that were refused. Throws any other error. */
+export async function sendInBatches<Change, Part>(
+  changes: readonly Change[],
+  batching: Batching<Change, Part>,
+): Promise<ReadonlyMap<Change, string>> {
+  const refused = new Map<Change, string>();
+  const waiting = [changes];
+  for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
+    const { batch, parts } = fill(next, batching);
+    if (batch.length < next.length) waiting.push(next.slice(batch.length));
+    try {
+      if (parts.length > 0) await batching.send(parts);
+    } catch (caught) {
+      if (!(caught instanceof AnantaError) || !REFUSALS.includes(caught.code)) throw caught;
+      const reasons = reasonsIn(caught, parts);
+      const rest = batch.filter((change) => {
+        const [reason] = batching.partsOf(change).flatMap((part) => reasons.get(part) ?? []);
+        if (reason !== undefined) refused.set(change, reason);
+        return reason === undefined;
+      });
+      const half = Math.ceil(rest.length / 2);
+      if (rest.length < batch.length) waiting.push(rest);
+      else if (rest.length > 1) waiting.push(rest.slice(half), rest.slice(0, half));
+      else for (const change of rest) refused.set(change, caught.message);
+    }
+  }
+  return refused;
+}
+
+/** Returns as many of the first changes as fit into one request, but at least one. */
+function fill<Change, Part>(changes: readonly Change[], batching: Batching<Change, Part>) {
+  const batch: Change[] = [];
+  const parts = new Set<Part>();
+  let share = 0;
+  for (const change of changes) {
+    const added = batching.partsOf(change).filter((part) => !parts.has(part));
+    for (const part of added) share += batching.shareOf(part);
+    if (share > 1 && batch.length > 0) break;
+    batch.push(change);
+    for (const part of added) parts.add(part);
+  }
+  return { batch, parts: [...parts] };
+}
+
+/** Returns the first problem of each part that the refusal names. */
+function reasonsIn<Part>({ facts }: AnantaError, parts: readonly Part[]): ReadonlyMap<Part | undefined, string> {
+  const problems = JSON.parse(String(facts["problems"] ?? "[]")) as { object: number; message: string }[];
+  return new Map(problems.reverse().map(({ object, message }) => [parts[object], message]));
+}

@@ -1,0 +1,164 @@
+/**
+ * The work of the active replica. A change in the cluster marks its group of Services, and the next pass takes all
+ * marked groups: a single change is sent at once, and a burst in few requests. The site is listed again from time to
+ * time, which undoes changes by others, and repeats what was refused.
+ *
+ * (R1) No pass runs before the cluster and the site have been read completely. A part of either would look like a
+ *      deletion.
+ * (R2) After a failed pass the site is read again, because a write may have been made without an answer.
+ */
+import type { ObjectClient } from "../../lib/client/index.js";
+import { type KubernetesApi, messageOf } from "../api/api.js";
+import { backOff, type ControllerEnv, pause } from "../pause.js";
+import { nodeBackends } from "../translate/node-backends.js";
+import type { Owner } from "../translate/owner.js";
+import { conditionOf, conditionType } from "../translate/status.js";
+import { ClusterView } from "./cluster-view.js";
+import { type PassInput, reconcile } from "./pass.js";
+import { SiteView } from "./site-view.js";
+import { StatusWriter } from "./status-writer.js";
+
+export interface ReconcilerOptions {
+  readonly api: KubernetesApi;
+  readonly client: ObjectClient;
+  readonly owner: Owner;
+  readonly isDefaultClass: boolean;
+  readonly nodeHealthPort: number | null;
+}
+
+export interface ReconcilerStatus {
+  /** Number of Services by the reason of their condition. */
+  readonly services: ReadonlyMap<string, number>;
+  readonly waitingGroups: number;
+  readonly waitingStatuses: number;
+  readonly passes: number;
+  readonly failedPasses: number;
+  /** Reason why the reconciler cannot work; null: it can. */
+  readonly problem: string | null;
+}
+
+/** Groups in one pass. It bounds the memory of a pass, and the first Services of a burst need not wait for the last. */
+const PASS_GROUPS_MAX = 500;
+/** Time in ms between two listings of the site. After a new refusal it is the shortest, and then doubles. */
+const RESYNC = { minMs: 1_000, maxMs: 30_000 };
+
+export class Reconciler {
+  readonly #env: ControllerEnv;
+  readonly #signal: AbortSignal;
+  readonly #input: PassInput;
+  readonly #conditionType: string;
+  readonly #statuses: StatusWriter;
+  readonly #marked = new Set<string>();
+  readonly #unsettled = new Set<string>();
+  /** Ends the wait for marked groups. */
+  #wake: (() => void) | null = null;
+  #resyncMs = RESYNC.maxMs;
+  #problem: string | null = "the cluster has not been read yet";
+  #passes = 0;
+  #failedPasses = 0;
+
+  constructor(env: ControllerEnv, options: ReconcilerOptions, signal: AbortSignal) {
+    const { api, client, owner, isDefaultClass, nodeHealthPort } = options;
+    this.#env = env;
+    this.#signal = signal;
+    const cluster = new ClusterView(env, api, {
+      owner,
+      isDefaultClass,
+      // The message of a refusal may differ each time, so writing it must not cause the next attempt.
+      changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
+    });
+    const site = new SiteView(client, owner, env.log, signal);
+    this.#input = { owner, cluster, site, backends: () => nodeBackends(owner, cluster, nodeHealthPort) };
+    this.#conditionType = conditionType(owner.loadBalancerClass);
+    this.#statuses = new StatusWriter(env, api, this.#conditionType, signal);
+  }
+
+  /** Resolves when the signal has ended all work. */
+  async run(): Promise<void> {
+    this.#signal.addEventListener("abort", () => this.#wake?.(), { once: true });
+    let working: Promise<unknown> = Promise.resolve();
+    await this.#input.cluster.run(this.#signal, () => {
+      working = Promise.all([this.#runPasses(), this.#runResyncs()]); // (R1)
+    });
+    await working;
+  }
+
+  status(): ReconcilerStatus {
+    const services = new Map<string, number>();
+    for (const service of this.#input.cluster.services) {
+      const reason = conditionOf(service, this.#conditionType)?.reason ?? "Pending";
+      services.set(reason, (services.get(reason) ?? 0) + 1);
+    }
+    return {
+      services,
+      waitingGroups: this.#marked.size,
+      waitingStatuses: this.#statuses.waiting,
+      passes: this.#passes,
+      failedPasses: this.#failedPasses,
+      problem: this.#problem,
+    };
+  }
+
+  #mark(groups: Iterable<string>): void {
+    for (const group of groups) this.#marked.add(group);
+    if (this.#marked.size > 0) this.#wake?.();
+  }
+
+  async #runPasses(): Promise<void> {
+    let knowsSite = false;
+    for (let failures = 0; !this.#signal.aborted;) {
+      let groups: readonly string[] = [];
+      try {
+        if (!knowsSite) this.#mark(await this.#input.site.refresh());
+        groups = [...this.#marked].slice(0, PASS_GROUPS_MAX);
+        for (const group of groups) this.#marked.delete(group);
+        await this.#pass(groups);
+        [knowsSite, failures, this.#problem] = [true, 0, null];
+      } catch (caught) {
+        if (this.#signal.aborted) return;
+        knowsSite = false; // (R2)
+        this.#mark(groups);
+        this.#failed(messageOf(caught));
+        await backOff(this.#env, ++failures, this.#signal);
+        continue;
+      }
+      if (this.#marked.size === 0 && !this.#signal.aborted) await new Promise<void>((wake) => (this.#wake = wake));
+    }
+  }
+
+  async #pass(groups: readonly string[]): Promise<void> {
+    for (const [group, { reports, isSettled }] of await reconcile(this.#input, groups)) {
+      for (const [service, report] of reports) this.#statuses.write(service, report);
+      if (!isSettled && !this.#unsettled.has(group)) this.#resyncMs = RESYNC.minMs;
+      if (isSettled) this.#unsettled.delete(group);
+      else this.#unsettled.add(group);
+    }
+    this.#passes++;
+  }
+
+  /** A new Service is told why it gets no address. The others keep their status, because their traffic goes on. */
+  #failed(error: string): void {
+    const { cluster } = this.#input;
+    this.#failedPasses++;
+    this.#problem = error;
+    this.#env.log.warn("cannot change the site", { error });
+    for (const service of [...this.#marked].flatMap((group) => cluster.servicesOf(group))) {
+      if (!cluster.serves(service) || conditionOf(service, this.#conditionType) !== null) continue;
+      const condition = { status: "False", reason: "SiteError", message: error } as const;
+      this.#statuses.write(service, { ingress: service.ingress, condition });
+    }
+  }
+
+  async #runResyncs(): Promise<void> {
+    for (let waitedMs = 0; !this.#signal.aborted;) {
+      await pause(this.#env.clock, RESYNC.minMs, this.#signal);
+      waitedMs += RESYNC.minMs;
+      if (waitedMs < this.#resyncMs || this.#signal.aborted) continue;
+      waitedMs = 0;
+      this.#resyncMs = this.#unsettled.size === 0 ? RESYNC.maxMs : Math.min(RESYNC.maxMs, 2 * this.#resyncMs);
+      const changed = await this.#input.site.refresh().catch(() => []);
+      this.#mark([...changed, ...this.#unsettled]);
+      this.#wake?.(); // even an empty pass prunes, and reports it if the Managers are away
+    }
+  }
+}

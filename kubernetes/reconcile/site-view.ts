@@ -1,0 +1,236 @@
+/**
+ * The controller's objects in the site: a copy of what matters about them, and all writes.
+ *
+ * (S1) An object without the owner's labels is never changed or deleted. Each write names the generation at which the
+ *      object had them.
+ * (S2) An object is sent only if it differs from what was last sent, or if somebody else has changed it since.
+ * (S3) A pool or security group is deleted when no Vip of the owner names it.
+ */
+import type { ApiObject, EditableObject, ObjectClient, ObjectName } from "../../lib/client/index.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { includes, numberOf, parseRange } from "../../lib/core/address-range.js";
+import type { Log } from "../../lib/runtime/env.js";
+import type { Attempt } from "../translate/frontend.js";
+import { GROUP_LABEL, type Owner, owns } from "../translate/owner.js";
+import type { Addresses, Place } from "../translate/placement.js";
+import { sendInBatches } from "./batches.js";
+import { MultiIndex } from "./multi-index.js";
+
+const KINDS = ["Vip", "BackendPool", "SecurityGroup"] as const;
+type Kind = (typeof KINDS)[number];
+
+interface Stored {
+  readonly kind: Kind;
+  readonly name: string;
+  readonly generation: number;
+  readonly isOwned: boolean;
+  /** The object as it was last sent; null: not by this process, or not in this generation. */
+  readonly sent: string | null;
+  /** Null for other kinds, and for Vips of others. */
+  readonly vip: StoredVip | null;
+}
+
+export interface StoredVip extends Place {
+  readonly group: string;
+  /** True if all live MUXes use it. */
+  readonly isInForce: boolean;
+  /** Keys of the pools and security groups that it names. */
+  readonly uses: readonly string[];
+}
+
+/** A quarter of what the Managers take in one request, because they apply it in one turn. */
+const REQUEST_OBJECTS_MAX = 250;
+const REQUEST_BYTES_MAX = 500_000;
+
+const kindOf = ({ vip, backendPool }: ApiObject): Kind => (vip ? "Vip" : backendPool ? "BackendPool" : "SecurityGroup");
+const keyOf = (kind: Kind, name: string): string => `${kind}/${name}`;
+const keyOfObject = (object: ApiObject): string => keyOf(kindOf(object), object.metadata?.name ?? "");
+
+export class SiteView {
+  readonly #client: ObjectClient;
+  readonly #owner: Owner;
+  readonly #log: Log;
+  readonly #signal: AbortSignal;
+  readonly #stored = new Map<string, Stored>();
+  readonly #vipsByGroup = new MultiIndex<StoredVip>();
+  readonly #texts = new WeakMap<ApiObject, string>();
+  /** The listing under way, and the keys written since it began, about which it may be wrong. */
+  #listing: { readonly done: Promise<readonly string[]>; readonly written: Set<string> } | null = null;
+  #mayHaveUnused = false;
+
+  /** Nothing is written after the signal. */
+  constructor(client: ObjectClient, owner: Owner, log: Log, signal: AbortSignal) {
+    this.#client = client;
+    this.#owner = owner;
+    this.#log = log;
+    this.#signal = signal;
+  }
+
+  vipsOf(group: string): readonly StoredVip[] {
+    return this.#vipsByGroup.get(group);
+  }
+
+  /** Reads the AddressPools as they are now. */
+  async addressPools(): Promise<Addresses["isInPool"]> {
+    const pools = (await this.#client.list("AddressPool")).flatMap(({ metadata, addressPool }) => {
+      const tenants = addressPool?.tenants ?? [];
+      const ranges = (addressPool?.addresses ?? []).flatMap((text) => parseRange(text) ?? []);
+      return tenants.length === 0 || tenants.includes(this.#owner.tenant) ? [{ name: metadata?.name, ranges }] : [];
+    });
+    return (text, wanted) => {
+      const address = parseIpAddress(text);
+      if (address === null) return false;
+      return pools.some(
+        ({ name, ranges }) => (wanted === "" || wanted === name) && includes(ranges, numberOf(address)),
+      );
+    };
+  }
+
+  /** Reads all objects again, while writes go on. Returns the groups whose objects were not as expected. */
+  refresh(): Promise<readonly string[]> {
+    const written = new Set<string>();
+    this.#listing ??= { written, done: this.#list(written).finally(() => (this.#listing = null)) };
+    return this.#listing.done;
+  }
+
+  /** Returns the reasons of the attempts that were refused. */
+  async apply(attempts: readonly Attempt[]): Promise<ReadonlyMap<Attempt, string>> {
+    const refused = new Map<Attempt, string>();
+    for (const attempt of attempts) {
+      const foreign = attempt.objects.map(keyOfObject).find((key) => this.#stored.get(key)?.isOwned === false); // (S1)
+      if (foreign !== undefined) refused.set(attempt, `${foreign} exists, and lacks the labels of this cluster`);
+    }
+    const isChanged = (object: ApiObject) => this.#stored.get(keyOfObject(object))?.sent !== this.#textOf(object);
+    const others = await sendInBatches(
+      attempts.filter((attempt) => !refused.has(attempt)),
+      {
+        partsOf: ({ objects }) => objects.filter(isChanged), // (S2)
+        shareOf: (object) => Math.max(1 / REQUEST_OBJECTS_MAX, this.#textOf(object).length / REQUEST_BYTES_MAX),
+        send: (objects) => this.#send(objects),
+      },
+    );
+    return new Map([...refused, ...others]);
+  }
+
+  /** Returns the names of the Vips that could not be deleted. */
+  deleteVips(names: readonly string[]): Promise<ReadonlySet<string>> {
+    return this.#delete(names.flatMap((name) => this.#stored.get(keyOf("Vip", name)) ?? []));
+  }
+
+  /** (S3) O(all objects), after a Vip has let go of one. */
+  async deleteUnused(): Promise<void> {
+    if (!this.#mayHaveUnused) return;
+    this.#mayHaveUnused = false;
+    const all = [...this.#stored.values()];
+    const used = new Set(all.flatMap(({ vip }) => vip?.uses ?? []));
+    await this.#delete(
+      all.filter(({ kind, name, isOwned }) => isOwned && kind !== "Vip" && !used.has(keyOf(kind, name))),
+    );
+  }
+
+  async #list(written: ReadonlySet<string>): Promise<readonly string[]> {
+    const found = new Map<string, Stored>();
+    for (const kind of KINDS) {
+      for (const object of await this.#client.list(kind, this.#owner.tenant)) {
+        const isInForce = object.status?.conditions.find(({ type }) => type === "Ready")?.status === true;
+        if (object.status?.phase !== "Deleting")
+          found.set(keyOfObject(object), this.#storedOf(object, null, isInForce));
+      }
+    }
+    const changed = new Set<string>();
+    const groups: string[] = [];
+    for (const key of new Set([...this.#stored.keys(), ...found.keys()])) {
+      if (written.has(key)) continue;
+      const [before, after] = [this.#stored.get(key), found.get(key)];
+      const isSame = before?.generation === after?.generation && before?.vip?.address === after?.vip?.address;
+      if (!isSame) changed.add(key);
+      if (!isSame || before?.vip?.isInForce !== after?.vip?.isInForce)
+        groups.push(...[before, after].flatMap((stored) => stored?.vip?.group ?? []));
+      this.#put(key, after === undefined ? null : { ...after, sent: isSame ? (before?.sent ?? null) : null });
+    }
+    for (const { vip } of this.#stored.values()) if (vip?.uses.some((key) => changed.has(key))) groups.push(vip.group);
+    this.#mayHaveUnused = true;
+    return groups;
+  }
+
+  async #send(objects: readonly ApiObject[]): Promise<void> {
+    this.#signal.throwIfAborted();
+    const { outcomes, addresses, inForce } = await this.#client.apply(
+      objects.map((object) => {
+        const generation = this.#stored.get(keyOfObject(object))?.generation ?? 0;
+        return { ...object, metadata: { ...object.metadata, generation } };
+      }),
+    );
+    const addressOf = new Map(addresses.map(({ name, address }) => [name, address]));
+    const outcomeOf = new Map(outcomes.map((outcome) => [keyOf(outcome.kind as Kind, outcome.name), outcome]));
+    for (const sent of objects) {
+      const key = keyOfObject(sent);
+      const { name = "", generation = 0, change = "" } = outcomeOf.get(key) ?? {};
+      // From now on the translation names the address that the Managers have chosen.
+      const object = sent.vip ? { ...sent, vip: { ...sent.vip, address: addressOf.get(name) ?? "" } } : sent;
+      this.#wrote(key, { ...this.#storedOf(object, this.#textOf(object), inForce), generation });
+      if (change !== "unchanged") this.#log.info(`object ${change}`, { object: key, address: object.vip?.address });
+    }
+  }
+
+  async #delete(objects: readonly Stored[]): Promise<ReadonlySet<string>> {
+    const refused = await sendInBatches(objects, {
+      partsOf: (object) => [object],
+      shareOf: () => 1 / REQUEST_OBJECTS_MAX,
+      send: async (batch) => {
+        this.#signal.throwIfAborted();
+        const { tenant } = this.#owner;
+        await this.#client.delete(
+          batch.map(({ kind, name, generation }): ObjectName & { generation: number } => ({
+            kind,
+            tenant,
+            name,
+            generation,
+          })),
+        );
+        for (const { kind, name } of batch) {
+          this.#wrote(keyOf(kind, name), null);
+          this.#log.info("object deleted", { object: keyOf(kind, name) });
+        }
+      },
+    });
+    for (const [{ kind, name }, reason] of refused)
+      this.#log.warn("cannot delete an object", { object: keyOf(kind, name), reason });
+    return new Set([...refused.keys()].map(({ name }) => name));
+  }
+
+  #wrote(key: string, stored: Stored | null): void {
+    const used = this.#stored.get(key)?.vip?.uses ?? [];
+    const uses = new Set(stored?.vip?.uses);
+    if (used.some((other) => !uses.has(other))) this.#mayHaveUnused = true;
+    this.#listing?.written.add(key);
+    this.#put(key, stored);
+  }
+
+  #put(key: string, stored: Stored | null): void {
+    this.#vipsByGroup.replace(this.#stored.get(key)?.vip ?? null, stored?.vip ?? null, ({ group }) => group);
+    if (stored === null) this.#stored.delete(key);
+    else this.#stored.set(key, stored);
+  }
+
+  #storedOf(object: EditableObject | ApiObject, sent: string | null, isInForce: boolean): Stored {
+    const { metadata, vip: spec } = object;
+    const name = metadata?.name ?? "";
+    const isOwned = owns(this.#owner, object);
+    const stored = { kind: kindOf(object), name, generation: metadata?.generation ?? 0, isOwned, sent };
+    if (!spec || !isOwned) return { ...stored, vip: null };
+    const uses = [
+      ...new Set((spec.rules ?? []).map(({ pool }) => keyOf("BackendPool", pool ?? ""))),
+      ...(spec.securityGroups ?? []).map((group) => keyOf("SecurityGroup", group)),
+    ];
+    const place = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };
+    return { ...stored, vip: { ...place, group: metadata?.labels?.[GROUP_LABEL] ?? "", isInForce, uses } };
+  }
+
+  /** The pool of all nodes is a part of thousands of attempts, so each text is made once. */
+  #textOf(object: ApiObject): string {
+    const text = this.#texts.get(object) ?? JSON.stringify(object);
+    this.#texts.set(object, text);
+    return text;
+  }
+}

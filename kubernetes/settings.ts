@@ -1,0 +1,29 @@
+/** Settings of the controller. docs/kubernetes.md explains them. */
+import { z } from "zod";
+import { managerAddresses, processFields, processName } from "../lib/runtime/setting-parts.js";
+
+const LABEL = "[a-z0-9]([a-z0-9-]*[a-z0-9])?";
+
+export const controllerSettings = z.object({
+  managers: managerAddresses,
+  /** Tenant of all objects. The agents of the nodes must register their addresses in it. */
+  tenant: processName.default("default"),
+  /** Null: the service account of the pod. */
+  kubeconfig: z.string().min(1).nullable().default(null),
+  /** It is also a part of the condition's type, the Lease's name and a label, whose syntax is narrower. */
+  loadBalancerClass: z
+    .string()
+    .max(63)
+    .regex(new RegExp(`^(${LABEL}(\\.${LABEL})*/)?${LABEL}$`), 'is not a class such as "ananta" or "example.com/inner"')
+    .default("ananta"),
+  /** True also serves Services without a class. */
+  defaultClass: z.boolean().default(false),
+  /** Identity of the cluster in the labels of its objects. Null: the UID of the namespace kube-system. */
+  cluster: processName.nullable().default(null),
+  leaseNamespace: processName.default("ananta"),
+  /** Port of kube-proxy's /healthz on each node. Null: nodes are not probed for the policy Cluster. */
+  nodeHealthPort: z.number().int().min(1).max(65_535).nullable().default(10_256),
+  ...processFields,
+});
+
+export type ControllerSettings = z.infer<typeof controllerSettings>;

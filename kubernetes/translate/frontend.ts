@@ -1,0 +1,163 @@
+/**
+ * [pure] Translates the Services that have one address into Ananta's objects. Such a *frontend* is one Vip, the pools
+ * of its rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
+ *
+ * Of two Services that cannot share, the one that has the address wins, and otherwise the older one. The other one is
+ * left out as a whole.
+ */
+import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
+import type { AddressFamily } from "../../lib/core/address.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner, titleOf } from "./owner.js";
+import { type Addresses, fulfils, hasAddress, type Place, place, type Problem, requestOf } from "./placement.js";
+import type { Service, ServicePort } from "./resources.js";
+import { peersOf, securityRules } from "./source-ranges.js";
+
+/** Destination of one port of a Service. */
+export interface Backend {
+  /** A BackendPool. Ports and Services that share a pool return the same object. */
+  readonly pool: ApiObject;
+  /** Port on the DIPs. Null: packets keep the address and port of the VIP. */
+  readonly backendPort: number | null;
+}
+
+/** Decides which machines are the DIPs of a Service. */
+export type Backends = (service: Service, family: AddressFamily) => (port: ServicePort) => Backend;
+
+export interface FrontendInput extends Omit<Addresses, "nameFor"> {
+  readonly owner: Owner;
+  readonly family: AddressFamily;
+  /** Services of one group that have this family. */
+  readonly services: readonly Service[];
+  readonly backends: Backends;
+}
+
+/** Objects to apply together. */
+export interface Attempt {
+  readonly vipName: string;
+  readonly objects: readonly ApiObject[];
+  /** True if the Vip keeps an address that the Services do not want. */
+  readonly isFallback: boolean;
+}
+
+export interface Frontend {
+  /** The first attempt that the Managers accept counts. Empty: there should be no Vip. */
+  readonly attempts: readonly Attempt[];
+  /** Keys of the Services whose ports are in the Vip. */
+  readonly served: ReadonlySet<string>;
+  readonly problems: ReadonlyMap<string, Problem>;
+}
+
+/** A port of the Vip, and where it leads. */
+interface Listener extends ServicePort, Backend {
+  readonly service: Service;
+  /** Prefixes of the clients that may connect. */
+  readonly peers: readonly string[];
+}
+
+export const isSupported = ({ protocol }: ServicePort): boolean => protocol !== "SCTP";
+
+export function translate(input: FrontendInput): Frontend {
+  const { owner, family } = input;
+  const problems = new Map<string, Problem>();
+  const served = new Set<string>();
+  const [first] = input.services;
+  if (first === undefined) return { attempts: [], served, problems };
+  const addresses: Addresses = {
+    ...input,
+    nameFor: ({ address, addressPool }) => nameOf(owner, titleOf(first), family, address, addressPool),
+  };
+  const listeners: Listener[] = [];
+  let places: readonly (readonly [Place, isFallback: boolean])[] = [];
+  for (const service of inOrder(input)) {
+    const own = listenersOf(service, input);
+    if (own.length === 0) continue;
+    const [leader] = listeners;
+    if (leader === undefined) {
+      const { wanted, fallback, problem } = place(service, family, addresses);
+      if (problem !== null) problems.set(service.key, problem);
+      places = wanted.map((vip) => [vip, false]);
+      if (fallback !== null) places = [...places, [fallback, true]];
+      if (places.length === 0) continue;
+    } else {
+      const conflict = addressConflict(service, leader.service, family, addresses) ?? portConflict(own, listeners);
+      if (conflict !== null) {
+        problems.set(service.key, conflict);
+        continue;
+      }
+    }
+    listeners.push(...own);
+    served.add(service.key);
+  }
+  const attempts = places.map(([vip, isFallback]) => ({
+    vipName: vip.name,
+    objects: objectsOf(input, first, listeners, vip),
+    isFallback,
+  }));
+  return { attempts, served, problems };
+}
+
+function inOrder({ services, stored }: FrontendInput): readonly Service[] {
+  const rankOf = (service: Service): string =>
+    `${stored.some(({ address }) => hasAddress(service, address)) ? 0 : 1} ${service.createdAt} ${service.name}`;
+  return [...services].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+}
+
+function listenersOf(service: Service, { family, backends }: FrontendInput): readonly Listener[] {
+  const backendOf = backends(service, family);
+  const peers = peersOf(service, family);
+  return service.ports.filter(isSupported).map((port) => ({ ...port, ...backendOf(port), service, peers }));
+}
+
+function addressConflict(
+  service: Service,
+  leader: Service,
+  family: AddressFamily,
+  addresses: Addresses,
+): Problem | null {
+  const request = requestOf(service, family);
+  if ("reason" in request) return request;
+  const agrees =
+    (request.address === "" && request.addressPool === "") ||
+    isEqual(request, requestOf(leader, family)) ||
+    addresses.stored.some((vip) => fulfils(vip, request, addresses));
+  const message = `it shares the address of Service ${leader.name}, and requests another one`;
+  return agrees ? null : { reason: "SharingConflict", message };
+}
+
+function portConflict(own: readonly Listener[], taken: readonly Listener[]): Problem | null {
+  const other = taken.find((listener) =>
+    own.some(({ protocol, port }) => protocol === listener.protocol && port === listener.port),
+  );
+  if (other === undefined) return null;
+  return {
+    reason: "SharingConflict",
+    message: `Service ${other.service.name} has ${other.protocol} port ${other.port} of the address`,
+  };
+}
+
+/** `any` is any Service of the group. */
+function objectsOf(input: FrontendInput, any: Service, listeners: readonly Listener[], vip: Place): ApiObject[] {
+  const { owner, family } = input;
+  const labels = { "ananta/namespace": any.namespace };
+  const byPort = [...listeners].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));
+  const guards = securityRules(byPort, family);
+  const groupName = nameOf(owner, titleOf(any), family);
+  const rules = byPort.map(({ protocol, port, pool, backendPort, service }) => ({
+    name: `${protocol.toLowerCase()}-${port}`,
+    protocol: protocol === "TCP" ? RuleProtocol.RULE_PROTOCOL_TCP : RuleProtocol.RULE_PROTOCOL_UDP,
+    port,
+    pool: pool.metadata?.name ?? "",
+    distribution: service.hasAffinity ? "clientIp" : "fiveTuple",
+    ...(backendPort === null ? { floatingIp: true } : { backendPort }),
+  }));
+  const { name, address, addressPool } = vip;
+  return [
+    ...new Set(byPort.map(({ pool }) => pool)),
+    ...(guards === null ? [] : [{ metadata: metadataOf(owner, groupName, labels), securityGroup: { rules: guards } }]),
+    {
+      metadata: metadataOf(owner, name, { ...labels, [GROUP_LABEL]: groupOf(owner, any) }),
+      vip: { address, addressPool, family, rules, securityGroups: guards === null ? [] : [groupName] },
+    },
+  ];
+}

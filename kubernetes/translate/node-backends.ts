@@ -1,0 +1,75 @@
+/**
+ * [pure] Nodes as DIPs. The MUXes choose a node, and its kube-proxy chooses the pod, so named target ports, the timeout
+ * of affinity and the pod network are kube-proxy's matter.
+ *
+ *     policy Cluster   all Services share one pool of all nodes. The probe asks kube-proxy for its own health
+ *     policy Local     a pool for each Service, of the nodes with its endpoints. The probe uses `healthCheckNodePort`
+ *
+ * Packets go to the node port. Without one they keep the VIP as their destination, which kube-proxy also serves.
+ */
+import type { ApiObject } from "../../lib/client/index.js";
+import type { AddressFamily } from "../../lib/core/address.js";
+import type { Backend, Backends } from "./frontend.js";
+import { metadataOf, nameOf, type Owner } from "./owner.js";
+import type { Endpoint, Node, Service } from "./resources.js";
+
+export interface Cluster {
+  readonly nodes: ReadonlyMap<string, Node>;
+  endpointsOf(service: Service, family: AddressFamily): readonly Endpoint[];
+}
+
+type PoolSpec = NonNullable<ApiObject["backendPool"]>;
+type Member = NonNullable<PoolSpec["members"]>[number];
+
+const WEIGHT_MAX = 1_000;
+
+/** `nodeHealthPort` is the port of kube-proxy's /healthz; null: no probe. The result is valid until a node changes. */
+export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: number | null): Backends {
+  const shared: Partial<Record<AddressFamily, ApiObject>> = {};
+  const allNodes = (family: AddressFamily): ApiObject => {
+    const members = [...cluster.nodes.values()].flatMap(({ addresses: { [family]: dip } }) => (dip ? [{ dip }] : []));
+    return {
+      metadata: metadataOf(owner, nameOf(owner, `nodes-${family}`)),
+      backendPool: poolSpec(members, nodeHealthPort),
+    };
+  };
+  const nodesOf = (service: Service, family: AddressFamily): ApiObject => ({
+    metadata: metadataOf(owner, nameOf(owner, service.key, family), { "ananta/namespace": service.namespace }),
+    backendPool: poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort),
+  });
+  return (service, family) => {
+    const pool = service.isLocal ? nodesOf(service, family) : (shared[family] ??= allNodes(family));
+    return ({ nodePort }): Backend => ({ pool, backendPort: nodePort });
+  };
+}
+
+/**
+ * A node weighs as much as it has ready pods, so that each pod gets an equal share. With affinity all nodes weigh the
+ * same, because each change of a weight moves clients. A node whose pods all terminate is a backup. It fails its probe,
+ * and gets connections when no member is up (`allDown: failOpen`).
+ */
+function localMembers(cluster: Cluster, service: Service, family: AddressFamily): readonly Member[] {
+  const readyAt = new Map<string, Set<string>>();
+  for (const { address, node, isReady } of cluster.endpointsOf(service, family)) {
+    const dip = node === null ? undefined : cluster.nodes.get(node)?.addresses[family];
+    if (dip === undefined) continue;
+    const ready = readyAt.get(dip) ?? new Set(); // an endpoint may be in two slices for a while
+    readyAt.set(dip, isReady ? ready.add(address) : ready);
+  }
+  return [...readyAt].map(([dip, { size }]) =>
+    size === 0
+      ? { dip, weight: 1, role: "backup" }
+      : { dip, weight: service.hasAffinity ? 1 : Math.min(size, WEIGHT_MAX) },
+  );
+}
+
+function poolSpec(members: readonly Member[], probePort: number | null): PoolSpec {
+  // A node that is replaced may share its address with its successor.
+  const byDip = new Map(members.map((member) => [member.dip, member]));
+  const probe = { protocol: "http", path: "/healthz", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1 };
+  return {
+    members: [...byDip.keys()].sort().flatMap((dip) => byDip.get(dip) ?? []),
+    allDown: "failOpen",
+    probe: probePort === null ? null : { ...probe, port: probePort },
+  };
+}
