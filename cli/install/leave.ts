@@ -15,7 +15,7 @@ import { DATA_FOLDER, dataFoldersOf, FIRST_START_FILE, programOf, settingsFileOf
 import { readSetup, SETTINGS_FOLDER, type Setup, SETUP_FILE, writeSetup } from "./setup.js";
 import type { Surroundings } from "./surroundings.js";
 
-export interface LeaveRequest {
+interface LeaveRequest {
   /** True: the server is cleaned up even if the site does not agree, or ends with it. */
   readonly isForced: boolean;
   readonly isDryRun: boolean;

@@ -63,6 +63,10 @@ describe.skipIf(!isRoot)(`the responder for addresses (${needsRoot})`, () => {
     const taken = ["10.9.0.1", "fd00:9::1"] as IpAddress[];
     expect([...(await responder.othersWith([...VIPS, ...taken]))]).toEqual(taken.map((address) => [address, own]));
 
+    asker.run(() => ip("link", "set", "near", "address", String(mac))); // its answers look like the responder's own
+    expect([...(await responder.othersWith(taken))]).toEqual([]);
+    asker.run(() => ip("link", "set", "near", "address", String(own)));
+
     responder.answerFor([]);
     expect(await asked(VIPS[0]!)).toBeNull();
   });
