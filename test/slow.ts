@@ -42,6 +42,7 @@ export const SLOW: readonly string[] = [
   "fabric/site-story",
   "manager/state/forget",
   "manager/state/naive-model",
+  "manager/state/pool-capacity",
   "manager/state/random-log",
   "manager/state/snat/claims",
   "manager/state/snat/range-records",

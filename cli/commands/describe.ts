@@ -252,7 +252,7 @@ async function describePool(
     renderFields(
       [
         ...head,
-        ["Max members", backendPool.maxMembers],
+        ["Max members", Math.max(backendPool.maxMembers, members.length)],
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
       ],
       context.paint,

@@ -30,7 +30,7 @@ export function addressAt(number: bigint): IpAddress {
 
 export const familyOfRange = ({ first }: AddressRange): AddressFamily => (first < IPV6_FIRST ? "ipv4" : "ipv6");
 export const sizeOf = ({ first, last }: AddressRange): bigint => last - first + 1n;
-export const overlap = (a: AddressRange, b: AddressRange): boolean => a.first <= b.last && b.first <= a.last;
+const overlap = (a: AddressRange, b: AddressRange): boolean => a.first <= b.last && b.first <= a.last;
 export const includes = (ranges: readonly AddressRange[], number: bigint): boolean =>
   ranges.some(({ first, last }) => first <= number && number <= last);
 

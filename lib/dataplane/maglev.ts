@@ -52,7 +52,7 @@ export const maglevSkip = (dipId: number, size: number): number =>
   ((mixWords(dipId, SKIP_SEED, 0, 0) >>> 0) % (size - 1)) + 1;
 
 /**
- * Builds the table, in about 10 ns per slot and turn. Do not call it per packet. `size` must allow for all members with
+ * Builds the table, in about 50 ns per slot. Do not call it per packet. `size` must allow for all members with
  * weight above 0.
  */
 export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]): MaglevTable {
@@ -60,37 +60,40 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
   const count = active.length;
   if (count === 0) return EMPTY;
   assert(count <= size && count <= 65_535, "a Maglev table has at least one slot per member");
-  const next = new Uint32Array(count); // next slot that each member tries
-  const skip = new Uint32Array(count);
-  const weights = new Uint32Array(count);
-  const credit = new Uint32Array(count);
-  let weightMax = 0;
-  active.forEach((member, i) => {
-    next[i] = maglevOffset(member.dipId, size);
-    skip[i] = maglevSkip(member.dipId, size);
-    weights[i] = member.weight;
-    weightMax = Math.max(weightMax, member.weight);
-  });
+  const next = Int32Array.from(active, ({ dipId }) => maglevOffset(dipId, size)); // next slot that each member tries
+  const backs = Int32Array.from(active, ({ dipId }) => size - maglevSkip(dipId, size));
+  const turns = turnsOf(active, size);
   const FREE = 0xffff;
   const slots = new Uint16Array(size).fill(FREE);
-  let filled = 0;
-  credit.fill(weightMax); // (M2): every member can pay for its first turn
-  for (let round = 0; filled < size; round++) {
-    for (let i = 0; i < count && filled < size; i++) {
-      // A turn costs the largest weight, and a member earns its own weight in each round.
-      if (round > 0) credit[i]! += weights[i]!;
-      if (credit[i]! < weightMax) continue;
-      credit[i]! -= weightMax;
-      // A step of the permutation, without a division or a branch: the sign bit says whether it has wrapped around.
-      const back = size - skip[i]!;
-      let slot = next[i]!;
-      while (slots[slot] !== FREE) slot += (((slot - back) >> 31) & size) - back;
-      slots[slot] = i;
-      next[i] = slot;
-      filled++;
-    }
+  for (let turn = 0; turn < size; turn++) {
+    const i = turns[turn]!; // all indexes are in range by construction
+    const back = backs[i]!;
+    let slot = next[i]!;
+    // A step of the permutation, without a division or a branch: the sign bit says whether it has wrapped around.
+    while (slots[slot] !== FREE) slot += (((slot - back) >> 31) & size) - back;
+    slots[slot] = i;
+    next[i] = slot;
   }
   return { slots, dipIds: Uint32Array.from(active, (member) => member.dipId) };
+}
+
+/**
+ * Indexes of the members in the order of at least `count` turns. A turn costs the largest weight, and a member earns its
+ * own weight in each round after the first (M2). The turns are sorted into their rounds by counting, because with one
+ * heavy member among thousands of light ones nearly every round has a single turn.
+ */
+function turnsOf(members: readonly MuxPoolMember[], count: number): Uint16Array {
+  const weightMax = members.reduce((most, { weight }) => Math.max(most, weight), 0);
+  const lastRound = Math.ceil((count * weightMax) / members.reduce((sum, { weight }) => sum + weight, 0));
+  const starts = new Uint32Array(lastRound + 2);
+  for (const { weight } of members)
+    for (let cost = 0; cost <= lastRound * weight; cost += weightMax) starts[Math.ceil(cost / weight) + 1]!++;
+  for (let round = 1; round < starts.length; round++) starts[round]! += starts[round - 1]!;
+  const turns = new Uint16Array(starts[lastRound + 1]!);
+  members.forEach(({ weight }, i) => {
+    for (let cost = 0; cost <= lastRound * weight; cost += weightMax) turns[starts[Math.ceil(cost / weight)]!++] = i;
+  });
+  return turns;
 }
 
 /** Returns the member that owns `hash` (32 bits, signed or not), or 0 if the pool takes no flows. */

@@ -17,16 +17,15 @@ export function assignNatPorts(objects: VipMap, vip: VipObject): readonly NatPor
   for (const nat of vip.spec.inboundNat.concat(vip.active?.inboundNat ?? [])) {
     if (assigned.some(({ rule }) => rule === nat.name)) continue;
     const pool = objects.pool(vip.ref.tenant, nat.pool);
-    const members: IpAddress[] =
-      pool === null ? [] : versionsOf(pool).flatMap((spec) => spec.members.map(({ dip }) => dip));
+    const members = new Set<IpAddress>(pool === null ? [] : versionsOf(pool).flatMap((spec) => spec.members.map(({ dip }) => dip)));
     const { first, last } = portsIn(nat.ports);
     const kept = vip.natPorts.filter(
-      ({ rule, dip, port }) => rule === nat.name && members.includes(dip) && port >= first && port <= last,
+      ({ rule, dip, port }) => rule === nat.name && members.has(dip) && port >= first && port <= last,
     );
     const taken = new Set<number>(kept.map(({ port }) => port));
     const has = new Set(kept.map(({ dip }) => dip));
     let next = first;
-    for (const dip of new Set(members)) {
+    for (const dip of members) {
       if (has.has(dip)) continue;
       while (next <= last && taken.has(next)) next++;
       if (next > last) break;

@@ -18,7 +18,7 @@ import type { TableMember } from "../../lib/dataplane/host-items.js";
 export const TABLES_MAX = 32;
 
 /** Members in order of dipId; every weight is above 0. Never empty. */
-export type MemberSet = readonly TableMember[];
+type MemberSet = readonly TableMember[];
 
 /** All that a Maglev table is built from. Equal members with another capacity count as another set. */
 export interface MemberTable {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { DipId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
-import { buildMaglevTable, maglevMember, maglevSize } from "../../lib/dataplane/maglev.js";
+import { buildMaglevTable, maglevMember, maglevOffset, maglevSize, maglevSkip } from "../../lib/dataplane/maglev.js";
 import type { MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { SEED } from "../packet/packet-kit.js";
 
@@ -36,7 +36,34 @@ describe("the size of a Maglev table", () => {
   );
 });
 
+/** Slots as every release computes them, round by round. `pool` is in order of id. */
+function plainSlots(size: number, pool: readonly MuxPoolMember[]): readonly number[] {
+  const weightMax = Math.max(...pool.map(({ weight }) => weight));
+  const players = pool.map(({ dipId, weight }) => ({ dipId, weight, credit: weightMax, slot: maglevOffset(dipId, size) }));
+  const slots = new Array<number>(size).fill(-1);
+  for (let filled = 0; filled < size; )
+    players.forEach((player, at) => {
+      if (player.credit >= weightMax && filled++ < size) {
+        player.credit -= weightMax;
+        while (slots[player.slot] !== -1) player.slot = (player.slot + maglevSkip(player.dipId, size)) % size;
+        slots[player.slot] = at;
+      }
+      player.credit += player.weight;
+    });
+  return slots;
+}
+
 describe("a Maglev table", () => {
+  it(`is that of the plain algorithm, for any weights (seed ${SEED})`, () => {
+    const random = createRandom(SEED);
+    for (let run = 0; run < 100; run++) {
+      const [size, most] = [[127, 251, 2_039][run % 3]!, [1, 2, 7, 100, 1_000][run % 5]!];
+      const pool = members(1 + random.below(127)).map(({ dipId }) => member(dipId, 1 + random.below(most)));
+      if (run % 4 === 0) pool[0] = member(1, 1_000);
+      expect(buildMaglevTable(size, pool).slots.join()).toBe(plainSlots(size, pool).join());
+    }
+  });
+
   it("depends only on the set of members, not on their order", () => {
     const random = createRandom(SEED);
     const pool = Array.from({ length: 40 }, (_, i) => member(i * 7 + 1, random.below(10)));

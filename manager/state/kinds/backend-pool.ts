@@ -8,6 +8,7 @@ import { checkPool } from "../apply/pool-checks.js";
 import { assignNatPorts } from "../nat-ports.js";
 import type { PoolObject } from "../objects.js";
 import { capacityWith, withCapacity } from "../pool-capacity.js";
+import { changedMembers } from "../pool-members.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
 import { isSpecNew, membersToHold, poolNames, versionsOf } from "../vip-map.js";
@@ -71,7 +72,9 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   }
   if (versionsOf(pool).every(({ probe }) => probe === null)) for (const id of now) state.health.remove(poolId, id);
   for (const id of now) state.dips.must(id).pools.add(poolId);
-  poolChanged(state, pool, [...left, ...now]);
+  // The rows about a member do not depend on the other members.
+  const changed = before === null ? null : changedMembers(before, pool);
+  poolChanged(state, pool, [...left, ...now].filter((id) => changed?.has(state.dips.must(id).address) ?? true));
   for (const vip of state.objects.usersOf(poolId)) {
     const natPorts = assignNatPorts(state.objects, vip);
     if (vip.spec.inboundNat.length + (vip.active?.inboundNat.length ?? 0) > 0) state.projection.vipChanged(vip.vipId);

@@ -8,6 +8,7 @@ import type { HealthProbe } from "../../../lib/objects/backend-pool.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import type { PoolObject, VipObject } from "../objects.js";
+import { memberAt } from "../pool-members.js";
 import type { VipMap } from "../vip-map.js";
 import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
@@ -43,7 +44,7 @@ export function hostDipItems(
     for (const group of pool.spec.securityGroups) guards.add(group);
     // Active versions come first: if two have the same key, packets are handled as MUXes send them until the change is
     // activated.
-    const members = bothVersions(pool).flatMap((spec) => spec.members.find((member) => member.dip === address) ?? []);
+    const members = bothVersions(pool).flatMap((spec) => memberAt(spec, address) ?? []);
     const isMember = members.length > 0;
     // Hosts must know a member that will serve again before MUXes choose it.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
@@ -119,8 +120,8 @@ function recallItems({ objects, snat }: ItemSources, dip: DipRecord): readonly H
  * Without one there is nothing to probe.
  */
 function probePort(objects: VipMap, pool: PoolObject, address: IpAddress): number {
-  const { probe, members } = pool.spec;
-  const member = members.find(({ dip }) => dip === address);
+  const { probe } = pool.spec;
+  const member = memberAt(pool.spec, address);
   if (probe === null || pool.deleting || member === undefined) return 0;
   const served = objects
     .usersOf(pool.poolId)

@@ -1,5 +1,5 @@
 /** Sizes of the Maglev tables of a pool that grows and shrinks, as MUXes and hosts get them. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { buildMaglevTable, maglevSize } from "../../../lib/dataplane/maglev.js";
 import { GROWING_POOLS_LEVEL } from "../../../lib/objects/backend-pool.js";
@@ -88,6 +88,7 @@ test("guaranteed SNAT ports count the members beyond maxMembers", () => {
 test("5,000 members have equal shares, and one more costs a host two lists and a MUX one", () => {
   const site = siteOf(5_000);
   site.configure(web(4_999));
+  const marked = vi.spyOn(site.machine.inspect().projection, "memberChanged");
   site.applyObjects(web(5_000));
   for (const changes of site.last!.hostChanges.values()) {
     const sent = changes.flatMap((change) => (change.op === "upsert" ? change.item : []));
@@ -98,6 +99,7 @@ test("5,000 members have equal shares, and one more costs a host two lists and a
     expect(sent.reduce((sum, item) => sum + itemBytes(item), 0)).toBeLessThan(150_000);
   }
   site.activate();
+  expect(new Set(marked.mock.calls.flat()).size, "members whose rows were computed again").toBe(1);
   expect(site.last?.muxChanges).toHaveLength(1);
   const shares = new Array<number>(5_000).fill(0);
   for (const owner of buildMaglevTable(muxSlots(site), muxPool(site).members).slots) shares[owner]!++;
