@@ -113,7 +113,7 @@ function printChosenAddresses(
   objects
     .filter(({ ref }) => ref.kind === "Vip")
     .forEach((vip, at) => {
-      if (lacksAddress(vip)) output.say(`${shortName(vip.ref)} ${verb} the address ${addresses[at]?.address}`);
+      if (lacksAddress(vip)) output.say(`${shortName(vip.ref)} ${verb} the address ${addresses[at]?.address ?? ""}`);
     });
 }
 

@@ -68,7 +68,7 @@ export function rangeProblem(text: string): string | null {
     return "is not a range, a prefix or an address; write it as in 10.0.0.50-10.0.0.59, 10.0.1.0/28 or 10.0.0.7";
   }
   const prefix = parsePrefix(text);
-  if (prefix !== null && formatPrefix(prefix) !== `${parseIpAddress(text.split("/")[0] ?? "")}/${prefix.length}`)
+  if (prefix !== null && formatPrefix(prefix) !== `${parseIpAddress(text.split("/")[0] ?? "") ?? ""}/${prefix.length}`)
     return `has bits below its length; write ${formatPrefix(prefix)}`;
   const unusable = UNUSABLE.find((one) => overlap(range, wholePrefix(parsePrefix(one)!))); // they are prefixes
   return unusable === undefined ? null : `has addresses of ${unusable}, which no service can have`;
