@@ -78,9 +78,9 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
 }
 
 /**
- * Indexes of the members in the order of at least `count` turns. A turn costs the largest weight, and a member earns its
- * own weight in each round after the first (M2). The turns are sorted into their rounds by counting, because with one
- * heavy member among thousands of light ones nearly every round has a single turn.
+ * Indexes of the members in the order of at least `count` turns. A turn costs the largest weight, and a member earns
+ * its own weight in each round after the first (M2). The turns are sorted into their rounds by counting, because with
+ * one heavy member among thousands of light ones nearly every round has a single turn.
  */
 function turnsOf(members: readonly MuxPoolMember[], count: number): Uint16Array {
   const weightMax = members.reduce((most, { weight }) => Math.max(most, weight), 0);

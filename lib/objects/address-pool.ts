@@ -1,4 +1,4 @@
-/** AddressPool: addresses from which the Managers choose that of a Vip (docs/decisions/0108-addresses-in-the-log.md). */
+/** AddressPool: addresses from which the Managers choose that of a Vip (docs/decisions/0108). */
 import type { AddressFamily } from "../core/address.js";
 import { type AddressRange, familyOfRange, parseRange, rangeProblem } from "../core/address-range.js";
 import type { Definition, ShownStatus } from "./definition.js";

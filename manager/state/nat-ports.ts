@@ -17,7 +17,9 @@ export function assignNatPorts(objects: VipMap, vip: VipObject): readonly NatPor
   for (const nat of vip.spec.inboundNat.concat(vip.active?.inboundNat ?? [])) {
     if (assigned.some(({ rule }) => rule === nat.name)) continue;
     const pool = objects.pool(vip.ref.tenant, nat.pool);
-    const members = new Set<IpAddress>(pool === null ? [] : versionsOf(pool).flatMap((spec) => spec.members.map(({ dip }) => dip)));
+    const members = new Set<IpAddress>(
+      pool === null ? [] : versionsOf(pool).flatMap((spec) => spec.members.map(({ dip }) => dip)),
+    );
     const { first, last } = portsIn(nat.ports);
     const kept = vip.natPorts.filter(
       ({ rule, dip, port }) => rule === nat.name && members.has(dip) && port >= first && port <= last,

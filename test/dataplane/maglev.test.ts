@@ -39,9 +39,14 @@ describe("the size of a Maglev table", () => {
 /** Slots as every release computes them, round by round. `pool` is in order of id. */
 function plainSlots(size: number, pool: readonly MuxPoolMember[]): readonly number[] {
   const weightMax = Math.max(...pool.map(({ weight }) => weight));
-  const players = pool.map(({ dipId, weight }) => ({ dipId, weight, credit: weightMax, slot: maglevOffset(dipId, size) }));
+  const players = pool.map(({ dipId, weight }) => ({
+    dipId,
+    weight,
+    credit: weightMax,
+    slot: maglevOffset(dipId, size),
+  }));
   const slots = new Array<number>(size).fill(-1);
-  for (let filled = 0; filled < size; )
+  for (let filled = 0; filled < size;)
     players.forEach((player, at) => {
       if (player.credit >= weightMax && filled++ < size) {
         player.credit -= weightMax;

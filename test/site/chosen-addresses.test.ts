@@ -14,15 +14,20 @@ const FILE = `
 test("a Vip gets its address once, and the same file then shows no change", async () => {
   const options = { name: "chosen", hosts: [["10.0.1.1"]], muxes: 1, managers: 1, clients: 2 };
   const site = await WholeSite.start(options, poolObject("web", ["10.0.1.1"]));
-  const run = (words: string) => site.world.run(startAnanta(site, site.clients[0]!, words, { files: { "web.yaml": FILE } }));
-  expect((await run("apply -f web.yaml")).err).toContain("spec.address: missing; to leave it out needs feature level 8");
+  const run = (words: string) =>
+    site.world.run(startAnanta(site, site.clients[0]!, words, { files: { "web.yaml": FILE } }));
+  expect((await run("apply -f web.yaml")).err).toContain(
+    "spec.address: missing; to leave it out needs feature level 8",
+  );
   for (let featureLevel = 2; featureLevel <= ADDRESS_POOL_LEVEL; featureLevel++)
     await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
 
   expect((await run("apply --dry-run -f web.yaml")).out).toContain("vip/web would have the address 203.0.113.50\n");
   expect((await run("apply -f web.yaml")).out).toContain("vip/web created\nvip/web has the address 203.0.113.50\n");
   expect(await run("diff -f web.yaml")).toEqual({ code: 0, out: "", err: "" });
-  expect((await run("get addresspools")).out).toMatch(/ 1\/ipv4,0\/ipv6 +0\/ipv4,0\/ipv6 +9\/ipv4,1.8e\+19\/ipv6 +Ready/);
+  expect((await run("get addresspools")).out).toMatch(
+    / 1\/ipv4,0\/ipv6 +0\/ipv4,0\/ipv6 +9\/ipv4,1.8e\+19\/ipv6 +Ready/,
+  );
   expect((await run("describe ap default")).out).toMatch(/Tenants: +all\nAutomatic: +yes\nRest: +300 s\n/);
   await site.world.runUntil(() => site.nextHops("203.0.113.50") === 1, 5_000, "the route");
   await site.untilOpen(site.flows({ flows: 5, destinations: [destination("203.0.113.50", 80)] }), 5);

@@ -1,6 +1,6 @@
 /**
- * Validates AddressPools, and the addresses of Vips against them; see `apply/object-checks`. A Vip that exists keeps its
- * address, whatever becomes of the pools.
+ * Validates AddressPools, and the addresses of Vips against them; see `apply/object-checks`. A Vip that exists keeps
+ * its address, whatever becomes of the pools.
  */
 import { familyOf } from "../../../lib/core/address.js";
 import { type AddressRange, parseRange } from "../../../lib/core/address-range.js";

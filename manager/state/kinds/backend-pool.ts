@@ -74,7 +74,11 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   for (const id of now) state.dips.must(id).pools.add(poolId);
   // The rows about a member do not depend on the other members.
   const changed = before === null ? null : changedMembers(before, pool);
-  poolChanged(state, pool, [...left, ...now].filter((id) => changed?.has(state.dips.must(id).address) ?? true));
+  poolChanged(
+    state,
+    pool,
+    [...left, ...now].filter((id) => changed?.has(state.dips.must(id).address) ?? true),
+  );
   for (const vip of state.objects.usersOf(poolId)) {
     const natPorts = assignNatPorts(state.objects, vip);
     if (vip.spec.inboundNat.length + (vip.active?.inboundNat.length ?? 0) > 0) state.projection.vipChanged(vip.vipId);

@@ -1,6 +1,6 @@
 /**
- * Upper bound of the encoded length of an item, used to limit messages. Pools and tables have thousands of members, and a
- * security group has up to 256 rules with ports, so the number of items alone says little about the length.
+ * Upper bound of the encoded length of an item, used to limit messages. Pools and tables have thousands of members, and
+ * a security group has up to 256 rules with ports, so the number of items alone says little about the length.
  */
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
