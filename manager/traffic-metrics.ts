@@ -53,7 +53,7 @@ export function trafficMetrics(manager: Replica): readonly Metric[] {
     },
     {
       name: "ananta_traffic_missing_hosts",
-      help: "Hosts whose numbers are missing in this scrape, by cause: no-answer, older-agent, overloaded; on the leader.",
+      help: "Hosts without numbers in this scrape, by cause: no-answer, older-agent, overloaded; on the leader.",
       type: "gauge",
       labels: ["cause"],
       read: () => {

@@ -3,6 +3,7 @@ import { Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import type { Timer } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { tenantAsked } from "../reading.js";
@@ -22,7 +23,7 @@ const ORDERS = {
   resets: TrafficOrder.TRAFFIC_ORDER_RESETS,
 };
 const LISTS = { vip: "vips", member: "members", client: "clients" } as const;
-const LIMIT_MAX = 10_000;
+const LIMIT_MAX = 5_000;
 
 interface TopOptions {
   readonly by?: keyof typeof LISTS;
@@ -121,16 +122,13 @@ const notesOf = (report: TrafficReport): readonly string[] => [
 async function follow(context: Context, client: Client, view: View): Promise<ExitCode> {
   const { interrupted, out } = context.shell;
   const { clock } = client;
-  const stopped = new Promise<null>((resolve) => {
-    interrupted.addEventListener("abort", () => resolve(null), { once: true });
-  });
   if (out.isTty) context.print(`${CLEAR_SCREEN}measuring for ${view.request.windowMs / 1_000} s\n`);
   let last: TrafficReport | null = null;
   while (!interrupted.aborted) {
     const nextMs = clock.nowMs() + view.request.windowMs;
     let problems: readonly string[] = [];
     try {
-      last = (await Promise.race([measure(context, client, view), stopped])) ?? null;
+      last = await unlessAborted(measure(context, client, view), interrupted);
     } catch (caught) {
       const { code, message } = AnantaError.from(caught);
       if (last === null || code === "NOT_FOUND") throw caught;
@@ -138,12 +136,22 @@ async function follow(context: Context, client: Client, view: View): Promise<Exi
     }
     if (last === null) break;
     context.print(frameOf(context, last, view, problems));
-    let timer: { cancel(): void } | undefined;
+    let timer: Timer | undefined;
     const pause = new Promise<void>((wake) => (timer = clock.setTimer(Math.max(0, nextMs - clock.nowMs()), wake)));
-    await Promise.race([pause, stopped]);
+    await unlessAborted(pause, interrupted);
     timer?.cancel();
   }
   return EXIT.ok;
+}
+
+/** Resolves with null as soon as the signal is aborted. It leaves no listener, since `top` may run for days. */
+function unlessAborted<Result>(work: Promise<Result>, signal: AbortSignal): Promise<Result | null> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => resolve(null);
+    if (signal.aborted) abort();
+    signal.addEventListener("abort", abort);
+    void work.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+  });
 }
 
 const CLEAR_SCREEN = "\x1b[H\x1b[J";

@@ -123,7 +123,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   '--window: "5s" is out of bounds; use 1m to 720h': ["snat forecast --window 5s"],
   '--by: "host" is none of vip, tenant, dip': ["snat usage --by host"],
   '--until: "2h" is before --since, "1h"': ["history --since 1h --until 2h"],
-  '--limit: "all" is not a number of rows; use 1 to 10000': ["top --limit all"],
+  '--limit: "all" is not a number of rows; use 1 to 5000': ["top --limit all"],
   '--limit: "all" is not a number of changes; use 1 to 100000': ["history --limit all"],
   '"x" is not a node id; it is a number from 1 to 65535': ["cluster remove x"],
   '--keep: "none" is not a number of files; use 1 to 10000': ["cluster snapshot backup . --keep none"],

@@ -3,7 +3,8 @@ import { element, keep, write } from "./elements.js";
 
 /**
  * Returns a function that shows items in the table with this id. A column has a `title`, a function `text` of an item,
- * and optionally `state` for its colour, `isNumber`, and `isWide` for a whole line of a card. `empty`: text without items.
+ * and optionally `state` for its colour, `isNumber`, and `isWide` for a whole line of a card. `empty` is the text for a
+ * table without items.
  */
 export function table(id, columns, empty) {
   const body = element("tbody");

@@ -4,16 +4,18 @@
  */
 import type { HostId } from "../../../lib/core/brands.js";
 import { type Counts, countsOf } from "../../../lib/dataplane/traffic-counts.js";
+import { callsOf } from "../../../lib/runtime/method.js";
 import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
-import { replicas } from "../methods.js";
 import { askReplica } from "../other-replicas.js";
 import type { Parts } from "../parts.js";
 
 type Asking = Pick<Parts, "replica" | "agentStreams">;
 type Query = ananta.v1.TrafficQuery.$Properties;
 type Answer = readonly [HostId, ananta.v1.CountedTraffic | null];
+
+const ASK = callsOf(ananta.v1.ReplicaService, ananta.v1).askTraffic;
 
 /** Times in ms beyond the window in which a host, and another replica, must answer. */
 const HOST_MS = 1_000;
@@ -72,17 +74,13 @@ function questions(parts: Asking, hosts: readonly Host[], query: Query): readonl
   for (let from = 0; from < elsewhere.length; from += HOSTS_PER_REQUEST) {
     const request = { hostIds: elsewhere.slice(from, from + HOSTS_PER_REQUEST), query };
     for (const { apiAddress } of others)
-      asked.push(
-        askReplica(replica, apiAddress, replicas.askTraffic, request, windowOf(query) + REPLICA_MS).then((response) =>
-          (response as ananta.v1.AskTrafficResponse).hosts.map(({ hostId, traffic }): Answer => [
-            hostId as HostId,
-            traffic ?? null,
-          ]),
-        ),
-      );
+      asked.push(askReplica(replica, apiAddress, ASK, request, windowOf(query) + REPLICA_MS).then(answersIn));
   }
   return asked;
 }
+
+const answersIn = ({ hosts }: ananta.v1.AskTrafficResponse): readonly Answer[] =>
+  hosts.map(({ hostId, traffic }) => [hostId as HostId, traffic ?? null]);
 
 const windowOf = ({ windowMs }: Query): number => Math.min(windowMs ?? 0, TRAFFIC_WINDOW_MS_MAX);
 

@@ -14,7 +14,8 @@ type Response = ananta.v1.GetTrafficResponse.$Properties;
 type WireRow = ananta.v1.TrafficRow.$Properties;
 
 const LIMIT_DEFAULT = 100;
-const LIMIT_MAX = 10_000;
+/** Three lists of this length fit into a message. */
+const LIMIT_MAX = 5_000;
 /** Maximum number of questions at a time, and the part of them that may be for one tenant. */
 const READS_MAX = 32;
 const TENANT_READS_MAX = 12;

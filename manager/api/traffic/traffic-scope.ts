@@ -55,8 +55,10 @@ export const serviceKey = (vipId: number, isOutbound: boolean): number => 2 * vi
 export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
   const tenant = selection.tenant || (selection.vip || selection.pool ? DEFAULT_TENANT : null);
   const named = <Kind extends "Vip" | "BackendPool">(kind: Kind, name: string): Stored<Kind> => {
-    const object = state.object({ kind, tenant: tenant ?? DEFAULT_TENANT, name });
-    if (object === null) throw new AnantaError("NOT_FOUND", `${kind} "${name}" does not exist in tenant "${tenant}"`);
+    const ref = { kind, tenant: tenant ?? DEFAULT_TENANT, name };
+    const object = state.object(ref);
+    if (object === null)
+      throw new AnantaError("NOT_FOUND", `${kind} "${name}" does not exist in tenant "${ref.tenant}"`);
     return object as Stored<Kind>;
   };
   const vips = selection.vip === "" ? state.objects("Vip", tenant).filter(isVip) : [named("Vip", selection.vip)];

@@ -118,7 +118,7 @@ export const traffic: Check = {
   title: "top counts the connections, packets, bytes and resets that the client has counted",
   async run() {
     const service = resolve("dist", "test", "lab", "programs", "counted-service.js");
-    for (const { name } of MACHINES) void new Program(name, `node ${service} ${name} ${PORT}`);
+    const services = MACHINES.map(({ name }) => new Program(name, `node ${service} ${name} ${PORT}`));
     for (const { name } of MACHINES) await listening(name, PORT);
     await apply([vipOnly("counted", VIP, RULES)]);
     await until("the route", 20, () => on("client", `curl -sf -m 5 http://${VIP}/who`));
@@ -129,6 +129,7 @@ export const traffic: Check = {
       await on("client", "nft delete table ip traffic");
       await ananta("flow reset --vip counted");
       await ananta("delete vip/counted");
+      await Promise.all(services.map((program) => program.stop()));
     }
   },
 };
