@@ -62,11 +62,11 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
         ? { text: "none", style: "bad" }
         : `replica ${leader.nodeId ?? "?"} (${leader.address}), term ${leader.answer?.term ?? 0}`,
     ],
-    ["Survives", survivalText(survivalOf(view))],
     ["Replicas", `${answering} of ${replicas.length} answer`],
     ["MUXes", `${live} of ${muxes.length} live${drained === 0 ? "" : `, ${drained} drained`}`],
     ["Hosts", view.hosts.length],
     ["VIPs", vips],
+    ["Survives", survivalText(survivalOf(view))],
     ["Builds", buildsText(view)],
     ["Level", featureLevelText(view)],
     ["State", `index ${appliedIndex}, in force on all MUXes up to ${muxSafeIndex}`],

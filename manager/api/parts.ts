@@ -19,6 +19,8 @@ export interface Parts extends ApiState {
 
 /** State that handlers keep between calls. It is not replicated. */
 interface ApiState {
+  /** Monotonic time in ms. */
+  readonly startedAtMs: number;
   readonly tickets: Tickets;
   readonly tenantShares: TenantShares;
   /** Tenant of each search for flows in progress; "": all tenants. */
@@ -30,6 +32,7 @@ interface ApiState {
 }
 
 export const createApiState = (replica: ReplicaView): ApiState => ({
+  startedAtMs: replica.env.clock.nowMs(),
   tickets: new Tickets(replica),
   tenantShares: new TenantShares(replica.state, replica.env.clock),
   flowSearches: [],

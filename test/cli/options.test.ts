@@ -42,6 +42,9 @@ const WITHOUT_SITE =
 /** Commands that need real Managers and hosts: test/site/everyday.test.ts tries their options. */
 const ON_WHOLE_SITE = /^(expose|edit|wait|rollback|pool (add|remove|weight|drain|undrain))$/;
 
+/** Commands that need a site of `ananta init`: test/manager/servers tries their options. */
+const ON_JOINED_SITE = /^(server|token) /;
+
 /** Values by option. They differ from the defaults, and from what LINES ask for. */
 const VALUES: Readonly<Record<string, string>> = {
   "--at": "5m",
@@ -113,6 +116,7 @@ test("the lines below have every command that talks to a site and has options", 
       command.options.length > 0 &&
       !WITHOUT_SITE.test(path) &&
       !ON_WHOLE_SITE.test(path) &&
+      !ON_JOINED_SITE.test(path) &&
       !LINES.some((line) => `${line} `.startsWith(`${path} `)),
   );
   expect(missing.map(([path]) => path)).toEqual([]);

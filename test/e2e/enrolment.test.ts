@@ -41,13 +41,13 @@ const certificateOf = (n: number, role: string) => new X509Certificate(readFileS
 const isValid = (n: number, role: string): boolean => Date.parse(certificateOf(n, role).validTo) > Date.now();
 
 function start(n: number, program: "manager" | "agent"): void {
-  const { name, address, clusterId, nodeId, replicas, isFounder } = readServer(folderOf(n))!;
-  const dataFolder = join(top, `${program}-${n}`);
+  const { name, address, clusterId, clusterEpoch, nodeId, replicas, isFounder } = readServer(folderOf(n))!;
+  const dataFolder = join(top, `${program}-${n}-${clusterEpoch}`);
   const first = existsSync(dataFolder) ? {} : { bootstrap: isFounder, join: !isFounder };
   const io = { kind: "fabric", listen: `${address}:19312`, router: `${address}:19313`, vmListen: `${address}:19314` };
   const own =
     program === "manager"
-      ? { nodeId, replicas, electionTimeoutMs: 600, ...first }
+      ? { nodeId, clusterEpoch, replicas, electionTimeoutMs: 600, ...first }
       : { name, managers: [endpointOf(1)], io, dips: [{ address: `10.0.0.${n}`, nic: `${address}:19315` }] };
   const identity = identitySettings(folderOf(n), program === "agent" ? "host" : "manager");
   writeFileSync(
@@ -178,6 +178,28 @@ test("a removed server is cut off and stays so, also when its name comes back", 
   expect(await ananta(3, "get hosts")).not.toContain("web4");
   expect(await refusal()).toContain("server web4 was removed from the site");
   channel.close();
+});
+
+test("a backup is restored on one server, and another one joins again", { timeout: 120_000 }, async () => {
+  const backup = join(top, "backup.snap");
+  await ananta(2, `cluster snapshot save ${backup}`);
+  await kill("manager-2", "manager-3");
+  const before = readServer(folderOf(2))!;
+  const alone = { clusterEpoch: 2, replicas: before.replicas.filter(({ nodeId }) => nodeId === 2) };
+  const settings = { ...alone, nodeId: 2, clusterId: before.clusterId, dataFolder: join(top, "manager-2-2") };
+  writeFileSync(join(top, "restore.json"), JSON.stringify(settings));
+  expect(await ananta(2, `cluster snapshot restore ${backup} --config ${join(top, "restore.json")}`)).toContain(
+    "as epoch 2",
+  );
+  writeFileSync(join(folderOf(2), "server.json"), JSON.stringify({ ...before, ...alone }));
+  start(2, "manager");
+  await untilListed(2, /web2 .* leader .*\n.*web3 .* spare /);
+  // A restore retires the node ids of the replicas that it leaves out.
+  expect(await joinSite({ ...joining(3), endpoint: endpointOf(2) })).toMatchObject({ nodeId: 4, clusterEpoch: 2 });
+  start(3, "manager");
+  await untilListed(2, /web3 .* learner  /);
+  await ananta(2, `certs create viewer/anna --ca ${folderOf(2)} --out ${join(top, "anna")}`);
+  expect(await ananta(2, `server remove web3 --certificates ${join(top, "anna")}`)).toContain("viewer/anna may not");
 });
 
 test(

@@ -43,6 +43,18 @@ const promote = (id: number, replacing: number | null = null): MembershipChange 
 const remove = (id: number): MembershipChange => ({ kind: "remove", id: nodeId(id) });
 const name = (id: number, folder: string): MembershipChange => ({ kind: "name-folder", id: nodeId(id), folder });
 
+test("several voters change in one joint step, and those that lose their vote stay as learners", () => {
+  const set = (...ids: number[]) => changedMembership(three, { kind: "set-voters", voters: ids.map(nodeId) });
+  const changed = set(4);
+  expect(changed).toMatchObject({ membership: { voters: [4], outgoing: [1, 2, 3], learners: [1, 2, 3] } });
+  expect(changed.kind === "next" && leftJoint(changed.membership)).toEqual({
+    ...three,
+    voters: [4],
+    learners: [1, 2, 3],
+  });
+  expect([set(3, 2, 1), set(), set(1, 2, 9)].map(({ kind }) => kind)).toEqual(["done", "refused", "refused"]);
+});
+
 describe("a change", () => {
   const voters = (count: number): Membership => {
     const ids = Array.from({ length: count }, (_, at) => nodeId(at + 1));

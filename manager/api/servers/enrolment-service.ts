@@ -29,7 +29,7 @@ export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: C
   const { state } = replica;
   const { authority, publicKey } = caller(parts, request.proof, "join");
   const wanted = wantedServer(authority, publicKey, request);
-  await newestState(replica, call);
+  await newestState(parts, call);
   const { members, removed } = replica.raft().status();
   const change: Join = {
     kind: "join",
@@ -65,7 +65,7 @@ export async function leave(
   const { replica } = parts;
   const { publicKey } = caller(parts, proof, "leave");
   // A Manager that was removed has no newer state, and needs none.
-  if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(replica, call);
+  if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(parts, call);
   const server = replica.state.servers.withKey(publicKey);
   return server === null ? {} : remove(replica, call, { server, actor: `server/${server.name}`, dryRun });
 }

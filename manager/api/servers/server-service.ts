@@ -29,29 +29,31 @@ export async function registerFounder(
   const { nodeId, raftAddress, apiAddress } = ownAddresses(replica);
   const ports = { raftPort: portOf(raftAddress), apiPort: portOf(apiAddress) };
   const server = { publicKey, name, address: address as IpAddress, roles, ...ports };
-  await newestState(replica, call);
+  await newestState(parts, call);
   const change = { kind: "join", server, token: null, nodeIdMin: nodeId, nowMs: wallMsOf(replica) } as const;
   if (replica.state.servers.withKey(publicKey) === null) await commitChange(replica, call, actorOf(call), change);
   return { server: serverMessage(replica, replica.state.servers.withKey(publicKey)!) }; // servers are never deleted
 }
 
 export async function listServers(
-  { replica }: Parts,
+  parts: Parts,
   { stale }: ananta.v1.ListServersRequest,
   call: CallContext,
 ): Promise<ananta.v1.ListServersResponse.$Properties> {
-  if (!stale) await newestState(replica, call);
+  const { replica } = parts;
+  if (!stale) await newestState(parts, call);
   const present = replica.state.servers.all().filter(({ phase }) => phase !== "removed");
   return { servers: present.map((server) => serverMessage(replica, server)) };
 }
 
 export async function removeServer(
-  { replica }: Parts,
+  parts: Parts,
   { name, dryRun, passedOn }: ananta.v1.RemoveServerRequest,
   call: CallContext,
 ): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+  const { replica } = parts;
   checkName(name, "name");
-  await newestState(replica, call);
+  await newestState(parts, call);
   const server = replica.state.servers.named(name);
   if (server === null) throw new AnantaError("NOT_FOUND", `no server is named ${name}; ananta server list shows them`);
   return remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn });
@@ -74,7 +76,7 @@ export async function createToken(
     roles: roles.length === 0 ? SERVER_ROLES : checkRoles(roles),
     expiresAtMs: nowMs + lifeSeconds * 1_000,
   };
-  await newestState(replica, call);
+  await newestState(parts, call);
   await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs });
   return {
     token: tokenMessage(replica, replica.state.servers.token(id)),
@@ -84,21 +86,23 @@ export async function createToken(
 }
 
 export async function listTokens(
-  { replica }: Parts,
+  parts: Parts,
   _request: ananta.v1.ListTokensRequest,
   call: CallContext,
 ): Promise<ananta.v1.ListTokensResponse.$Properties> {
-  await newestState(replica, call);
+  const { replica } = parts;
+  await newestState(parts, call);
   return { tokens: replica.state.servers.tokens().flatMap((token) => tokenMessage(replica, token) ?? []) };
 }
 
 export async function revokeToken(
-  { replica }: Parts,
+  parts: Parts,
   { id }: ananta.v1.RevokeTokenRequest,
   call: CallContext,
 ): Promise<ananta.v1.RevokeTokenResponse.$Properties> {
+  const { replica } = parts;
   checkTokenId(id);
-  await newestState(replica, call);
+  await newestState(parts, call);
   await commitChange(replica, call, actorOf(call), { kind: "revoke-token", id });
   return { token: tokenMessage(replica, replica.state.servers.token(id)) };
 }

@@ -22,11 +22,11 @@ export function authorityOf({ authority }: Parts): SiteAuthority {
 }
 
 /** Resolves when this replica has the newest state. */
-export async function newestState(replica: ReplicaView, call: CallContext): Promise<void> {
+export async function newestState({ replica, startedAtMs }: Parts, call: CallContext): Promise<void> {
   try {
     await readPoint(replica, false, Math.min(READ_MS, budget(call)));
   } catch (cause) {
-    if (replica.quorumAgeMs() < NO_MAJORITY_MS) throw cause;
+    if (Math.min(replica.quorumAgeMs(), replica.env.clock.nowMs() - startedAtMs) < NO_MAJORITY_MS) throw cause;
     const voters = replica.members().filter(({ role }) => role === "voter");
     const message =
       `the Managers have no majority; start most of ${voters.map(({ apiAddress }) => apiAddress).join(", ")} again, ` +

@@ -14,7 +14,7 @@ import { keyText, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.j
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
 import type { SiteAuthority } from "../../../manager/servers/site-authority.js";
-import type { ananta } from "../../../proto/gen/wire.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { allCommands } from "../../kit/all-commands.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 import { CLUSTER_ID } from "../../site/virtual-managers.js";
@@ -42,7 +42,7 @@ export class JoinedSite {
   /** Founds the site, makes the usual token, and lets further servers join until there are `count`. */
   async found(count = 1): Promise<this> {
     const replicas = [{ nodeId: 1, raftAddress: "10.0.0.1:7100", apiAddress: "10.0.0.1:7400" }];
-    this.#enrolments.set(1, { id: 1, replicas: replicas as ananta.v1.EnrolledReplica[] });
+    this.#enrolments.set(1, { id: 1, replicas: replicas.map((one) => new ananta.v1.EnrolledReplica(one)) });
     await this.start(1);
     for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
       await this.call(cluster.raiseFeatureLevel, { featureLevel });

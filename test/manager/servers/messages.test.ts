@@ -1,5 +1,5 @@
 /** Provokes each message of docs/messages.md about tokens and servers. */
-import { enrolment, servers } from "../../../lib/client/methods.js";
+import { enrolment, servers, snat } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseToken } from "../../../lib/core/join-token.js";
 import { proofOf } from "../../../lib/runtime/key-proof.js";
@@ -40,6 +40,16 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
   "the server at 10.0.0.1 is named web1; choose another --name, or if that server is gone: ananta server remove web1": (
     site,
   ) => site.join(2, { name: "web1" }),
+  "a MUX or host of the site is named web2; choose another name with --name": async (site) => {
+    const dips = [{ tenant: "default", address: "10.1.0.4" }];
+    await site.call(snat.register, {
+      origin: { session: "5".repeat(32), sequence: 1 },
+      host: "web2",
+      bootId: "b".repeat(32),
+      dips,
+    });
+    return site.join(2);
+  },
   "server web1 has the address 10.0.0.1; if that server is gone: ananta server remove web1": (site) =>
     site.join(2, { address: "10.0.0.1" }),
   "this server has joined as web1 at 10.0.0.1 with the roles manager,mux,host; to change that, first: ananta leave": (

@@ -105,3 +105,15 @@ test("a spare server gets the Manager of a removed one when it joins again", asy
   await site.add(6);
   expect(site.members).toBe("1 2 4 5 6");
 });
+
+test("the commands print JSON and YAML, and list servers without a majority if asked to", async () => {
+  const site = await new JoinedSite("formats").found(2);
+  expect(await site.ananta("token list -o yaml")).toContain("kind: TokenList");
+  const removal: unknown = JSON.parse(await site.ananta("server remove web1 --dry-run -o json"));
+  expect(removal).toMatchObject({ name: "web1", dryRun: true, voters: ["web2"] });
+  site.kill(1);
+  expect(await site.ananta("server list")).toContain("the Managers have no majority");
+  expect(JSON.parse(await site.ananta("server list --stale -o json"))).toMatchObject({
+    items: [{ manager: "voter, unreachable" }, { manager: "learner" }],
+  });
+});

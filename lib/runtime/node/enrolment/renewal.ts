@@ -51,21 +51,24 @@ export class Renewal {
 
   /** Resolves after the first check. Later ones follow as long as the process lives, and do not keep it alive. */
   async run(): Promise<void> {
-    await this.check();
+    await this.#check();
     const random = (): number => this.#env.random.nextFloat();
     const pauseMs = this.#failures === 0 ? CHECK_MS : backoffMs(BACKOFF.renewal, this.#failures, random);
     setTimeout(() => void this.run(), pauseMs).unref();
   }
 
   /** Renews the certificates if they are due. Never rejects. */
-  async check(): Promise<void> {
+  async #check(): Promise<void> {
     const { folder, store, issue = () => askManagers(this.#env, folder) } = this.#options;
+    const role = store.current.identity.role as IdentityRole; // the folder has no others
     try {
-      if (this.#isDue()) {
-        await writeCertificates(folder, await issue());
+      if (this.#isDue(requireServerFile(folder, certificateFileOf(role)))) {
+        const certificates = await issue();
+        // A Manager with a wrong clock must not replace certificates that still work.
+        if (certificates.some(({ pem }) => this.#isDue(pem)))
+          throw new Error("a new one would be due at once; set the clock of this server or of the Managers");
+        await writeCertificates(folder, certificates);
         await store.refresh();
-        if (this.#isDue())
-          throw new Error("the new one is due already; set the clock of this server or of the Managers");
       }
       this.#failures = 0;
       this.#problem = "";
@@ -77,10 +80,8 @@ export class Renewal {
     }
   }
 
-  #isDue(): boolean {
-    const { folder, store } = this.#options;
-    const role = store.current.identity.role as IdentityRole; // the folder has no others
-    const { validFrom, validTo } = new X509Certificate(requireServerFile(folder, certificateFileOf(role)));
+  #isDue(pem: string): boolean {
+    const { validFrom, validTo } = new X509Certificate(pem);
     const [fromMs, untilMs, nowMs] = [Date.parse(validFrom), Date.parse(validTo), this.#env.clock.wallMs()];
     return nowMs < fromMs || nowMs > (fromMs + untilMs) / 2;
   }
