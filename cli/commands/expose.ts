@@ -13,7 +13,7 @@ import { parsePort, urlOf } from "../expose/ports.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
 import { machinesOf } from "../objects/machines.js";
-import { poll } from "../objects/polling.js";
+import { afterChange, poll } from "../objects/polling.js";
 import { finish, type Plan, readStored, type Update, update, withUpdateOptions } from "../objects/updating.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { survivalOf } from "../survival.js";
@@ -76,7 +76,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const output = new ChangeOutput(context, command);
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs });
+  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs }).catch(afterChange(context));
   if (!isProbed) {
     context.notify(`${address} is in force, but its checks take longer than ${options.within}; repeat the command`);
     return EXIT.unhealthy;

@@ -3,6 +3,7 @@ import { sleep } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { isTransient } from "../../lib/core/retry.js";
 import type { Context } from "../context.js";
+import { EXIT, ReportedError } from "../terminal/exit-codes.js";
 import { isInterrupted } from "../terminal/interruption.js";
 
 export interface Look {
@@ -33,3 +34,12 @@ export async function poll<Result extends Look>(
     await sleep(clock, Math.min(everyMs, Math.max(0, untilMs - clock.nowMs())));
   }
 }
+
+/** For `catch` around a wait that follows a change: the usual exit codes of errors would say that nothing was done. */
+export const afterChange =
+  (context: Context) =>
+  (caught: unknown): never => {
+    if (!(caught instanceof AnantaError)) throw caught;
+    context.notify(`the change is in force, but its result is not known: ${caught.message} (${caught.code})`);
+    throw new ReportedError(EXIT.unhealthy);
+  };

@@ -58,6 +58,22 @@ test("two operators who create one Vip with different ports get both ports at on
   expect([vip?.address, new Set(vip?.rules?.map(({ port }) => port))]).toEqual(["10.0.0.51", new Set([80, 8080])]);
 });
 
+test("expose does not say that nothing was done when its Vip is deleted while it checks", async () => {
+  const exposing = made.start("expose api --port 80 --to host-3");
+  await made.ok("wait vip api");
+  await made.ok("delete vip api");
+  const { code, err } = await made.site.world.run(exposing);
+  expect([code, err]).toEqual([3, expect.stringMatching(/^the change is in force, but .* does not exist/)]);
+});
+
+test("a pool of 5,000 members is changed by two operators, and rolled back", async () => {
+  const dips = Array.from({ length: 5_000 }, (_, at) => `10.1.${at >> 7}.${1 + (at & 127)}`);
+  await made.site.apply({ metadata: { name: "large" }, backendPool: { members: dips.map((dip) => ({ dip })) } });
+  expect(codes(await made.together("pool remove large 10.1.0.1", "pool weight large 10.1.9.9 3"))).toEqual([0, 0]);
+  expect((await made.ok("rollback pool large --to 1")).split("\n")).toHaveLength(4);
+  expect((await get("BackendPool", "large"))?.backendPool?.members?.map(({ dip }) => dip)).toEqual(dips);
+});
+
 test("two rollbacks go back once, and a rollback undoes no change that it has not seen", async () => {
   await made.ok("pool weight web host-1 7");
   expect(codes(await made.together("rollback pool web", "rollback pool web"))).toEqual([0, 0]);
