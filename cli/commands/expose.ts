@@ -76,7 +76,9 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const output = new ChangeOutput(context, command);
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs }).catch(afterChange(context));
+  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs }).catch(
+    afterChange(context),
+  );
   if (!isProbed) {
     context.notify(`${address} is in force, but its checks take longer than ${options.within}; repeat the command`);
     return EXIT.unhealthy;

@@ -1,17 +1,19 @@
 /** `ananta pool add`, `remove`, `weight`, `drain` and `undrain`: change one member, and leave the others alone. */
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { given } from "../../lib/core/present.js";
 import type { PoolMember } from "../../lib/objects/backend-pool.js";
-import { DEFAULT_TENANT, type ObjectRef } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
+import { type Place, waitDrained } from "../objects/draining.js";
 import { machinesOf } from "../objects/machines.js";
 import { finish, type Stored, update, withUpdateOptions } from "../objects/updating.js";
 import { objectOf, poolSpecIn } from "../objects/written.js";
 import { wholeNumber } from "../scope/arguments.js";
-import type { ExitCode } from "../terminal/exit-codes.js";
+import { parseDuration } from "../terminal/durations.js";
+import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 
 const WEIGHT_MAX = 1_000;
 const WEIGHT_DEFAULT = 100;
@@ -23,6 +25,8 @@ interface MemberOptions {
   readonly weight?: string;
   readonly port?: string;
   readonly backup?: boolean;
+  readonly wait?: boolean;
+  readonly within?: string;
 }
 
 /** Fields that are left out get their defaults. */
@@ -56,9 +60,10 @@ export function addMemberCommands(context: Context, pool: Command): void {
   })
     .argument("<weight>", `0 to ${WEIGHT_MAX}; others have ${WEIGHT_DEFAULT} by default`)
     .option(...force);
-  verb("drain", "give a member no new connections: its weight becomes 0", (command) => drain(context, command)).option(
-    ...force,
-  );
+  verb("drain", "give a member no new connections: its weight becomes 0", (command) => drain(context, command))
+    .option("--wait", `wait until its open connections have ended; exits ${EXIT.unhealthy} if they have not`)
+    .addOption(new Option("--within <span>", "longest time for --wait; default 10m").implies({ wait: true }))
+    .option(...force);
   verb("undrain", "give a drained member the weight that it had", (command) =>
     change(command, async (present, at) => {
       const member = memberOf(present, at);
@@ -81,13 +86,13 @@ function memberOf(present: PoolMember | null, { pool, dip }: Place): PoolMember 
   throw new AnantaError("NOT_FOUND", `${dip} is no member of pool "${pool.name}"; ananta pool health lists them`);
 }
 
-interface Place {
-  readonly pool: ObjectRef;
-  readonly dip: PoolMember["dip"];
-}
-
 async function drain(context: Context, command: Command): Promise<ExitCode> {
-  return (await changeMember(context, command, (present, at) => ({ ...memberOf(present, at), weight: 0 }))).exitCode;
+  const { wait = false, within = "10m", dryRun = false } = command.opts<MemberOptions>();
+  const withinMs = parseDuration(within, "--within");
+  const { exitCode, place } = await changeMember(context, command, (present, at) => {
+    return { ...memberOf(present, at), weight: 0 };
+  });
+  return wait && !dryRun && exitCode === EXIT.ok ? waitDrained(context, command, place, withinMs) : exitCode;
 }
 
 async function changeMember(context: Context, command: Command, change: MemberChange) {

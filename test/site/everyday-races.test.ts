@@ -6,7 +6,7 @@ import { type EverydaySite, everydaySite } from "./everyday-site.js";
 
 let made: EverydaySite;
 beforeEach(async () => {
-  made = await everydaySite("races", { clients: 1 });
+  made = await everydaySite("races", { clients: 1, muxLayout: { dips: 8_192, members: 16_384 } });
   await made.ok("expose web --port 80 --to host-1,host-2");
 });
 afterEach(() => made.site.stop());

@@ -45,11 +45,13 @@ test("the examples of docs/everyday.md print what the page shows", async () => {
 });
 
 test("a blue-green switch and its rollback move new connections, and break no open one", async () => {
-  const { site, ok } = await begin("blue-green");
+  const { site, ok, run } = await begin("blue-green");
   await ok("expose web --port 80 --pool blue --to host-1,host-2,host-3");
   const before = await connections();
   await ok("expose web --port 80 --pool green --to host-4,host-5");
   const switched = await connections();
+  expect((await run("pool drain blue host-1 --within 2s")).err, "it has connections from before").toMatch(/still open/);
+  await ok("pool undrain blue host-1");
   await ok("rollback vip web");
   const back = await connections();
   await site.advance(2_000);
@@ -131,6 +133,30 @@ describe("expose", () => {
     const { code, out } = await run("expose web --port 80 --within 1s");
     expect([code, ...lastLines(out)]).toEqual([3, expect.stringMatching(/^http:..10.0.0.55. is not reachable: test/)]);
   });
+});
+
+test("pool drain --wait returns when the member's connections have ended, and not before", async () => {
+  const { site, ok, run, start } = await begin("drain");
+  await ok("expose web --port 80 --to host-1,host-2");
+  const flows = await connections();
+  const late = await run("pool drain web host-1 --within 3s");
+  expect([late.code, late.err]).toEqual([3, expect.stringMatching(/^10.0.0.11 is not drained: \d+ connections are/)]);
+  expect(answerers(await connections())).toEqual(["10.0.0.12"]);
+  const overruled = start("pool drain web host-1 --wait");
+  await site.advance(1_500);
+  await ok("pool undrain web host-1");
+  expect(await site.world.run(overruled)).toMatchObject({
+    code: 3,
+    err: expect.stringMatching(/weight 100/) as string,
+  });
+  const waiting = start("pool drain web host-1 --wait");
+  flows.finish();
+  expect(lastLines((await site.world.run(waiting, 30_000)).out)).toEqual([
+    "10.0.0.11 is drained: no connection is open",
+  ]);
+  expect(flows.statistics().brokenCount).toBe(0);
+  site.killHost(1);
+  expect((await run("pool drain web host-1 --within 3s")).err).toMatch(/its host does not say how many/);
 });
 
 test("no verb changes anything with --dry-run", async () => {
