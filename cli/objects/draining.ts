@@ -34,13 +34,17 @@ export async function waitDrained(
     const open = await openConnections(client, place);
     const weight = poolSpecIn(await readStored(client, place.pool))?.members.find((one) => one.dip === dip)?.weight;
     if (weight) return { awaited: null, problem: `somebody else has given it the weight ${weight}` };
-    const counted = open === 1 ? "1 connection is still open" : `${open} connections are still open`;
-    const awaited = open === 0 ? null : open === null ? "its host does not say how many connections are open" : counted;
+    const awaited = open === 0 ? null : openText(open);
     return { awaited, problem: awaited };
   }).catch(afterChange(context));
   if (problem === null) new ChangeOutput(context, command).say(`${dip} is drained: no connection is open`);
   else context.notify(`${dip} is not drained: ${problem}`);
   return problem === null ? EXIT.ok : EXIT.unhealthy;
+}
+
+function openText(open: number | null): string {
+  if (open === null) return "its host does not say how many connections are open";
+  return open === 1 ? "1 connection is still open" : `${open} connections are still open`;
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * `ananta apply --prune -l SELECTOR`: deletes the objects that have the labels and are not in the files. They are chosen
+ * `ananta apply --prune -l SELECTOR`: deletes objects that have the labels and are not in the files. They are chosen
  * before the files are applied, and deleted afterwards if they are still the same. So an object that somebody else
  * creates or changes meanwhile stays.
  */

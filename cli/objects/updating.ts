@@ -111,7 +111,7 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
 }
 
 /** The other problems of such a request may be consequences of the outdated read. */
-export const isConflict = (error: AnantaError): boolean =>
+const isConflict = (error: AnantaError): boolean =>
   error.code === "GENERATION_CONFLICT" || serverProblems(error).some(({ code }) => code === "GENERATION_CONFLICT");
 
 /** Returns `theirs` with the changes from `base` to `mine`. Throws GENERATION_CONFLICT if they clash. */

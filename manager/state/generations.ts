@@ -1,9 +1,9 @@
 /**
  * Earlier generations of objects, for `ananta rollback` (decision 110). Each is stored as its difference from the next
- * one: in the lists of its spec, items that the next generation has too are replaced by runs, `[first, count]`. A change
+ * one: in the lists of its spec, items that the next one has too are replaced by runs, `[first, count]`. A change
  * of one member therefore costs some hundred bytes, whatever the size of the pool.
  *
- * (G1) The kept generations of an object are the ones just before its current one, without a gap: the oldest goes first.
+ * (G1) The kept generations of an object are those just before its current one, without a gap: the oldest goes first.
  * (G2) When the table is full, the tenant that has most loses its oldest generation.
  */
 import { isEqual } from "../../lib/core/equal.js";

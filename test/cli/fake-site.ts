@@ -184,7 +184,7 @@ export class FakeSite {
         },
         edit: (path, text) => {
           files[path] = options.edit?.(text) ?? text;
-          return Promise.resolve({ path, discard: () => Promise.resolve(void delete files[path]) });
+          return Promise.resolve({ path, discard: () => Promise.resolve(void Reflect.deleteProperty(files, path)) });
         },
         interrupted: interrupt.signal,
         version: "1.2.3",

@@ -56,7 +56,7 @@ export async function startAnanta(
       },
       edit: async (path, text) => {
         files[path] = await edit(text);
-        return { path, discard: () => Promise.resolve(void delete files[path]) };
+        return { path, discard: () => Promise.resolve(void Reflect.deleteProperty(files, path)) };
       },
       interrupted: new AbortController().signal,
       version: "test",

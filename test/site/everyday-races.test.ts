@@ -14,7 +14,9 @@ afterEach(() => made.site.stop());
 const get = async (kind: string, name = "web") =>
   (await made.site.managers.call(1, OPERATOR_GET, { ref: { kind, name } })).object;
 const weights = async () =>
-  Object.fromEntries((await get("BackendPool"))?.backendPool?.members?.map(({ dip, weight }) => [dip, weight]) ?? []);
+  Object.fromEntries(
+    ((await get("BackendPool"))?.backendPool?.members ?? []).map(({ dip, weight }) => [dip ?? "", weight] as const),
+  );
 const codes = (runs: readonly Run[]): readonly number[] => runs.map(({ code }) => code).sort((a, b) => a - b);
 const errors = (runs: readonly Run[]): string => runs.map(({ err }) => err).join("");
 
