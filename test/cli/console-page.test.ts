@@ -4,6 +4,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { RecentFlow, VipPage } from "../../cli/console/vip-page.js";
 import { WebServer } from "../../cli/console/web-server.js";
 import { ownPackage } from "../../cli/package-folder.js";
+import { timeText } from "../../cli/terminal/times.js";
 import { browserPath, cutTexts, openBrowser, screenshot } from "../kit/browser.js";
 
 const TOKEN = "0123456789abcdef";
@@ -50,7 +51,7 @@ function vipPage(atMs: number): VipPage {
     rules: [{ name: "r".repeat(63), protocol: "tcp_udp", port: "443", pools: ["p".repeat(63)], backendPort: "8443" }],
     problems: [`no numbers from ${LONG}: it answered no replica in time`],
     traffic: {
-      ...{ at: new Date(atMs).toISOString(), windowMs: 1_000, hasMore: false, missingHosts: [] },
+      ...{ at: timeText(atMs), windowMs: 1_000, hasMore: false, missingHosts: [] },
       vips: [whole, { ...whole, flows: "outbound" }],
       members: [
         { ...row, dip: "10.0.0.1", host: "host-1", health: "up", reason: "" },
