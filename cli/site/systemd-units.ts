@@ -138,6 +138,7 @@ export function serviceUnit(options: ServiceOptions): string {
       // Copied files belong to root, and keys only to their owner.
       `ExecStartPre=+/bin/chown -R ${USER}: /etc/ananta`,
       `ExecStart=/usr/bin/env ananta-${program} --config /etc/ananta/${program}.json`,
+      `SyslogIdentifier=ananta-${program}`,
       `User=${USER}`,
       ...(dataFolder === null ? [] : dataLines(dataFolder)),
       ...(isEnrolled ? dataLines(SERVER_FOLDER) : []),
@@ -173,6 +174,7 @@ export function backupUnit({ folder, keep, connection }: BackupOptions): string 
     Service: [
       "Type=oneshot",
       `ExecStart=/usr/bin/env ananta${connection} cluster snapshot backup ${argument(folder)} --keep ${keep}`,
+      "SyslogIdentifier=ananta-backup",
       `User=${USER}`,
       ...dataLines(folder),
       ...CALLS_ONLY,
