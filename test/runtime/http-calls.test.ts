@@ -1,4 +1,5 @@
 /** HTTP/1.1 and HTTP/2 beside gRPC on one port of loopback. */
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { type IncomingMessage, request as requestHttp } from "node:http";
@@ -13,9 +14,11 @@ import { afterAll, describe, expect, onTestFinished, test } from "vitest";
 import { identityPath } from "../../lib/core/identity.js";
 import { unary } from "../../lib/runtime/env.js";
 import { type HttpCall, jsonAnswer } from "../../lib/runtime/http.js";
+import { keyText } from "../../lib/runtime/key-proof.js";
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
 import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
+import { RevokedKeys } from "../../lib/runtime/node/tls/revoked-keys.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";
@@ -33,6 +36,7 @@ const stranger = await (await TestAuthority.create(join(folder, "other"))).issue
 /** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
 async function serve(tls: TlsMode, clock = nodeClock) {
   const env = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
+  const revoked = new RevokedKeys();
   const calls: HttpCall[] = [];
   const state = { isBlocked: false };
   const http = async (call: HttpCall): Promise<void> => {
@@ -48,7 +52,7 @@ async function serve(tls: TlsMode, clock = nodeClock) {
     const output = call.begin({}, fill);
     fill();
   };
-  const options = { clock, log: env.log, tls: env.tls, publicServices: null, callBytesMax: 12 * MEGABYTE };
+  const options = { clock, log: env.log, tls: env.tls && { ...env.tls, revoked }, publicServices: null, callBytesMax: 12 * MEGABYTE };
   const server = new GrpcServer({ ...options, http, handlers: [unary(ECHO, async (request) => request)] });
   await server.bind({ host: "127.0.0.1", port: 0 });
   const channel = env.network.connect(server.address);
@@ -58,7 +62,7 @@ async function serve(tls: TlsMode, clock = nodeClock) {
     env.tls?.store.stop();
   });
   const echo = async () => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: 20_000 })).text;
-  return { server, calls, state, echo, port: Number(server.address.split(":")[1]) };
+  return { server, revoked, calls, state, echo, port: Number(server.address.split(":")[1]) };
 }
 
 type Version = "http/1.1" | "h2";
@@ -123,6 +127,15 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
     const { port, calls } = await serve(tls);
     expect(await said(port, version, asked)).toMatch(new RegExp(`^401 {"code":"UNAUTHENTICATED".*${reason}`));
     expect(calls).toEqual([]);
+  });
+
+  test("ends the calls of a removed server, and refuses new ones", async () => {
+    const { port, revoked, calls } = await serve("required");
+    await ask(port, version, { as: anna, path: "/stream" });
+    const { publicKey } = new X509Certificate(readFileSync(join(anna, "node.crt")));
+    revoked.add(new Map([[keyText(publicKey), "web3"]]));
+    expect(await said(port, version, { as: anna })).toMatch(/^401 .*server web3 was removed/);
+    await expect.poll(() => calls.map(({ signal }) => signal.aborted), PATIENCE).toEqual([true]);
   });
 
   test("refuses a body of more than 4 MB", async () => {
