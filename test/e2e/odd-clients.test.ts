@@ -15,6 +15,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { createRandom } from "../../lib/core/random.js";
 import { bidi, unary } from "../../lib/runtime/env.js";
 import { HealthServer } from "../../lib/runtime/health-http.js";
+import { type HttpCall, jsonAnswer } from "../../lib/runtime/http.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { errorOf, statusOf } from "../../lib/runtime/node/grpc-status.js";
 import { listenForQueries } from "../../lib/runtime/node/query-listener.js";
@@ -38,7 +39,7 @@ const anna = await site.issue("spiffe://site-a/tenant/shop/anna");
 
 async function serve(tls: TlsMode) {
   const env = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
-  const server = await env.network.serve("127.0.0.1:0", [
+  const handlers = [
     unary(ECHO, async (request) => request),
     unary(LARGE, async () => large),
     bidi(CHAT, (stream) => {
@@ -48,7 +49,9 @@ async function serve(tls: TlsMode) {
       };
       stream.listen({ message, closed: () => undefined });
     }),
-  ]);
+  ];
+  const http = async (call: HttpCall): Promise<void> => call.answer(jsonAnswer(200, {}));
+  const server = await env.network.serve("127.0.0.1:0", handlers, { http });
   const channel = env.network.connect(server.address);
   onTestFinished(async () => {
     channel.close();
@@ -172,6 +175,10 @@ describe("damaged bytes", () => {
     ...call(3),
   ]);
 
+  /** The same calls with another content type, and two of HTTP/1.1. */
+  const HTTP2 = Buffer.from(GRPC.toString("latin1").replaceAll("/grpc", "/json"), "latin1");
+  const HTTP1 = Buffer.from("PUT /a HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{}".repeat(2));
+
   /** Sends `sample` many times, with some bytes changed and sometimes cut off. */
   async function sendDamaged(sample: Buffer, connectOnce: () => Socket): Promise<void> {
     for (let count = 0; count < 120; count++) {
@@ -186,7 +193,7 @@ describe("damaged bytes", () => {
 
   test.each(["off", "both", "required"] as const)("leave a gRPC server with tls: %s working", async (mode) => {
     const { port, echo } = await serve(mode);
-    await sendDamaged(GRPC, () => connect(port, "127.0.0.1"));
+    for (const sample of [GRPC, HTTP2, HTTP1]) await sendDamaged(sample, () => connect(port, "127.0.0.1"));
     await sendDamaged(Buffer.from("16030100200100001c0303".padEnd(74, "0"), "hex"), () => connect(port, "127.0.0.1"));
     await sendDamaged(GRPC, () => connectTls({ port, host: "127.0.0.1", rejectUnauthorized: false }));
     expect(await echo()).toBe("hi");

@@ -52,7 +52,13 @@ async function serve(tls: TlsMode, clock = nodeClock) {
     const output = call.begin({}, fill);
     fill();
   };
-  const options = { clock, log: env.log, tls: env.tls && { ...env.tls, revoked }, publicServices: null, callBytesMax: 12 * MEGABYTE };
+  const options = {
+    clock,
+    log: env.log,
+    tls: env.tls && { ...env.tls, revoked },
+    publicServices: null,
+    callBytesMax: 12 * MEGABYTE,
+  };
   const server = new GrpcServer({ ...options, http, handlers: [unary(ECHO, async (request) => request)] });
   await server.bind({ host: "127.0.0.1", port: 0 });
   const channel = env.network.connect(server.address);

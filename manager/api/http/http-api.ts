@@ -9,7 +9,7 @@ import { show } from "../../../lib/objects/problems.js";
 import type { Env, Handler } from "../../../lib/runtime/env.js";
 import { errorAnswer, type HttpAnswer, type HttpCall, HttpError, jsonAnswer } from "../../../lib/runtime/http.js";
 import type { HttpHandler } from "../../../lib/runtime/http.js";
-import { DEFAULT_DEADLINE_MS, handlerError, handlersByPath } from "../../../lib/runtime/serving.js";
+import { handlerError, handlersByPath } from "../../../lib/runtime/serving.js";
 import type { Guard } from "../access/guard.js";
 import { ROWS } from "../services.js";
 import { Backend } from "./backend.js";
@@ -18,7 +18,7 @@ import { methodRoutes } from "./method-routes.js";
 import { objectRoutes } from "./object-routes.js";
 import { openApi } from "./openapi.js";
 import { Origins } from "./origins.js";
-import { bodyOf, hasConditions, queryOf } from "./requests.js";
+import { bodyOf, deadlineOf, hasConditions, queryOf } from "./requests.js";
 import { JSON_TYPE, type Route } from "./route.js";
 
 let described: HttpAnswer | undefined;
@@ -56,11 +56,11 @@ export function httpApi(env: Env, address: string, handlers: readonly Handler[],
     };
     if (route.verb !== "GET" && route.takesConditions === undefined && hasConditions(call))
       throw new AnantaError("INVALID_ARGUMENT", "If-Match and If-None-Match go with PUT, PATCH and DELETE");
-    return route.handle(request, new Backend(methods, call, clock.nowMs() + DEFAULT_DEADLINE_MS));
+    return route.handle(request, new Backend(methods, call, clock.nowMs() + deadlineOf(call)));
   }
 
   return async (call) => {
-    const deadline = clock.setTimer(DEFAULT_DEADLINE_MS, () => {
+    const deadline = clock.setTimer(deadlineOf(call), () => {
       call.answer(errorAnswer(new AnantaError("DEADLINE_EXCEEDED", "no answer in time")));
     });
     try {

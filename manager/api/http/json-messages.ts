@@ -1,5 +1,5 @@
 /**
- * [pure] JSON form of messages, made from their fields in proto/. It is the JSON mapping of proto3, except:
+ * JSON form of messages, made from their fields in proto/. It is the JSON mapping of proto3, except:
  *
  *   objects           are documents, as in files and `ananta get -o json`
  *   64-bit integers   are numbers: messages hold none beyond 2^53 - 1 (scripts/gen-proto.mjs)

@@ -164,7 +164,8 @@ function objectAt({ kind, ...names }: Resource, body: unknown): WireObject {
     const path = field === "kind" ? [field] : ["metadata", field];
     if ((given[field] ?? value) !== value) throw mistake(path, `${show(given[field])}, but the path says "${value}"`);
   }
-  return wireFromDocuments([{ apiVersion: API_VERSION, ...body, kind, metadata: { ...metadata, ...names } }])[0]!; // one
+  const document = { apiVersion: API_VERSION, ...body, kind, metadata: { ...metadata, ...names } };
+  return wireFromDocuments([document])[0]!; // one for each document
 }
 
 /** JSON Merge Patch (RFC 7386). */

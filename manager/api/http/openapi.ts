@@ -4,11 +4,18 @@ import { jsonSchemaOf } from "../../../lib/documents/json-schema.js";
 import { API_VERSION, isKind, KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import { type Json, type JsonSchema, OBJECT, SCALARS, shapeOf } from "./json-messages.js";
+import { WAIT_SECONDS_MAX } from "./requests.js";
 import { ANSWER_HEADERS, type Content, JSON_TYPE, type Route } from "./route.js";
 
 const SCHEMAS = "#/components/schemas/";
 const TEXT = { type: "string" };
 const OWN_ORIGIN = { description: "Makes it safe to repeat the request. Left out: the Manager adds one." };
+const PREFER = {
+  name: "Prefer",
+  in: "header",
+  description: `wait=SECONDS sets the deadline, at most ${WAIT_SECONDS_MAX}. Default 10. Streams have none.`,
+  schema: TEXT,
+};
 const CONDITIONS = {
   "If-Match": 'Writes only if the object has this ETag, such as "3", or with * if it exists. Otherwise 412.',
   "If-None-Match": "With *, writes only if the object does not exist. Otherwise 412.",
@@ -33,6 +40,7 @@ export function openApi(routes: readonly Route[]): Json {
       securitySchemes: {
         certificate: { type: "mutualTLS", description: "A certificate of the site, unless it allows plain text." },
       },
+      parameters: { Prefer: PREFER },
       headers: Object.fromEntries(headers) as Json,
       responses: { Error: failure },
       schemas: schemasNamedIn([paths, failure]),
@@ -48,6 +56,7 @@ function operationOf(route: Route): Json {
     ...variables.map((variable) => ({ ...variable, schema: TEXT })),
     ...query.map((field) => ({ name: field.name, in: "query", ...described(field), schema: schemaOfField(field) })),
     ...conditions.map(([name, description]) => ({ name, in: "header", description, schema: TEXT })),
+    { $ref: "#/components/parameters/Prefer" },
   ];
   const answerHeaders = Object.fromEntries(headers.map((name) => [name, { $ref: `#/components/headers/${name}` }]));
   const responses = Object.entries(answers).map(([status, content]): [string, Json] => [
@@ -62,7 +71,7 @@ function operationOf(route: Route): Json {
     operationId: id,
     tags: [tag],
     description,
-    ...(parameters.length > 0 ? { parameters } : {}),
+    parameters,
     ...(body === undefined ? {} : { requestBody: { required: true, content: contentOf(body) } }),
     responses: { ...Object.fromEntries(responses), default: { $ref: "#/components/responses/Error" } },
   };

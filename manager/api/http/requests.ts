@@ -1,9 +1,13 @@
-/** [pure] Reads the parts of an HTTP request: query, body, and the conditions of a write. */
+/** [pure] Reads the parts of an HTTP request: query, body, deadline, and the conditions of a write. */
 import { scanJson } from "../../../lib/core/json-text.js";
 import { alternatives, show } from "../../../lib/objects/problems.js";
 import { type HttpCall, HttpError } from "../../../lib/runtime/http.js";
+import { DEFAULT_DEADLINE_MS } from "../../../lib/runtime/serving.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import { fieldFromJson, fieldNamed, type Json, mistake } from "./json-messages.js";
+
+/** Longest deadline in seconds. A connection on which nothing moves is closed after 60 s. */
+export const WAIT_SECONDS_MAX = 50;
 
 type Headers = Pick<HttpCall, "header">;
 
@@ -47,6 +51,12 @@ function textOf(bytes: Uint8Array): string {
   } catch {
     throw mistake(["body"], "not text in UTF-8");
   }
+}
+
+/** Deadline in ms, from `Prefer: wait=SECONDS`. Preferences that are not understood are ignored (RFC 7240). */
+export function deadlineOf(call: Headers): number {
+  const seconds = /(?:^|, *)wait=([1-9]\d*) *(?:,|$)/i.exec(call.header("prefer") ?? "")?.[1];
+  return seconds === undefined ? DEFAULT_DEADLINE_MS : Math.min(WAIT_SECONDS_MAX, Number(seconds)) * 1_000;
 }
 
 export const etagOf = (generation: number): string => `"${generation}"`;

@@ -131,7 +131,7 @@ describe("the session of callers without an origin", () => {
 });
 
 test("without a majority, writes and reads say to come back, and stale reads work", async () => {
-  const { managers, id, http: ask } = await httpScene("http without a majority");
+  const { world: own, managers, id, http: ask, begin } = await httpScene("http without a majority");
   for (const other of [1, 2, 3]) if (other !== id) managers.kill(other);
   const written = await ask(`PUT ${POOLS}/a`, { body: poolDocument("a") });
   // The outcome is unknown if the request was sent before the leader's death was noticed.
@@ -140,6 +140,13 @@ test("without a majority, writes and reads say to come back, and stale reads wor
     [504, true],
   ]);
   expect(await ask("GET /v1/vips")).toMatchObject({ status: 503, headers: { "retry-after": "1" } });
+  const [hasty, patient] = ["wait=2", "respond-async, wait=30"].map((prefer) =>
+    begin(`PUT ${POOLS}/a`, { body: poolDocument("a"), headers: { prefer } }),
+  );
+  await own.advance(2_000);
+  expect(hasty?.status).toBe(503);
+  await own.advance(20_000);
+  expect(patient?.status).toBe(0);
   expect((await ask("GET /v1/vips?stale")).json).toMatchObject({ metadata: { stale: true }, items: [] });
 });
 
