@@ -6,12 +6,11 @@
 import type { IncomingMessage } from "node:http";
 import { Agent, request, type RequestOptions } from "node:https";
 import { AnantaError } from "../../lib/core/errors.js";
-import { ApiError, type KubernetesApi, messageOf, type WatchEvent } from "./api.js";
+import { ApiError, type KubernetesApi, messageOf, WATCH_SECONDS, type WatchEvent } from "./api.js";
 
 /** Longest silence in ms of the server during a request. */
 const REQUEST_SILENCE_MS = 10_000;
-/** The same during a watch, in which the server sends a bookmark every minute. */
-const WATCH_SILENCE_MS = 90_000;
+const WATCH_SILENCE_MS = WATCH_SECONDS * 1_000 + REQUEST_SILENCE_MS;
 
 interface Access {
   readonly server: string;

@@ -5,7 +5,7 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { backOff, type ControllerEnv } from "../pause.js";
-import { ApiError, GONE, hasStatus, type KubernetesApi, messageOf, type WatchEvent } from "./api.js";
+import { ApiError, GONE, hasStatus, type KubernetesApi, messageOf, WATCH_SECONDS, type WatchEvent } from "./api.js";
 
 export interface Metadata {
   readonly name: string;
@@ -40,8 +40,8 @@ interface Page<Raw> {
 
 /** Resources in one answer. Only one page at a time is in memory with all its fields. */
 const PAGE_SIZE = 500;
-/** Life of one watch in s. A new one finds out that a connection has died silently. */
-const WATCH_SECONDS = 300;
+/** A watch that ends sooner than this many ms counts as a failure, so that the next one waits. */
+const WATCH_MIN_MS = 1_000;
 
 /** "namespace/name", or the name of a resource without a namespace. */
 export const keyOf = ({ namespace, name }: Pick<Metadata, "namespace" | "name">): string =>
@@ -74,13 +74,15 @@ export class Reflector<Raw extends Resource, Item> {
           await this.#list(signal);
           listed();
         }
-        await this.#watch(signal, () => (failures = 0));
+        const startMs = this.#env.clock.nowMs();
+        const hasLasted = (): boolean => this.#env.clock.nowMs() - startMs >= WATCH_MIN_MS;
+        await this.#watch(signal).finally(() => (failures = hasLasted() ? 0 : failures));
+        if (hasLasted()) continue;
       } catch (caught) {
         if (signal.aborted) return;
         if (hasStatus(caught, GONE)) this.#version = null;
         else this.#env.log.warn("cannot follow the API server", { path: this.#source.path, error: messageOf(caught) });
       }
-      // A watch may also end at once without an error.
       await backOff(this.#env, ++failures, signal);
     }
   }
@@ -99,7 +101,7 @@ export class Reflector<Raw extends Resource, Item> {
     this.#version = page.metadata.resourceVersion;
   }
 
-  #watch(signal: AbortSignal, heard: () => void): Promise<void> {
+  #watch(signal: AbortSignal): Promise<void> {
     const path = this.#pathWith({
       watch: "true",
       allowWatchBookmarks: "true",
@@ -111,7 +113,6 @@ export class Reflector<Raw extends Resource, Item> {
         const { code, message } = object as { code: number; message: string };
         throw new ApiError(code, message);
       }
-      heard();
       const raw = object as Raw;
       this.#version = raw.metadata.resourceVersion;
       if (type !== "BOOKMARK") this.#put(keyOf(raw.metadata), type === "DELETED" ? null : this.#source.read(raw));

@@ -118,8 +118,8 @@ export class Reconciler {
         if (this.#signal.aborted) return;
         knowsSite = false; // (R2)
         this.#mark(groups);
-        this.#failed(messageOf(caught));
-        await backOff(this.#env, ++failures, this.#signal);
+        this.#failed(messageOf(caught), ++failures);
+        await backOff(this.#env, failures, this.#signal);
         continue;
       }
       if (this.#marked.size === 0 && !this.#signal.aborted) await new Promise<void>((wake) => (this.#wake = wake));
@@ -137,11 +137,12 @@ export class Reconciler {
   }
 
   /** A new Service is told why it gets no address. The others keep their status, because their traffic goes on. */
-  #failed(error: string): void {
+  #failed(error: string, failures: number): void {
     const { cluster } = this.#input;
     this.#failedPasses++;
     this.#problem = error;
     this.#env.log.warn("cannot change the site", { error });
+    if (failures === 1) return; // an election is no reason to write to thousands of Services
     for (const service of [...this.#marked].flatMap((group) => cluster.servicesOf(group))) {
       if (!cluster.serves(service) || conditionOf(service, this.#conditionType) !== null) continue;
       const condition = { status: "False", reason: "SiteError", message: error } as const;
