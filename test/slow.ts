@@ -54,6 +54,7 @@ export const SLOW: readonly string[] = [
   "sim/determinism",
   "sim/found",
   "sim/slow-faults",
+  "kubernetes/faults",
   "site/agent-restart",
   "site/capture",
   "site/comings-and-goings",

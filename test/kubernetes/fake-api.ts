@@ -1,6 +1,6 @@
 /**
  * An API server in memory, on virtual time: resource versions, pages, watches, merge patches and finalizers. It
- * validates nothing; `npm run lab -- kubernetes` has the real one.
+ * validates nothing; `npm run bench -- kubernetes` has the real one.
  */
 import { ApiError, type KubernetesApi, type WatchEvent } from "../../kubernetes/api/api.js";
 import type { Resource } from "../../kubernetes/api/reflector.js";
