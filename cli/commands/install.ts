@@ -68,11 +68,12 @@ export function joinCommand(context: Context, _run?: unknown, open = openThisSer
   const join = new Command("join")
     .description("add this server to a site")
     .argument("<address>", "a server of the site that runs a Manager")
-    .argument("<token>", 'from "ananta init" or "ananta token create"');
+    .argument("<token>", 'from "ananta init" or "ananta token create"; - reads it from standard input');
   return withServerOptions(join, "manager,mux,host (default: all that the token allows)").action(
-    actionOf(context, open, (on, endpoint: string, token: string, options: ServerOptions) =>
-      install(on, { command: "join", endpoint, token, ...commonRequestOf(options, []) }),
-    ),
+    actionOf(context, open, async (on, endpoint: string, word: string, options: ServerOptions) => {
+      const token = word === "-" ? (await context.shell.files.read("-")).trim() : word;
+      return install(on, { command: "join", endpoint, token, ...commonRequestOf(options, []) });
+    }),
   );
 }
 

@@ -98,7 +98,9 @@ function checkSame(setup: Setup, request: Request): void {
       ["--certificate-life", ofInit?.certificateSeconds, setup.certificateSeconds],
     ] as const
   ).find(([, given, stored]) => given !== undefined && !isDeepStrictEqual(given, stored));
-  if (request.command !== setup.command)
+  // The first server joins its own site to get a new Manager, or the replicas after a restore.
+  const isRejoin = request.command === "join" && setup.stage === "installed";
+  if (request.command !== setup.command && !isRejoin)
     throw new AnantaError(
       "FAILED_PRECONDITION",
       `this server belongs to a site as ${setup.name}, by "ananta ${setup.command}"; to begin again, run: ananta leave`,
@@ -152,6 +154,7 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   on.progress(request.command === "init" ? "making the site's keys" : "joining the site");
   await machine.makeFolder(DATA_FOLDER);
   const record = await enrol(on, setup, request, false);
+  if (setup.command === "init" && !record.isFounder) setup = await writeSetup(machine, { ...setup, command: "join" });
   const roles = processesOf(record);
   const isFirstStart = record.nodeId !== setup.startedNodeId;
   if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);
@@ -175,7 +178,7 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   for (const role of others) await processes.start(role);
   for (const role of others) await processes.untilServing(role, setup.choices.bgp === null ? NO_VIP : OF_THE_ROUTER);
   if (isFounding && setup.addresses.length > 0) await site.setAddresses(setup.addresses);
-  const joinCommand = record.isFounder ? await site.joinCommand() : null;
+  const joinCommand = request.command === "init" ? await site.joinCommand() : null;
   if (setup.stage === "installing") await writeSetup(machine, { ...setup, stage: "installed" });
   printResult(on, setup, roles, joinCommand);
   return EXIT.ok;

@@ -46,7 +46,8 @@ export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveReque
   say(`${name} has left ${parting === "last" ? "and ended " : ""}the site. Its network is as it was before.`);
   if (parting === "unheard")
     say(`If the site still lists it, run on another server: ananta server remove ${setup?.name ?? "NAME"}`);
-  if ((await machine.list(DATA_FOLDER)).includes("backups")) say(`The backups stay in ${DATA_FOLDER}/backups.`);
+  if ((await machine.list(DATA_FOLDER)).includes("backups"))
+    say(`The backups stay in ${DATA_FOLDER}/backups. They have no keys of servers, and a new site would replace them.`);
 }
 
 /**

@@ -21,7 +21,7 @@ import { configOf as muxConfigOf, muxSettings } from "../../mux/settings.js";
 import { failed, readIfPresent } from "../certs/files.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Settings } from "../site/site-schema.js";
-import type { LocalInterface, Machine, Outcome } from "./machine.js";
+import { type LocalInterface, type Machine, type Outcome, UNIT_PATH } from "./machine.js";
 
 const FILE_MODE = 0o644;
 const FOLDER_MODE = 0o755;
@@ -97,8 +97,10 @@ async function flush(folder: string): Promise<void> {
 }
 
 function run(program: string, ...words: readonly string[]): Promise<Outcome | null> {
+  // The paths of sudo and su lack some of these folders.
+  const PATH = [process.env["PATH"] ?? "", ...UNIT_PATH].filter((folder) => folder !== "").join(":");
   return new Promise((resolve) => {
-    execFile(program, words, { env: { ...process.env, LC_ALL: "C" } }, (error, out, err) =>
+    execFile(program, words, { env: { ...process.env, PATH, LC_ALL: "C" } }, (error, out, err) =>
       resolve(error?.code === "ENOENT" ? null : { isSuccess: error === null, text: `${out}${err}`.trim() }),
     );
   });

@@ -3,6 +3,9 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import type { Settings } from "../site/site-schema.js";
 
+/** Folders in which systemd looks for programs. */
+export const UNIT_PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+
 export interface Machine extends Disk, Network {
   readonly isRoot: boolean;
   readonly hostName: string;

@@ -10,7 +10,8 @@ import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolme
 import { API_PORT, RAFT_PORT, ROLE_FACTS } from "../site/process-settings.js";
 import { ROLES } from "../site/site-schema.js";
 import { UsageError } from "../terminal/exit-codes.js";
-import type { LocalInterface, Machine } from "./machine.js";
+import { type LocalInterface, type Machine, UNIT_PATH } from "./machine.js";
+import { unitPathsOf } from "./processes.js";
 import { dataFoldersOf, firstSettingsOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
 import type { Surroundings } from "./surroundings.js";
@@ -18,8 +19,6 @@ import type { Surroundings } from "./surroundings.js";
 /** Maximum number of addresses of each range that are asked for. MUXes watch those that become VIPs. */
 const PROBED_MAX = 1_024;
 const LOOPBACK = "127.0.0.1" as IpAddress;
-/** Folders in which systemd looks for programs. */
-const UNIT_PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
 
 /** Returns the named interface, else that towards `neighbour`, else that of the default route, else the only one. */
 export function chooseInterface(machine: Machine, name: string | undefined, neighbour?: IpAddress): LocalInterface {
@@ -46,7 +45,8 @@ export function chooseInterface(machine: Machine, name: string | undefined, neig
 export async function checkUnused(machine: Machine): Promise<void> {
   const found = [...(await dataFoldersOf(machine))];
   if ((await machine.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
-  for (const path of ROLES.map(settingsFileOf)) if ((await machine.read(path)) !== null) found.unshift(path);
+  for (const path of [...unitPathsOf(ROLES), ...ROLES.map(settingsFileOf)])
+    if ((await machine.read(path)) !== null) found.unshift(path);
   if (found.length === 0) return;
   throw new AnantaError(
     "FAILED_PRECONDITION",

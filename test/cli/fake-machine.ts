@@ -72,7 +72,13 @@ export class FakeMachine {
     const world = new VirtualWorld({ seed: testSeed("server") });
     const texts = { out: "", err: "" };
     const terminal = (name: "out" | "err") => ({ write: (text: string) => void (texts[name] += text), isTty: false });
-    const shell = { env: world.env("server"), variables: {}, out: terminal("out"), err: terminal("err") };
+    const shell = {
+      env: world.env("server"),
+      variables: {},
+      files: { read: () => Promise.resolve("TOKEN\n") },
+      out: terminal("out"),
+      err: terminal("err"),
+    };
     const open = () => Promise.resolve({ machine: this.#machine(), site: this.#site() });
     const commands = [initCommand, joinCommand, leaveCommand, restartCommand].map(
       (create): CreateCommand =>
@@ -195,7 +201,8 @@ export class FakeMachine {
         return next;
       },
       registerFounder: () => change("register", () => site.members.set(record()!.name, files.get(KEY)!)),
-      join: async ({ name, address, roles = ["manager", "mux", "host"], dryRun = false }) => {
+      join: async ({ token, name, address, roles = ["manager", "mux", "host"], dryRun = false }) => {
+        if (token !== "TOKEN") throw new AnantaError("PERMISSION_DENIED", "wrong token");
         if (site.members.has(name) && site.members.get(name) !== files.get(KEY))
           throw new AnantaError("ALREADY_EXISTS", `${name} is taken`);
         const next = recordOf(name, address, roles, roles.includes("manager") ? site.nodeId : 0);

@@ -181,6 +181,19 @@ describe("join", () => {
     expect([(await machine.run(JOIN)).code, [...machine.site.members]]).toEqual([0, members]);
   });
 
+  test("reads the token from standard input", async () => {
+    expect(stateOf(await after("join 10.0.0.1 -")).members).toEqual(["web1"]);
+  });
+
+  test("gives the first server a new Manager, after which it is a server like the others", async () => {
+    const machine = await after(INIT, JOIN);
+    expect([settingsOf(machine, "manager")["nodeId"], machine.files.get(MANAGER_DATA)]).toEqual([
+      2,
+      "ANANTA_JOIN=true",
+    ]);
+    expect((await machine.run(INIT)).err).toContain('by "ananta join"');
+  });
+
   test("with a name that is taken writes nothing", async () => {
     const machine = new FakeMachine();
     machine.site.members.set("web1", "another key");
@@ -247,6 +260,17 @@ describe.each([INIT, JOIN])("%s", (line) => {
       expect((await machine.run(line)).code).toBe(0);
       expect(stateOf(machine)).toEqual(stateOf(whole));
     }
+  });
+
+  test.each([
+    "/etc/systemd/system/ananta-mux.service",
+    "/var/lib/ananta/manager-2/log",
+    "/var/lib/ananta/server/ca.key",
+  ])("does not touch a server that has %s", async (path) => {
+    const machine = new FakeMachine();
+    machine.files.set(path, "by hand");
+    expect([(await machine.run(line)).code, (await machine.run("leave --force")).code]).toEqual([1, 0]);
+    expect(machine.changes).toEqual([]);
   });
 
   test("does not undo a server that an earlier run has set up", async () => {
