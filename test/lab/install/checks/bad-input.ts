@@ -104,7 +104,9 @@ export const takenAddress: Check = {
     const next = VIP.replace(/\d+$/, (last) => `${Number(last) + 1}`);
     await on("client", `ip address add ${next}/32 dev eth0`);
     try {
-      return await refused(WEB1, "ananta expose second --port 80 --to web1,web2", new RegExp(`${next}.*answer`));
+      const init = await refused(WEB3, `ananta init --addresses ${next}`, new RegExp(`answers for ${next}`));
+      const expose = "ananta expose second --port 80 --to web1,web2";
+      return `${init}; ${await refused(WEB1, expose, new RegExp(`has ${next} too`))}`;
     } finally {
       await on("client", `ip address del ${next}/32 dev eth0`);
       await WEB1.attempt("ananta delete vip second; ananta delete pool second");
