@@ -1,14 +1,16 @@
 import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { RESERVED_ADDRESSES } from "../../agent/dataplane/reserved.js";
 import { buildSegment } from "../../agent/dataplane/segment.js";
 import { createRandom } from "../../lib/core/random.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressKey, loadHostObject, SERVER } from "../../lib/linux/bpf/host-programs.js";
+import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { InterfaceSetup } from "../../lib/linux/network/own-addresses.js";
 import { LocalPort } from "../../lib/linux/ports/local-port.js";
 import type { Segmentation } from "../../lib/linux/ports/port.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
@@ -80,6 +82,20 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
       destinationPort: 5555,
       tcpFlags: TCP_SYN | TCP_ACK,
     });
+  });
+
+  // An agent that starts with stored rules. An answer that left untranslated would be reset by its client.
+  it("leaves the programs of the earlier agent attached while the next one prepares its own", () => {
+    const uplink = ifNameToIndex("up0");
+    const hasProgram = (): boolean => new TcHook(uplink, "egress", undefined, 0xa17b).placeOf("ananta_leaving") !== "gone";
+    const seen: boolean[] = [];
+    const restore = vi.spyOn(InterfaceSetup.prototype, "restore").mockImplementation(() => void seen.push(hasProgram()));
+    port.close();
+    port = new LocalPort({ maps: new Map(), reserved: RESERVED_ADDRESSES, network: HostNetwork.shared });
+    port.setRules({ outbound: new Set(), vips: new Set(), inside: new Set() });
+    port.keep(uplink, []);
+    restore.mockRestore();
+    expect([...seen, hasProgram()]).toEqual([true, true]);
   });
 
   // Two servers, each in its own namespace, connected only through this process.

@@ -46,7 +46,8 @@ export class WayPrograms {
   readonly #family: ProgramFamily;
   readonly #keeper: HookKeeper;
   readonly #rules: LocalMaps;
-  #wanted: readonly Attachment[] = [];
+  /** Null: `keep` was not called yet. */
+  #wanted: readonly Attachment[] | null = null;
   #state: "without-rules" | "new" | "attached" = "without-rules";
 
   constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
@@ -66,13 +67,13 @@ export class WayPrograms {
     this.#rules = new LocalMaps(this.object);
   }
 
-  /** Puts rules in force. Until the first call, packets follow the programs and rules of an earlier agent. */
+  /** Puts rules in force. Until both this and `keep` were called, packets follow the programs of an earlier agent. */
   setRules(rules: LocalRules): void {
     this.#rules.replace(rules);
     if (this.#state !== "without-rules") return;
     this.#state = "new";
     try {
-      this.keep(this.#wanted);
+      if (this.#wanted !== null) this.keep(this.#wanted);
     } catch {
       // The owner calls `keep` every second, and reports its errors.
     }
