@@ -80,7 +80,7 @@ function deb({ tree, work, version, isFast }) {
     const sum = (path) => `${createHash("md5").update(readFileSync(path)).digest("hex")}  ${relative(top, path)}\n`;
     write(join(top, "DEBIAN", "md5sums"), files.map(sum).join(""));
     write(join(top, "DEBIAN", "control"), control(version, files));
-    for (const name of ["postinst", "prerm", "postrm"])
+    for (const name of ["preinst", "postinst", "prerm", "postrm"])
       write(join(top, "DEBIAN", name), serverScript(`debian/${name}`), 0o755);
     run("dpkg-deb", ["--root-owner-group", isFast ? "-Znone" : "-Zxz", "--build", top, file]);
   });

@@ -6,6 +6,7 @@ LINKS="bin/ananta bin/ananta
 bin/ananta-manager bin/ananta-manager
 bin/ananta-mux bin/ananta-mux
 bin/ananta-agent bin/ananta-agent
+bin/ananta-kubernetes bin/ananta-kubernetes
 share/bash-completion/completions/ananta completion/bash
 share/zsh/site-functions/_ananta completion/zsh
 share/fish/vendor_completions.d/ananta.fish completion/fish"

@@ -11,6 +11,9 @@ SERVICES="ananta-manager ananta-agent ananta-mux"
 
 has_systemd() { [ -d /run/systemd/system ]; }
 
+# For the Debian package: shells and units look into /usr/local/bin first.
+has_other_installation() { [ -e /usr/local/bin/ananta ]; }
+
 # True if `ananta init` or `ananta join` has finished here.
 is_set_up() { grep -qs '"stage": *"installed"' /etc/ananta/setup.json; }
 
@@ -22,7 +25,7 @@ activate() {
   mkdir -p "$ROOT"
   copy=$(mktemp -d "$ROOT/copy.XXXXXX")
   cp -RP --preserve=mode,timestamps ${2:+"$2"} "$1/." "$copy"
-  chmod 755 "$copy"
+  chmod -R u=rwX,go=rX "$copy" # the archive may have been unpacked with another umask
   if ! "$copy/bin/ananta" --version >/dev/null; then
     rm -rf "$copy"
     echo "ananta: this package does not run on this server; the processes were not touched" >&2

@@ -1,6 +1,6 @@
 // The folder that both packages contain. It runs wherever it lies:
 //
-//   bin/           the four commands, which start `node`     dist/, lib/, cli/, proto/, schema/   as in the npm package
+//   bin/           the commands, which start `node`          dist/, lib/, cli/, proto/, schema/   as in the npm package
 //   node           the runtime                               node_modules/                        the dependencies
 //   completion/    scripts for bash, zsh and fish            docs/, examples/, LICENSE*
 import { execFileSync } from "node:child_process";

@@ -63,6 +63,7 @@ export class System {
     await this.switchOff();
     await shell(`rm -rf ${this.#folder}; mkdir -p ${this.#folder}/{changes,work,root}`);
     const settings = {
+      "etc/dpkg/dpkg.cfg.d/lab": "force-unsafe-io\n", // the page cache outlives a loss of power here
       "etc/hostname": `${this.name}\n`,
       "etc/systemd/network/eth0.network": `[Match]\nName=eth0\n[Network]\nAddress=${this.address}/24\nIPv6AcceptRA=no\n`,
     };

@@ -8,7 +8,8 @@ import { createInterface } from "node:readline";
 
 const NEW_EVERY_MS = 10;
 const KEPT_CONNECTIONS = 48;
-const KEPT_EVERY_MS = 200;
+/** Longest pause in ms on such a connection. Random pauses let some request meet each short fault. */
+const PAUSE_MS_MAX = 400;
 /** Time in ms after which a request is late. It is shorter than TCP's wait for a lost SYN, so that a loss shows. */
 const LATE_MS = 900;
 /** Time in ms after which a request has failed. */
@@ -76,7 +77,7 @@ class Connection {
     this.examine();
     [this.server, this.askedMs, this.#text] = [server, null, ""];
     answered++;
-    if (this.#isKept) setTimeout(() => this.#ask(), KEPT_EVERY_MS);
+    if (this.#isKept) setTimeout(() => this.#ask(), Math.random() * PAUSE_MS_MAX);
     else connections.delete(this);
   }
 

@@ -29,7 +29,7 @@ export const installation: Check = {
   async run() {
     await given("installed");
     return (
-      await WEB1.run(`for role in manager mux agent; do ananta-$role --help | grep -q Usage; done
+      await WEB1.run(`for role in manager mux agent kubernetes; do ananta-$role --help | grep -q Usage; done
         [ -z "$(dpkg --verify ananta)" ]
         cd /usr/share
         [ -s doc/ananta/docs/packages.md ]; [ -s zsh/vendor-completions/_ananta ]

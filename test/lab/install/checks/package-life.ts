@@ -3,7 +3,7 @@ import { type Check, expect } from "../../checks/check.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
-import { archive, install, newerDebianPackage } from "../packages.js";
+import { archive, debianPackage, install, newerDebianPackage } from "../packages.js";
 import { given, leaves, typeCommands, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
 
@@ -77,7 +77,10 @@ export const fromArchive: Check = {
     leaves(null);
     const servers = [WEB1, WEB2];
     const file = await archive();
-    await Promise.all(servers.map((system) => system.run(`tar -xf ${system.receive(file)}; ananta-*/install.sh`)));
+    const unpack = "umask 077; tar --no-same-permissions -xf"; // as a careful user without root would
+    await Promise.all(servers.map((system) => system.run(`${unpack} ${system.receive(file)}; ananta-*/install.sh`)));
+    const { code, output } = await WEB1.attempt(`dpkg -i ${WEB1.receive(await debianPackage())}`);
+    expect(code !== 0 && output.includes("would hide"), `the Debian package beside it:\n${output}`);
     await typeCommands(servers);
     await untilServedBy(servers);
     const load = await Load.begin();
