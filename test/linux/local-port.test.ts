@@ -87,9 +87,12 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
   // An agent that starts with stored rules. An answer that left untranslated would be reset by its client.
   it("leaves the programs of the earlier agent attached while the next one prepares its own", () => {
     const uplink = ifNameToIndex("up0");
-    const hasProgram = (): boolean => new TcHook(uplink, "egress", undefined, 0xa17b).placeOf("ananta_leaving") !== "gone";
+    const hasProgram = (): boolean =>
+      new TcHook(uplink, "egress", undefined, 0xa17b).placeOf("ananta_leaving") !== "gone";
     const seen: boolean[] = [];
-    const restore = vi.spyOn(InterfaceSetup.prototype, "restore").mockImplementation(() => void seen.push(hasProgram()));
+    const restore = vi
+      .spyOn(InterfaceSetup.prototype, "restore")
+      .mockImplementation(() => void seen.push(hasProgram()));
     port.close();
     port = new LocalPort({ maps: new Map(), reserved: RESERVED_ADDRESSES, network: HostNetwork.shared });
     port.setRules({ outbound: new Set(), vips: new Set(), inside: new Set() });

@@ -1,7 +1,7 @@
 /** Sites whose certificates live for two minutes. */
 import { X509Certificate } from "node:crypto";
 import { type Check, expect } from "../../checks/check.js";
-import { sleep } from "../../site/commands.js";
+import { sleep, until } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { CERTIFICATE_SECONDS, given, untilServedBy } from "../sites.js";
@@ -9,6 +9,8 @@ import type { System } from "../system.js";
 
 const LOAD_MS = 10 * 60_000;
 const LOOK_EVERY_MS = 15_000;
+/** A busy machine causes elections. They end long before the next renewal could mend a refused certificate. */
+const ELECTION_SECONDS = 20;
 
 /** Returns the ends of the lives of a server's own certificates, in ms since 1970. */
 async function expiriesOn(system: System): Promise<readonly number[]> {
@@ -33,7 +35,7 @@ export const renewalUnderLoad: Check = {
           expect(seconds > 0 && seconds <= CERTIFICATE_SECONDS, `a certificate of ${system.name} has ${seconds} s`);
           leastSeconds = Math.min(leastSeconds, seconds);
         }
-      await WEB1.run("ananta status");
+      await until("a healthy site", ELECTION_SECONDS, () => WEB1.run("ananta status"));
     }
     return `${(await load.endWithoutFailure()).summary}; each certificate had at least ${leastSeconds} s left`;
   },
