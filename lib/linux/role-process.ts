@@ -43,6 +43,8 @@ export interface RoleProcess<Config> {
   readonly config: Config;
   readonly mayListenBeyondLoopback: boolean;
   readonly place: ServerPlace;
+  /** Undefined: the server has not joined a site. */
+  readonly serverFolder: string | undefined;
   /** Reads the settings again. Throws INVALID_ARGUMENT or FAILED_PRECONDITION if they cannot be used. */
   readonly reread: () => Config;
   /** As `reread`, with the settings of the start and the present values of the system. */
@@ -95,6 +97,7 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     config,
     mayListenBeyondLoopback: mayListenBeyond,
     place: place ?? NO_PLACE,
+    serverFolder: settings.serverFolder,
     reread: () => resolve(read(words), server),
     resolveAgain: () => resolve(settings, server),
   };

@@ -6,7 +6,7 @@
  *     removal:   leaving --> its Manager loses its vote --> is removed --> key refused --> MUX and host forgotten
  *
  * (I1) A key is refused only after the removal of its Manager is committed, because that may need its vote.
- * (I2) MUX and host are forgotten only after all replicas have cut them off, or they would register again.
+ * (I2) MUX and host are forgotten only after they are cut off, so that no lease is renewed and no port granted.
  * (I3) A leader that leaves first hands over. If the only voter took its own vote away and then restarted, it might
  *      alone have that entry: it would not campaign, and would refuse its vote to every shorter log.
  */

@@ -12,6 +12,7 @@ import { enrolment, operator, servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { LocalAuthority } from "../../lib/runtime/node/enrolment/local-authority.js";
+import { watchRemoval } from "../../lib/runtime/node/enrolment/removal-watch.js";
 import {
   identitySettings,
   knownManagers,
@@ -74,6 +75,18 @@ const ananta = (n: number, words: string): Promise<string> =>
       done(out + err),
     );
   });
+
+/** Runs a MUX with the folder of server `n` until it ends, and returns its errors. */
+function outputOfMux(n: number): Promise<string> {
+  const { name, address, clusterId } = readServer(folderOf(n))!;
+  const io = { kind: "fabric", listen: `${address}:19316`, router: `${address}:19313` };
+  const settings = { name, clusterId, address: "192.0.2.1", managers: [endpointOf(1)], io };
+  writeFileSync(join(top, "mux.json"), JSON.stringify({ ...settings, ...identitySettings(folderOf(n), "host") }));
+  const words = [join(ROOT, "dist/mux/main.js"), "--config", join(top, "mux.json")];
+  return new Promise((done) =>
+    execFile(process.execPath, words, { timeout: 60_000 }, (_error, _out, err) => done(err)),
+  );
+}
 
 const untilListed = (n: number, pattern: RegExp): Promise<void> =>
   vi.waitFor(async () => expect(await ananta(n, "server list")).toMatch(pattern), { ...WAIT, interval: 1_000 });
@@ -172,6 +185,12 @@ test("a removed server is cut off and stays so, also when its name comes back", 
   expect(await ananta(3, "server remove web4")).toContain("server/web4 removed");
   await vi.waitFor(async () => expect(await refusal()).toContain("server web4 was removed from the site"), WAIT);
   await kill("agent-4");
+  // The first answer comes from the Managers, the second one from the folder.
+  expect(await outputOfMux(9)).toContain("server web4 was removed from the site; run ananta leave there");
+  rmSync(join(folderOf(9), "ca.crt"));
+  await expect(watchRemoval({ clock: nodeClock, log: silentLog }, folderOf(9), () => {})).rejects.toThrow(
+    "was removed",
+  );
   await leaveSite({ folder: folderOf(4) });
   rmSync(folderOf(4), { recursive: true });
   await joinSite({ ...joining(4), endpoint: endpointOf(2), roles: ["host"], timeoutMs: 60_000 });

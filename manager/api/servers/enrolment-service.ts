@@ -3,7 +3,8 @@
  * them: a caller proves by a signature that it has a server's key.
  *
  * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
- * (E2) Certificates are issued only for the registered key, so a repeated request gives nothing to another caller.
+ * (E2) Certificates are issued only for the registered key, so a replayed renewal gives nothing to another caller.
+ * (E3) A replayed join would give the key of the authority. Only Managers see such a request, and they have that key.
  */
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
@@ -48,13 +49,16 @@ export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: C
     await commitChange(replica, call, `server/${wanted.name}`, change);
   const server = member(replica, publicKey);
   const enrolment = await enrolmentOf(replica, authority, server);
-  return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key };
+  return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
 }
 
-export function renew(parts: Parts, { proof }: ananta.v1.RenewRequest, call: CallContext): Promise<Enrolment> {
+export function renew(parts: Parts, { proof, dryRun }: ananta.v1.RenewRequest, call: CallContext): Promise<Enrolment> {
   const { replica } = parts;
   const { authority, publicKey } = caller(parts, proof, "renew");
-  return onNewestState(replica, call, async () => enrolmentOf(replica, authority, member(replica, publicKey)));
+  return onNewestState(replica, call, async () => {
+    const server = member(replica, publicKey);
+    return dryRun ? {} : enrolmentOf(replica, authority, server);
+  });
 }
 
 export async function leave(

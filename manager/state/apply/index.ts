@@ -14,7 +14,7 @@ import { drainMux, undrainMux } from "./mux-drain.js";
 import { joinMux, leaveMux, loseMux } from "./muxes.js";
 import { applyObjects, deleteObjects } from "./objects.js";
 import { reportEndpoints } from "./regions.js";
-import { changeServers } from "../servers/apply-change.js";
+import { changeServers, refuseRemoved } from "../servers/apply-change.js";
 import { expiredText } from "../sessions.js";
 import { reclaimRanges } from "./orphans.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
@@ -91,9 +91,9 @@ function applyCommand(context: ApplyContext, command: Command): CommandResult {
     case "undrain-host":
       return undrainHost(context, command);
     case "register-host":
-      return registerHost(context, command);
+      return refuseRemoved(context, command.name) ?? registerHost(context, command);
     case "join-mux":
-      return joinMux(context, command);
+      return refuseRemoved(context, command.name) ?? joinMux(context, command);
     case "leave-mux":
       return leaveMux(context, command);
     case "lose-mux":

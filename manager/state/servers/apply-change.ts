@@ -6,7 +6,7 @@ import { removeHost, removeMux } from "../apply/forget.js";
 import { leaveMux } from "../apply/muxes.js";
 import { type ApplyContext, refuse, succeed } from "../apply/outcome.js";
 import type { CommandResult } from "../commands/results.js";
-import { admit, lastManagerError } from "./admission.js";
+import { admit, lastManagerError, removedError } from "./admission.js";
 import type { ChangeServersCommand, Join, ServerChange } from "./server-changes.js";
 import { type ServerTable, tokenState } from "./server-table.js";
 
@@ -20,6 +20,17 @@ export function changeServers(context: ApplyContext, { change }: ChangeServersCo
   const outcome = outcomeOf(context, change);
   if (outcome instanceof AnantaError) return refuse(context, outcome.code, outcome.message, outcome.facts);
   return succeed(context, { kind: "servers-changed", changed: outcome !== null, name: outcome ?? "" });
+}
+
+/**
+ * Refuses the MUX or host of a removed server. A replica that has just started, or is behind, does not yet refuse the
+ * server's key, and passes its hello on.
+ */
+export function refuseRemoved(context: ApplyContext, name: string): CommandResult | null {
+  const server = context.state.servers.named(name);
+  if (server === null || server.phase === "member") return null;
+  const { code, message, facts } = removedError(server);
+  return refuse(context, code, message, facts);
 }
 
 function outcomeOf(context: ApplyContext, change: ServerChange): Outcome {

@@ -117,3 +117,13 @@ test("the commands print JSON and YAML, and list servers without a majority if a
     items: [{ manager: "voter, unreachable" }, { manager: "learner" }],
   });
 });
+
+// These Managers refuse no key, like one that has just started.
+test("MUX and host of a removed server cannot register again", async () => {
+  const site = await new JoinedSite("ghosts").found(2);
+  await site.call(servers.removeServer, { name: "web2" });
+  await site.world.advance(4_000);
+  await startRoles(site, 2);
+  const { state } = site.managers.get(1)!;
+  expect([...state.muxes(), ...state.hosts()]).toEqual([]);
+});

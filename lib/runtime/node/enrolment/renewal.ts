@@ -87,22 +87,28 @@ export class Renewal {
   }
 }
 
-async function askManagers({ clock, log, random }: RenewalEnv, folder: string): ReturnType<Issue> {
+/** Returns a function that asks one Manager for new certificates, with the proof of the folder's key. */
+export function renewalCall({ clock, log }: Pick<Env, "clock" | "log">, folder: string) {
   const pin = pinOf(new X509Certificate(requireServerFile(folder, SERVER_FILES.authority)).publicKey);
   const proof = proofOf(requireServerFile(folder, SERVER_FILES.key), "renew", pin);
   const network = new GrpcNetwork({ clock, log, insecure: false, pin });
   const { renew } = callsOf(ananta.v1.EnrolmentService, ananta.v1);
+  return (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) => {
+    const channel = network.connect(address);
+    return channel.call(renew, { proof, dryRun }, { deadlineMs }).finally(() => channel.close());
+  };
+}
+
+async function askManagers(env: RenewalEnv, folder: string): ReturnType<Issue> {
+  const ask = renewalCall(env, folder);
   const managers = knownManagers(folder);
-  const first = random.below(Math.max(1, managers.length));
+  const first = env.random.below(Math.max(1, managers.length));
   const problems = new Set<string>();
   for (const address of [...managers.slice(first), ...managers.slice(0, first)]) {
-    const channel = network.connect(address);
     try {
-      return (await channel.call(renew, { proof }, { deadlineMs: CALL_MS })).certificates;
+      return (await ask(address, { dryRun: false, deadlineMs: CALL_MS })).certificates;
     } catch (caught) {
       problems.add(AnantaError.from(caught).message);
-    } finally {
-      channel.close();
     }
   }
   throw new AnantaError("UNAVAILABLE", [...problems].sort().join("; "));

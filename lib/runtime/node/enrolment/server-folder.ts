@@ -8,6 +8,7 @@
  *     contact.json    pin of the site, and the Manager that was asked for the join
  *     server.json     what the server has joined as. It is written last: without it the join is not complete
  *     managers.json   newest list of the Managers that a process has heard
+ *     removed.txt     reason why the MUX does not start: the site has removed the server
  */
 import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -27,6 +28,7 @@ export const SERVER_FILES = {
   contact: "contact.json",
   server: "server.json",
   managers: "managers.json",
+  removed: "removed.txt",
 } as const;
 
 export type IdentityRole = ServerRole | "operator";

@@ -1,0 +1,48 @@
+/**
+ * Ends the MUX of a server that was removed from its site. Otherwise it would hear no other MUX, take itself for the
+ * last one, and announce all VIPs, while the hosts drop what it sends.
+ *
+ * It asks all Managers, because that of its own server may not know. The answer is kept in the folder, so that it also
+ * holds while no Manager can be reached.
+ */
+import { join } from "node:path";
+import { AnantaError } from "../../../core/errors.js";
+import type { Env } from "../../env.js";
+import { renewalCall } from "./renewal.js";
+import { knownManagers, readServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
+
+const CHECK_MS = 10_000;
+/** Time limit in ms for an answer. A dead Manager delays the start by so much. */
+const CALL_MS = 1_000;
+
+type WatchEnv = Pick<Env, "clock" | "log">;
+
+/** Rejects with FAILED_PRECONDITION if the server is removed. Calls `removed` if that happens later. */
+export async function watchRemoval(env: WatchEnv, folder: string, removed: () => void): Promise<void> {
+  const reason = readServerFile(folder, SERVER_FILES.removed) ?? (await removalReason(env, folder));
+  if (reason !== null) throw new AnantaError("FAILED_PRECONDITION", reason.trim());
+  const check = async (): Promise<void> => {
+    const problem = await removalReason(env, folder).catch(() => null); // `ananta leave` may be deleting the folder
+    if (problem === null) {
+      setTimeout(() => void check(), CHECK_MS).unref();
+      return;
+    }
+    env.log.error("this MUX ends", { problem });
+    removed();
+  };
+  setTimeout(() => void check(), CHECK_MS).unref();
+}
+
+/** Returns null unless a Manager says that the server was removed. */
+async function removalReason(env: WatchEnv, folder: string): Promise<string | null> {
+  const ask = renewalCall(env, folder);
+  const asked = knownManagers(folder).map((address) => ask(address, { dryRun: true, deadlineMs: CALL_MS }));
+  const refusal = (await Promise.allSettled(asked))
+    .flatMap((one) => (one.status === "rejected" ? [AnantaError.from(one.reason)] : []))
+    .find(({ facts }) => facts["removed"] === true);
+  if (refusal === undefined) return null;
+  await writeServerFile(folder, SERVER_FILES.removed, `${refusal.message}\n`).catch(() => {
+    env.log.warn("the removal cannot be noted", { path: join(folder, SERVER_FILES.removed) });
+  });
+  return refusal.message;
+}
