@@ -25,6 +25,8 @@ export async function prunable(
   selector: string,
 ): Promise<readonly ObjectRef[]> {
   const selects = parseLabelSelector(selector);
+  if (selects({}))
+    throw new UsageError(`${selector} would prune all objects without labels; select by a label, as in -l app=shop`);
   const stranger = objects.find(({ labels }) => !selects(labels));
   if (stranger !== undefined)
     throw new UsageError(

@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
-import type { ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import { metadataOf } from "../message-parts.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "./label-selector.js";
@@ -33,7 +33,8 @@ export async function select(
   const selects = parseLabelSelector(selector);
   const found: Selected[] = [];
   for (const kind of kinds) {
-    const { pages } = await client.readPages(operator.list, { kind, tenant });
+    // An empty tenant is the default one, as with a name. List would take it for all tenants.
+    const { pages } = await client.readPages(operator.list, { kind, tenant: tenant || DEFAULT_TENANT });
     for (const object of pages.flatMap(({ objects }) => objects)) {
       const { tenant: own, name, labels, generation } = metadataOf(object);
       if (selects(labels)) found.push({ ref: { kind, tenant: own, name, generation }, object });

@@ -53,6 +53,8 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
       ],
     '--to: "last" is not a generation; use one that ananta history shows': "rollback vip web --to last",
     "--prune and --selector go together, as in --prune -l app=shop": "apply -f other.yaml --prune",
+    "app!=shop would prune all objects without labels; select by a label, as in -l app=shop":
+      "apply -f other.yaml --prune -l app!=shop",
     "backendpool/other does not match app=shop, so it would never be pruned; label it":
       "apply -f other.yaml --prune -l app=shop",
     "name what to wait for: ananta wait vip NAME..., or --selector": "wait vips",

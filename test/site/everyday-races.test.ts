@@ -118,6 +118,19 @@ test("--prune deletes only labelled objects of the files' tenants that the files
   expect(await pools()).toBe("ead");
 });
 
+test("--prune refuses each selector that matches objects without labels", async () => {
+  for (const selector of ["app!=other", "!kept", "!kept,app!=other"])
+    expect((await made.run(`apply -f a.yaml --prune -l ${selector}`, { files })).err).toMatch(/without labels/);
+  await made.ok("apply -f a.yaml --prune -l app,!kept", { files });
+  expect(await made.ok("get vips -o name")).toBe("vip/web\n");
+});
+
+test("delete -l with an empty tenant, as from an unset variable, leaves other tenants alone", async () => {
+  await made.ok("apply -f all.yaml", { files });
+  await made.ok("delete pools -l app=shop --tenant=");
+  expect(await pools()).toBe("ed");
+});
+
 test.each(["apply -f a.yaml --prune -l app=shop", "delete pools,vips -l app=shop"])(
   "an object that loses its label after it was selected stays: %s",
   async (line) => {
