@@ -157,7 +157,8 @@ export class Client {
     request: Omit<Request, "origin">,
     options: CallOptions = {},
   ): Promise<Answer<Response>> {
-    return this.#sessions.use((origin) => this.changeAs(origin, method, request, options));
+    const isDryRun = "dryRun" in request && request.dryRun === true;
+    return this.#sessions.use((origin) => this.changeAs(origin, method, request, options), isDryRun);
   }
 
   /** Like `change`, but with an origin of the caller, who repeats a request by using the same origin again. */

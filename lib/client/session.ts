@@ -1,7 +1,7 @@
 /**
  * Origins of changes: a session id and a sequence number, by which the Managers recognise a repeated request. They
  * remember the newest 64 sequences of a session, and forget a session that was idle for 10 minutes. Only a change that
- * succeeds shows that they know the session: one that is refused may never have reached the log.
+ * succeeds shows that they know the session: a dry run never reaches the log, and one that is refused may not have.
  */
 import { hex } from "../core/hex.js";
 import type { Env } from "../runtime/env.js";
@@ -31,7 +31,7 @@ export class Sessions {
   }
 
   /** Runs one change with an origin of its own. */
-  async use<Result>(change: (origin: Origin) => Promise<Result>): Promise<Result> {
+  async use<Result>(change: (origin: Origin) => Promise<Result>, isDryRun = false): Promise<Result> {
     const nowMs = this.#env.clock.nowMs();
     const [oldest = this.#sequence + 1] = this.#open;
     const isFull = this.#sequence + 1 - (this.#isKnown ? oldest : 1) >= OPEN_MAX;
@@ -41,7 +41,7 @@ export class Sessions {
     open.add(sequence);
     try {
       const result = await change({ session, sequence });
-      if (session === this.#id) this.#confirm(nowMs);
+      if (session === this.#id && !isDryRun) this.#confirm(nowMs);
       return result;
     } finally {
       open.delete(sequence);

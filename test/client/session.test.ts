@@ -11,6 +11,7 @@ function client() {
   return {
     wait: (ms: number) => void (nowMs += ms),
     succeed: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin)),
+    dryRun: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin), true),
     fail: () => expect(sessions.use(() => Promise.reject(new Error("invalid")))).rejects.toThrow("invalid"),
   };
 }
@@ -30,6 +31,18 @@ describe("a client's session", () => {
     const { succeed, fail } = client();
     for (let refused = 0; refused < count; refused++) await fail();
     expect((await succeed()).sequence).toBeLessThanOrEqual(SESSION_WINDOW);
+  });
+
+  it("is neither made known nor kept alive by dry runs", async () => {
+    const { succeed, dryRun, wait } = client();
+    for (let count = 0; count < SESSION_WINDOW; count++) await dryRun();
+    const { session, sequence } = await succeed();
+    expect(sequence).toBeLessThanOrEqual(SESSION_WINDOW);
+    for (let minute = 0; minute < SESSION_IDLE_MS / 60_000; minute++) {
+      wait(60_000);
+      await dryRun();
+    }
+    expect((await succeed()).session).not.toBe(session);
   });
 
   it("is not kept alive by such refusals", async () => {
