@@ -5,7 +5,7 @@
 import type { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
-import { levelProblems, problemsError } from "../../lib/documents/request-problems.js";
+import { levelError, levelProblems } from "../../lib/documents/request-problems.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { surveyedView } from "../reading.js";
@@ -83,7 +83,7 @@ export async function checkFeatureLevel(context: Context, command: Command, file
   if (levelProblems(files.objects, FEATURE_LEVEL_FIRST).length === 0) return;
   const { featureLevel } = await surveyedView(context, command);
   const problems = levelProblems(files.objects, featureLevel ?? FEATURE_LEVEL_FIRST);
-  if (problems.length > 0) files.refuse(problemsError("FAILED_PRECONDITION", problems));
+  if (problems.length > 0) files.refuse(levelError(problems));
 }
 
 /**

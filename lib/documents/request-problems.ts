@@ -32,6 +32,14 @@ export function levelProblems(objects: readonly ApplyObject[], featureLevel: num
     const later = laterPart(object, featureLevel);
     if (later === null) return [];
     const message = (later.subject === undefined ? "" : `${later.subject} `) + levelMessage(later.level, featureLevel);
-    return [{ object: at, path: later.path, message, code: "FAILED_PRECONDITION" as const }];
+    // Releases that know the field refuse such a value of it as invalid, and their clients rely on that code.
+    const code: ErrorCode = later.subject === undefined ? "FAILED_PRECONDITION" : "INVALID_ARGUMENT";
+    return [{ object: at, path: later.path, message, code }];
   });
+}
+
+/** One error for the problems of `levelProblems`. */
+export function levelError(problems: readonly RequestProblem[]): AnantaError {
+  const isInvalid = problems.some(({ code }) => code === "INVALID_ARGUMENT");
+  return problemsError(isInvalid ? "INVALID_ARGUMENT" : "FAILED_PRECONDITION", problems);
 }

@@ -19,7 +19,7 @@ import { whenInForce } from "./in-force.js";
 import { endedByDeletion, endedConnections } from "./objects/ended-connections.js";
 import { levelOfClient, withLaterFields } from "./objects/later-fields.js";
 import { checkMirrorTimes } from "./objects/mirror-times.js";
-import { levelProblems, problemsError } from "../../lib/documents/request-problems.js";
+import { levelError, levelProblems, problemsError } from "../../lib/documents/request-problems.js";
 import { objectPage } from "./objects/pages.js";
 import { leavesOutMaxPorts, withPortLimits } from "./objects/port-limits.js";
 import { warningsOf, wireObject } from "./objects/status.js";
@@ -109,7 +109,7 @@ async function checkLevel(replica: ReplicaView, objects: readonly ApplyObject[],
   if (levelProblems(objects, state.featureLevel).length === 0) return;
   await readPoint(replica, false, budget(call));
   const problems = levelProblems(objects, state.featureLevel);
-  if (problems.length > 0) throw problemsError("FAILED_PRECONDITION", problems);
+  if (problems.length > 0) throw levelError(problems);
 }
 
 export async function deleteObjects(
