@@ -1,10 +1,13 @@
 /**
- * Warnings about open connections that a change or deletion of objects ends. All other edits leave connections alone
- * (docs/configuration.md).
+ * Warnings about open connections that a change or deletion of objects ends, and about clients that it moves. All other
+ * edits leave connections alone (docs/configuration.md).
  */
 import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
-import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import { maglevSize } from "../../../lib/dataplane/maglev.js";
+import { type BackendPoolSpec, FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
+import type { PoolObject } from "../../state/objects.js";
+import { capacityWith } from "../../state/pool-capacity.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { portsIn } from "../../../lib/core/ports.js";
 import { isPool, isVip } from "../../state/vip-map.js";
@@ -16,10 +19,11 @@ type NatRule = VipSpec["inboundNat"][number];
 export function endedConnections(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
   return objects.flatMap(({ ref, object }) => {
     const stored = state.object(ref);
-    if (stored === null) return [];
     const name = `${ref.tenant}/${ref.name}`;
+    if (stored === null) return object.kind === "BackendPool" ? ofTable(name, null, object.spec) : [];
     if (object.kind === "Vip" && isVip(stored)) return ofVip(name, stored.spec, object.spec);
-    return object.kind === "BackendPool" && isPool(stored) ? ofPool(name, stored.spec, object.spec) : [];
+    if (object.kind !== "BackendPool" || !isPool(stored)) return [];
+    return [...ofPool(name, stored.spec, object.spec), ...ofTable(name, stored, object.spec)];
   });
 }
 
@@ -90,6 +94,22 @@ function ofPool(name: string, before: BackendPoolSpec, after: BackendPoolSpec): 
       : []),
     ...(seconds > 0 && drains.length > 0
       ? [`BackendPool ${name}: connections of ${dips(drains)} that are still open in ${seconds} s are reset`]
+      : []),
+  ];
+}
+
+/** Managers do not know the builds of MUXes and hosts, so they cannot refuse a table that some would compute wrongly. */
+function ofTable(name: string, stored: PoolObject | null, spec: BackendPoolSpec): readonly string[] {
+  const before = stored === null ? 0 : capacityWith(stored, stored.spec);
+  const after = capacityWith(stored, spec);
+  return [
+    ...(stored !== null && maglevSize(after) > maglevSize(before)
+      ? [`BackendPool ${name}: its hash table grows, so rules with clientIp give most clients another member`]
+      : []),
+    ...(before <= FIXED_MEMBERS_MAX && after > FIXED_MEMBERS_MAX
+      ? [
+          `BackendPool ${name}: with more than ${FIXED_MEMBERS_MAX} members, MUXes and Host Agents of 0.2.0 or older choose other members than newer ones; upgrade all of them`,
+        ]
       : []),
   ];
 }

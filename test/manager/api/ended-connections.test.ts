@@ -77,3 +77,14 @@ test("taking members down ends their TCP connections if the pool resets them", (
     "BackendPool default/web: TCP connections of 10.0.0.1 are reset with their next segment, because tcpOnDown is reset",
   ]);
 });
+
+test("a larger hash table moves clients, and the largest one needs new MUXes and hosts", () => {
+  const grows = expect.stringContaining("its hash table grows") as string;
+  const mixed = expect.stringContaining("of 0.2.0 or older") as string;
+  const sized = (name: string, maxMembers: number) => pool(name, DIPS, { maxMembers });
+  const of = smallSite();
+  of.configure(sized("old", 100));
+  const change = (name: string, maxMembers: number) => endedConnections([sized(name, maxMembers)], of.machine);
+  expect([change("old", 2), change("old", 163), change("new", 655)]).toEqual([[], [], []]);
+  expect([change("old", 164), change("old", 656), change("new", 656)]).toEqual([[grows], [grows, mixed], [mixed]]);
+});
