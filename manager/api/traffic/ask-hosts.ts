@@ -5,6 +5,7 @@
 import type { HostId } from "../../../lib/core/brands.js";
 import { type Counts, countsOf } from "../../../lib/dataplane/traffic-counts.js";
 import { callsOf } from "../../../lib/runtime/method.js";
+import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
 import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
@@ -20,8 +21,11 @@ const ASK = callsOf(ananta.v1.ReplicaService, ananta.v1).askTraffic;
 /** Times in ms beyond the window in which a host, and another replica, must answer. */
 const HOST_MS = 1_000;
 const REPLICA_MS = 1_500;
-/** Number of hosts in one request to another replica, so that its answer fits into a message. */
+/** Number of hosts in one request to another replica. Their answers share one message. */
 const HOSTS_PER_REQUEST = 128;
+/** Bytes for the items of that message, and the most that one client takes. */
+const ITEMS_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536;
+const CLIENT_BYTES_MAX = 136;
 
 const REASONS = {
   "no-answer": "it answered no replica in time",
@@ -93,7 +97,28 @@ export async function askTraffic(
   { hostIds, query }: ananta.v1.AskTrafficRequest,
 ): Promise<ananta.v1.AskTrafficResponse.$Properties> {
   const answers = await askHere(parts, hostIds as HostId[], query ?? {});
-  return { hosts: [...answers].map(([hostId, traffic]) => ({ hostId, traffic })) };
+  return { hosts: fitted([...answers]) };
+}
+
+/**
+ * Makes the answers fit into one message, because a longer one would lose them all. Members come first, and a host
+ * whose members have no room is `overloaded`. The rest is shared by the busiest clients of each host.
+ */
+export function fitted(answers: readonly Answer[]): ananta.v1.TrafficAnswer.$Properties[] {
+  let room = ITEMS_BYTES_MAX;
+  const kept = answers.map(([hostId, traffic]) => {
+    const bytes = ananta.v1.CountedTraffic.encode({ members: traffic?.members ?? [] }).finish().length;
+    if (bytes > room) return { hostId, traffic: new ananta.v1.CountedTraffic({ overloaded: true }) };
+    room -= bytes;
+    return { hostId, traffic };
+  });
+  const withClients = kept.filter(({ traffic }) => traffic !== null && traffic.clients.length > 0).length;
+  const clientsMax = Math.floor(room / CLIENT_BYTES_MAX / Math.max(1, withClients));
+  return kept.map(({ hostId, traffic }) => {
+    if (traffic === null) return { hostId, traffic };
+    const { sinceMs, members, clients, overloaded } = traffic;
+    return { hostId, traffic: { sinceMs, members, clients: clients.slice(0, clientsMax), overloaded } };
+  });
 }
 
 export function countsFromWire(counts: ananta.v1.TrafficCounts | null | undefined): Counts {
