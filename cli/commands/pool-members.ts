@@ -50,7 +50,8 @@ export function addMemberCommands(context: Context, pool: Command): void {
   verb("add", "add a machine to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
     .option("--weight <weight>", `share of new connections, 0 to ${WEIGHT_MAX}; default ${WEIGHT_DEFAULT}`)
     .option("--port <port>", "port on this machine; default: that of each rule")
-    .option("--backup", "it serves only when the others are down");
+    .option("--backup", "it serves only when the others are down")
+    .option(...force);
   verb("remove", "take a machine out of a pool; its open connections go on", (command) =>
     change(command, () => null),
   ).option(...force);
