@@ -7,7 +7,8 @@ import { given, leaves, SETTLE_SECONDS, tokenIn, untilServedBy } from "../sites.
 import type { System } from "../system.js";
 import { expectMembers } from "./leaving.js";
 
-const REFUSAL_MS = 10_000;
+/** The slowest refusal waits for two rounds of ARP probes, which take 7 s. */
+const REFUSAL_MS = 15_000;
 const INIT = "ananta init --addresses 10.0.0.50-10.0.0.59";
 const WRITTEN = "find /etc/ananta /var/lib/ananta /etc/systemd/system -type f -path '*ananta*' 2>/dev/null || true";
 
@@ -79,8 +80,8 @@ export const impostor: Check = {
   async run() {
     await given("installed");
     leaves(null);
-    const [ofSite = ""] = await Promise.all([WEB1.run(INIT), WEB2.run("ananta init")]);
-    const seen = await refused(WEB3, `ananta join ${WEB2.address} ${tokenIn(ofSite)}`, /authority|another site/);
+    const [ofSite] = await Promise.all([WEB1.run(INIT), WEB2.run("ananta init")]);
+    const seen = await refused(WEB3, `ananta join ${WEB2.address} ${tokenIn(ofSite)}`, /not a Manager of the site/);
     expect((await WEB3.run(WRITTEN)) === "", "files are left");
     return seen;
   },
@@ -124,8 +125,9 @@ const growth = (title: string, action: (token: string) => Promise<string>): Chec
     await WEB1.run("ananta expose web --port 80 --to web1,web2,web3");
     await untilServedBy(SYSTEMS);
     await expectMembers(SYSTEMS);
-    const voters = async (): Promise<number> => (await WEB1.run("ananta server list")).match(/\bvoter\b/g)?.length ?? 0;
-    await until("three voters", SETTLE_SECONDS, async () => (await voters()) === 3);
+    await until("three voters", SETTLE_SECONDS, async () =>
+      /Survives: +the loss of any one/.test(await WEB1.run("ananta status")),
+    );
     leaves("three servers");
     return seen;
   },

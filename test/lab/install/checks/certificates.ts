@@ -27,7 +27,8 @@ export const renewalUnderLoad: Check = {
     await given("short certificates");
     const load = await Load.begin();
     let leastSeconds = Infinity;
-    for (const endMs = performance.now() + LOAD_MS; performance.now() < endMs; await sleep(LOOK_EVERY_MS)) {
+    for (const endMs = performance.now() + LOAD_MS; performance.now() < endMs;) {
+      await sleep(LOOK_EVERY_MS);
       // Packets also flow without Managers, so the requests alone would not show a certificate that has expired.
       for (const system of SYSTEMS)
         for (const expiryMs of await expiriesOn(system)) {

@@ -52,6 +52,8 @@ export const removeDead: Check = {
     await WEB3.switchOff();
     await WEB1.run("ananta server remove web3; ananta server remove web3; ananta pool remove web 10.0.0.13");
     await untilServedBy([WEB1, WEB2]);
+    // New processes have never heard of it.
+    for (const system of [WEB1, WEB2]) await system.run("ananta restart");
     const load = await Load.begin();
     await WEB3.boot();
     await sleep(RETURN_MS);
