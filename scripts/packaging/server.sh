@@ -74,6 +74,7 @@ remove_copies() { rm -rf "$ROOT/current" "$ROOT/next" "$ROOT"/copy.*; }
 # The user `ananta` stays, because files elsewhere may belong to it.
 remove_data() {
   rm -rf /etc/ananta /var/lib/ananta /etc/sysusers.d/ananta.conf
+  rm -f /var/lib/systemd/timers/stamp-ananta-backup.timer
   for unit in $SERVICES ananta-backup; do
     rm -f "/etc/systemd/system/$unit.service" "/etc/systemd/system/$unit.timer"
   done
