@@ -62,10 +62,11 @@ export class System {
   async renew(): Promise<void> {
     await this.switchOff();
     await shell(`rm -rf ${this.#folder}; mkdir -p ${this.#folder}/{changes,work,root}`);
+    const network = `[Match]\nName=eth0\n[Network]\nAddress=${this.address}/24\nIPv6AcceptRA=no\n`;
     const settings = {
       "etc/dpkg/dpkg.cfg.d/lab": "force-unsafe-io\n", // the page cache outlives a loss of power here
       "etc/hostname": `${this.name}\n`,
-      "etc/systemd/network/eth0.network": `[Match]\nName=eth0\n[Network]\nAddress=${this.address}/24\nIPv6AcceptRA=no\n`,
+      "etc/systemd/network/eth0.network": network,
     };
     for (const [path, text] of Object.entries(settings)) {
       const file = join(this.#folder, "changes", path);
