@@ -82,7 +82,7 @@ function deb({ tree, work, version, isFast }) {
     write(join(top, "DEBIAN", "control"), control(version, files));
     for (const name of ["preinst", "postinst", "prerm", "postrm"])
       write(join(top, "DEBIAN", name), serverScript(`debian/${name}`), 0o755);
-    run("dpkg-deb", ["--root-owner-group", isFast ? "-Znone" : "-Zxz", "--build", top, file]);
+    run("dpkg-deb", ["--root-owner-group", ...(isFast ? ["-Znone"] : ["-Zgzip", "-z6"]), "--build", top, file]);
   });
   return file;
 }
