@@ -2,7 +2,13 @@
 import type { Command } from "commander";
 import { AnantaError } from "../lib/core/errors.js";
 import { Client } from "../lib/client/client.js";
-import { type ConnectionOptions, DEFAULT_TIMEOUT, endpointsOf, tlsSettingsOf } from "./connection.js";
+import {
+  type ConnectionOptions,
+  DEFAULT_ENDPOINTS,
+  DEFAULT_TIMEOUT,
+  endpointsOf,
+  tlsSettingsOf,
+} from "./connection.js";
 import type { Network } from "../lib/runtime/env.js";
 import { EXIT, type ExitCode, ReportedError, UsageError, exitCodeOf } from "./terminal/exit-codes.js";
 import { parseDuration } from "./terminal/durations.js";
@@ -18,6 +24,8 @@ export class Context {
   #client: Client | null = null;
   /** True for a command that changes something. Then an unknown outcome has its own exit code. */
   #isChange = false;
+  /** False if no option, variable or joined server names the Managers. */
+  #hasEndpoints = true;
   exitCode: ExitCode = EXIT.ok;
 
   /** Runs another command line with this shell, and resolves with all that it prints. */
@@ -35,9 +43,12 @@ export class Context {
     if (this.#client !== null) return this.#client;
     const options = command.optsWithGlobals<ConnectionOptions>();
     const { variables, env } = this.shell;
+    const network = this.#network(options);
+    const endpoints = endpointsOf(options, variables, this.shell.joinedServer);
+    this.#hasEndpoints = endpoints !== DEFAULT_ENDPOINTS;
     this.#client = new Client({
-      env: { clock: env.clock, entropy: env.entropy, network: this.#network(options) },
-      endpoints: endpointsOf(options, variables, this.shell.joinedServer),
+      env: { clock: env.clock, entropy: env.entropy, network },
+      endpoints,
       timeoutMs: parseDuration(options.timeout ?? (variables["ANANTA_TIMEOUT"] || DEFAULT_TIMEOUT), "--timeout"),
       trying: (state) => {
         if (state === null) {
@@ -104,6 +115,10 @@ export class Context {
     const unknown = exitCode === EXIT.outcomeUnknown ? "outcome unknown: " : "";
     const hint = caught.facts["noReplica"] === true ? " (--endpoints or ANANTA_ENDPOINTS name others)" : "";
     this.notify(`${label} ${unknown}${caught.message}${hint} (${caught.code})`);
+    if (caught.facts["noReplica"] === true && !this.#hasEndpoints)
+      this.notify(
+        "To set this server up, run `ananta init` or `ananta join`. In the sources, `npm start` runs a site.",
+      );
     if (exitCode === EXIT.outcomeUnknown) {
       this.notify(
         "The change may or may not have been made. Look with `ananta get`, or do it again: that is harmless.",

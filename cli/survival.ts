@@ -20,10 +20,23 @@ export function survivalOf(view: ClusterView): Survival {
   return { traffic: names.length === 0 ? null : names.length === 1 ? names : [], changes: neededForChanges(view) };
 }
 
+/** Survival after `server` has left. `view` is from before, and `voters` are the node ids of the voters afterwards. */
+export function survivalWithout(view: ClusterView, server: string, voters: readonly number[]): Survival {
+  const { traffic } = survivalOf({ ...view, muxes: view.muxes.filter(({ mux }) => mux.name !== server) });
+  const rows = view.replicas.filter(({ nodeId }) => nodeId !== null && voters.includes(nodeId));
+  const working = rows.filter(({ answer }) => answer !== null).map(({ address }) => serverAt(view, address));
+  return { traffic, changes: neededOf(working, voters.length) };
+}
+
 function neededForChanges(view: ClusterView): readonly string[] | null {
   const voters = view.replicas.filter(({ membership }) => membership === "voter");
   const working = voters.filter(({ answer }) => answer?.notVoting === "").map(({ address }) => serverAt(view, address));
-  const isMajority = (count: number): boolean => count * 2 > voters.length;
+  return neededOf(working, voters.length);
+}
+
+/** `working` has the server of each voter that works. */
+function neededOf(working: readonly string[], voterCount: number): readonly string[] | null {
+  const isMajority = (count: number): boolean => count * 2 > voterCount;
   if (!isMajority(working.length)) return null;
   return [...new Set(working)].filter((lost) => !isMajority(working.filter((server) => server !== lost).length));
 }

@@ -10,6 +10,7 @@ import type { Context } from "../context.js";
 import { isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
+import { probeWarning } from "../expose/probing.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
 import { machinesOf } from "../objects/machines.js";
@@ -41,7 +42,11 @@ Examples:
   ananta expose web --port 443:8443
   ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
   ananta expose web --outbound
-  ananta expose web --port 80,443 --pool green --to web4,web5`;
+  ananta expose web --port 80,443 --pool green --to web4,web5
+
+A pool probes one port. To watch another port, give it its own --pool.
+expose removes nothing: "ananta edit vip web" removes a port, and
+"ananta rollback vip web" takes the last change back.`;
 
 const commaList = (text: string, before: readonly string[] = []): readonly string[] => [...before, ...text.split(",")];
 
@@ -84,7 +89,21 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
     return EXIT.unhealthy;
   }
   for (const line of services.flatMap(serviceLines)) output.say(line);
-  return services.every(isWhole) ? EXIT.ok : EXIT.unhealthy;
+  const objects = { pool: done.changes[0]!.wanted, vip: done.changes[1]!.wanted };
+  const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
+  if (warning !== null) context.notify(`${context.paintError("warning:")} ${warning}`);
+  if (services.every(isWhole)) return EXIT.ok;
+  context.notify(wayBack(exposure, done));
+  return EXIT.unhealthy;
+}
+
+/** Says that a failed check undoes nothing, and which command does. */
+function wayBack({ vip: { tenant, name } }: Exposure, { changes }: Update): string {
+  const target = `vip ${name}${tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`}`;
+  const change = changes[1]?.change;
+  if (change === "created") return `vip/${name} stays; to take it away: ananta delete ${target}`;
+  if (change === "unchanged") return `the rules of vip/${name} stay; to remove one: ananta edit ${target}`;
+  return `the change of vip/${name} stays; to take it back: ananta rollback ${target}`;
 }
 
 function exposureOf(name: string, { port = [], outbound = false, probe, address, tenant }: ExposeOptions): Exposure {

@@ -105,7 +105,9 @@ async function changeMember(context: Context, command: Command, change: MemberCh
     const stored = await reader.get(pool);
     const spec = poolSpecIn(stored);
     const old = spec?.members ?? [];
-    const [dip] = await machinesOf(context.client(command), [machine], { tenant, near: old.map((one) => one.dip) });
+    const near = old.map((one) => one.dip);
+    const withoutHost = stored.status.members.filter(({ health }) => health === "no-host").map((one) => one.dip);
+    const [dip] = await machinesOf(context.client(command), [machine], { tenant, near, withoutHost });
     place = { pool, dip: dip! }; // one for each word
     const present = old.find((one) => one.dip === dip) ?? null;
     const wanted = await change(present, place);

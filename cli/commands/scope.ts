@@ -9,7 +9,7 @@ import type { ConnectionOptions } from "../connection.js";
 import type { Context } from "../context.js";
 import { type Flow, formatEnd } from "../five-tuple.js";
 import { connectionsWithoutPort, judgeOutbound } from "../scope/outbound.js";
-import { refuseMembers, serviceOf, wholeNumber } from "../scope/arguments.js";
+import { checkOwnMembership, serviceOf, wholeNumber } from "../scope/arguments.js";
 import { testDatagram } from "../scope/datagram.js";
 import { datagramDocument, datagramText } from "../scope/datagram-text.js";
 import { readService, readSite } from "../scope/facts.js";
@@ -96,7 +96,7 @@ export function scopeCommand(context: Context): Command {
         "force",
       ]),
     )
-    .option("--force", "test even if this machine is a member of the VIP's pools")
+    .option("--force", "test from a member of the pool even with hairpin: drop")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(
@@ -112,7 +112,7 @@ export function scopeCommand(context: Context): Command {
     .option("--payload <text>", "content of the datagram", "ananta scope")
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
-    .option("--force", "test even if this machine is a member of the VIP's pools")
+    .option("--force", "test from a member of the pool even with hairpin: drop")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(
@@ -236,7 +236,7 @@ function tested<Result>(
 ): Promise<{ readonly result: Result; readonly capture: TestCapture | undefined }> {
   const client = context.client(command);
   return withTestMachine(context, client, async (services) => {
-    if (force !== true) await refuseMembers(context, client, service, services);
+    if (force !== true) await checkOwnMembership(context, client, service, services);
     if (path === undefined) return { result: await test(services), capture: undefined };
     const connection = connectionWords(command.optsWithGlobals<ConnectionOptions>());
     return captured(context, { client, services, service, connection }, () => test(services));

@@ -5,6 +5,7 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { clusterView, type ClusterView } from "../cluster-view.js";
 import type { Context } from "../context.js";
+import { cleanUpLines, membershipsOf } from "../objects/memberships.js";
 import { STALE } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
@@ -85,10 +86,14 @@ function managerState({ nodeId, replica }: ananta.v1.Server, view: ClusterView):
 }
 
 async function remove(context: Context, name: string, { output, dryRun = false }: Options, command: Command) {
-  const { voters } = (await context.client(command).changeAgain(servers.removeServer, { name, dryRun })).response;
+  const client = context.client(command);
+  // The removal reports a site that does not answer, or a missing right.
+  const memberships = dryRun ? [] : await membershipsOf(client, name).catch(() => []);
+  const { voters } = (await client.changeAgain(servers.removeServer, { name, dryRun })).response;
   if (isStructured(output))
     context.print(serialize({ apiVersion: API_VERSION, kind: "ServerRemoval", name, dryRun, voters }, output));
   else context.print(`server/${name} removed${dryRun ? " (dry run)" : ""}; voters: ${voters.join(", ")}\n`);
   if (!dryRun) context.notify(`If ${name} still exists, run there as root: ananta leave`);
+  for (const line of cleanUpLines(name, memberships)) context.notify(line);
   return EXIT.ok;
 }

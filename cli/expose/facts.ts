@@ -46,6 +46,9 @@ export async function machinesAt(
   const findings = port === null ? null : await askHosts(client, pool.ref.tenant, address, port);
   const spec = poolSpecIn(pool);
   const members = new Set<string>(spec?.members.map(({ dip }) => dip));
+  const setDown = new Set<string>(
+    spec?.members.filter(({ adminState }) => adminState === "down").map(({ dip }) => dip),
+  );
   const hosts = new Map(view.hosts.map(({ host }) => [host.name, host]));
   return pool.status.members
     .filter(({ dip }) => members.has(dip))
@@ -55,7 +58,7 @@ export async function machinesAt(
       const trouble = troubleOf(hosts.get(host), port === null ? dip : null);
       if (trouble !== "") return is("unsettled", trouble);
       if (findings === null) return is("serving");
-      if (health === "draining" || health === "drained") return is("draining", reason);
+      if (health === "draining" || health === "drained" || setDown.has(dip)) return is("draining", reason);
       const finding = findings.get(dip) ?? "unchecked";
       if (health !== "up") return is(finding === "serving" ? "unsettled" : "out", reason);
       if (typeof finding !== "object") return is(finding);

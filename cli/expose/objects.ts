@@ -26,7 +26,7 @@ export interface Exposure {
 /** A service that has stopped gets no new connections after 2 to 3 s. */
 const PROBE_TIMES = { intervalSeconds: 1, timeoutSeconds: 1 };
 
-const serves = (rule: VipRule, { protocol, port }: ExposedPort): boolean =>
+export const serves = (rule: VipRule, { protocol, port }: ExposedPort): boolean =>
   rule.port === port && (rule.protocol === protocol || rule.protocol === "tcp_udp");
 
 /** Pool for a command without `--pool`: that of the ports, else that of the whole Vip, else one of the Vip's name. */

@@ -105,6 +105,13 @@ function checkSame(setup: Setup, request: Request): void {
       "FAILED_PRECONDITION",
       `this server belongs to a site as ${setup.name}, by "ananta ${setup.command}"; to begin again, run: ananta leave`,
     );
+  if (other?.[0] === "--addresses" && setup.stage === "installed")
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      setup.addresses.length > 0
+        ? "this server was set up with other --addresses; leave that out, and change them with: ananta edit addresspool default"
+        : "this server was set up without --addresses; leave that out, and apply an AddressPool; see: ananta explain addresspool",
+    );
   if (other !== undefined)
     throw new AnantaError(
       "FAILED_PRECONDITION",
@@ -223,9 +230,11 @@ async function printPlan({ machine, say }: Surroundings, setup: Setup, record: S
 const placeText = (setup: Setup, roles: readonly Role[]): string =>
   `${roles.length === 0 ? "a spare for a Manager" : rolesText(roles)} at ${setup.address} (${setup.interface})`;
 
+/** `setup` has the stage at which this run began. */
 function printResult({ say }: Surroundings, setup: Setup, roles: readonly Role[], joinCommand: string | null): void {
   const { name, addresses, choices } = setup;
-  say(`${name} serves as ${placeText(setup, roles)}.`);
+  const already = setup.stage === "installed" ? " was set up already, and" : "";
+  say(`${name}${already} serves as ${placeText(setup, roles)}.`);
   if (choices.bgp !== null && roles.includes("mux")) say(`\n${routerSide(setup, choices.bgp, choices.vipPrefixes)}`);
   if (joinCommand === null) return;
   say(`\nOn each further server, within 24 hours:\n  ${joinCommand}`);

@@ -8,8 +8,11 @@
 import { basename, dirname } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { cleanUpLines } from "../objects/memberships.js";
 import { type Role, ROLES } from "../site/site-schema.js";
+import { survivalText } from "../survival.js";
 import { drainIfSpare } from "./host-drain.js";
+import type { Outlook } from "./outlook.js";
 import { unitPathsOf } from "./processes.js";
 import { DATA_FOLDER, dataFoldersOf, FIRST_START_FILE, programOf, settingsFileOf, USERS_FILE } from "./server-files.js";
 import { readSetup, SETTINGS_FOLDER, type Setup, SETUP_FILE, writeSetup } from "./setup.js";
@@ -40,10 +43,11 @@ export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveReque
     say(`${name} would leave ${parting === "last" ? "and end " : ""}the site. Nothing was changed.`);
     return;
   }
-  if (setup !== null && parting === "agreed") await part(on, setup);
+  const aftermath = setup !== null && parting === "agreed" ? await part(on, setup) : [];
   if (setup !== null) await writeSetup(machine, { ...setup, stage: "removing" });
   await removeAll(on);
   say(`${name} has left ${parting === "last" ? "and ended " : ""}the site. Its network is as it was before.`);
+  for (const line of aftermath) say(line);
   if (parting === "unheard")
     say(`If the site still lists it, run on another server: ananta server remove ${setup?.name ?? "NAME"}`);
   if ((await machine.list(DATA_FOLDER)).includes("backups"))
@@ -78,23 +82,51 @@ async function askSite({ site, progress }: Surroundings, setup: Setup, isForced:
   );
 }
 
-/** Takes the server out of the site. If the site refuses after all, the server serves as before. */
-async function part(on: Surroundings, setup: Setup): Promise<void> {
+/**
+ * Takes the server out of the site, and returns lines about the site without it. If the site refuses after all, the
+ * server serves as before.
+ */
+async function part(on: Surroundings, setup: Setup): Promise<readonly string[]> {
   const { name } = setup;
   const { machine, site, processes } = on;
   const present: Role[] = [];
   for (const role of FORWARDERS) if ((await machine.read(settingsFileOf(role))) !== null) present.push(role);
+  const outlook = await outlookOf(on, setup);
   const isDrained = await drainIfSpare(on, setup);
   on.progress("leaving the site");
   try {
     for (const role of present) await processes.stop(role);
-    await site.leave({});
+    const { voters } = await site.leave({});
+    return aftermathOf(setup, outlook, voters);
   } catch (caught) {
     if (caught instanceof AnantaError && caught.outcomeUnknown) throw caught; // the site may refuse its processes
     for (const role of present.toReversed()) await processes.start(role);
     if (isDrained) await site.undrain(name).catch(() => on.warn(`${name} stays drained; run: ananta restart`));
     throw caught;
   }
+}
+
+/** Null: the site does not say. Only a server with the role `manager` may ask. */
+async function outlookOf({ site }: Surroundings, { name, roles }: Setup): Promise<Outlook | null> {
+  if (!roles.includes("manager")) return null;
+  return site.outlookWithout(name).catch((caught: unknown) => {
+    if (caught instanceof AnantaError) return null;
+    throw caught;
+  });
+}
+
+function aftermathOf(
+  { name, address, roles }: Setup,
+  outlook: Outlook | null,
+  voters: readonly string[],
+): readonly string[] {
+  if (outlook !== null && voters.length > 0)
+    return [
+      `Without ${name}, the site survives: ${survivalText(outlook.survival(voters))}`,
+      ...cleanUpLines(name, outlook.memberships),
+    ];
+  const pools = `If a pool lists ${name}, run there: ananta pool remove POOL ${address}`;
+  return ["To see what the site survives, run on a Manager: ananta status", ...(roles.includes("host") ? [pools] : [])];
 }
 
 /** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if something must stay. */

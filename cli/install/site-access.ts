@@ -13,6 +13,7 @@ import { foundSite, joinSite, leaveSite, registerFounder } from "../enrolment/en
 import { createToken } from "../enrolment/tokens.js";
 import { statusOf } from "../message-parts.js";
 import type { Shell } from "../terminal/shell.js";
+import { type Outlook, outlookWithout } from "./outlook.js";
 
 type Without<Call extends (options: never) => unknown> = Omit<Parameters<Call>[0], "folder">;
 
@@ -25,7 +26,8 @@ export interface SiteAccess {
   registerFounder(): Promise<void>;
   join(options: Without<typeof joinSite>): Promise<ServerRecord>;
   /** Rejects with `facts.isLast` on the last server of a site. */
-  leave(options: Without<typeof leaveSite>): Promise<unknown>;
+  leave(options: Without<typeof leaveSite>): ReturnType<typeof leaveSite>;
+  outlookWithout(server: string): Promise<Outlook>;
   /** Writes the AddressPool "default". */
   setAddresses(addresses: readonly string[]): Promise<void>;
   /** Creates a token, and returns the command that uses it. */
@@ -60,6 +62,7 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     registerFounder: () => registerFounder({ folder, timeoutMs: FOUNDING_MS }),
     join: (options) => joinSite({ ...options, folder }),
     leave: (options) => leaveSite({ ...options, folder }),
+    outlookWithout: (server) => outlookWithout(client(), server),
     setAddresses: async (addresses) => {
       const objects = [{ metadata: { name: "default" }, addressPool: { addresses: [...addresses] } }];
       await client().change(operator.apply, { objects, featureLevel: FEATURE_LEVEL_MAX });

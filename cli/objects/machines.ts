@@ -12,6 +12,8 @@ export interface MachineChoice {
   readonly tenant: string;
   /** Addresses of the pool or the Vip. Of a server's machines, one of these is preferred, then one of their family. */
   readonly near: readonly IpAddress[];
+  /** Members of the pool that no host runs. A server that has left is known by such an address only. */
+  readonly withoutHost?: readonly string[];
 }
 
 /** Returns one address for each word. Throws NOT_FOUND or INVALID_ARGUMENT for a name that does not lead to one. */
@@ -25,8 +27,14 @@ export async function machinesOf(
   return words.map((word) => parseIpAddress(word) ?? machineOf(word, hosts, choice));
 }
 
-function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], { tenant, near }: MachineChoice): IpAddress {
+function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], choice: MachineChoice): IpAddress {
+  const { tenant, near, withoutHost = [] } = choice;
   const host = hosts.find((one) => one.name === name);
+  if (host === undefined && withoutHost.length > 0)
+    throw new AnantaError(
+      "NOT_FOUND",
+      `"${name}" is neither an address nor a host; name members without a host by their address: ${listed(withoutHost)}`,
+    );
   if (host === undefined)
     throw new AnantaError("NOT_FOUND", `"${name}" is neither an address nor a host; ananta get hosts lists them`);
   const all = host.dips.filter((_, at) => (host.dipTenants[at] ?? DEFAULT_TENANT) === tenant) as IpAddress[];

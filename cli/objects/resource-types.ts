@@ -39,7 +39,8 @@ export const OBJECT_TYPE_WORDS = alternatives(KINDS.map(pluralOf), "and");
 
 export type ObjectType = ResourceType & { readonly kind: ObjectKind };
 
-export function resourceType(word: string): ResourceType {
+/** `mayBeName`: the user may have left the type out. */
+export function resourceType(word: string, mayBeName = false): ResourceType {
   const lower = word.toLowerCase();
   const found = RESOURCE_TYPES.find(({ name, aliases }) => name === lower || aliases.includes(lower));
   if (found !== undefined) return found;
@@ -47,6 +48,10 @@ export function resourceType(word: string): ResourceType {
     word,
     RESOURCE_TYPES.flatMap(({ name, aliases }) => [name, ...aliases]),
   );
+  if (meant === null && mayBeName)
+    throw new UsageError(
+      `"${word}" is not a type; use one of ${TYPE_WORDS}; for a Vip of this name, write "vip ${word}"`,
+    );
   throw new UsageError(
     `"${word}" is not a type; ${meant === null ? `use one of ${TYPE_WORDS}` : `did you mean "${meant}"?`}`,
   );
@@ -82,7 +87,7 @@ function targetsIn(words: readonly string[]): readonly Target[] {
   const [first, ...rest] = words;
   if (first === undefined) throw new UsageError(`name a type: one of ${TYPE_WORDS}`);
   if (!words.some((word) => word.includes("/"))) {
-    const [type, ...types] = first.split(",").map(resourceType);
+    const [type, ...types] = first.split(",").map((word) => resourceType(word, word === words.join(" ")));
     if (type === undefined || types.length > 0) {
       if (rest.length > 0) throw new UsageError(`names belong to one type; write for example vip/${rest[0] ?? ""}`);
       return [...(type === undefined ? [] : [type]), ...types].map((each) => ({ type: each, name: null }));

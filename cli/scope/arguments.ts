@@ -1,11 +1,13 @@
 /** Arguments that the tests of TCP and UDP share, and the check of the machine on which they run. */
 import { ananta } from "../../proto/gen/wire.js";
 import type { Client } from "../../lib/client/client.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
-import { ReportedError, EXIT, UsageError } from "../terminal/exit-codes.js";
+import { vipSpecOf } from "../message-parts.js";
+import { UsageError } from "../terminal/exit-codes.js";
 import { vipAddressOf } from "../vip-address.js";
-import { membersOfVip } from "./facts.js";
+import { membersOfVip, vipAt } from "./facts.js";
 import type { Service } from "./test-connections.js";
 
 interface Asked {
@@ -24,21 +26,30 @@ export async function serviceOf(client: Client, { protocol, vip, port, tenant }:
   return { protocol: protocol === "tcp" ? PROTOCOL_TCP : PROTOCOL_UDP, destination, destinationPort };
 }
 
-/** Warns and ends the command if this machine is a member of one of the VIP's pools. */
-export async function refuseMembers(
+/**
+ * Warns if this machine is a member of one of the VIP's pools. Throws FAILED_PRECONDITION if the VIP drops the
+ * connections that lead back to it, because the test would then fail for a service that works.
+ */
+export async function checkOwnMembership(
   context: Context,
   client: Client,
   { destination }: Service,
   services: ServiceClient,
 ): Promise<void> {
+  const vip = await vipAt(client, destination);
+  if (vip === null) return;
   const own = new Set(services.addresses());
-  const member = (await membersOfVip(client, destination)).find((dip) => own.has(dip));
+  const member = (await membersOfVip(client, vip)).find((dip) => own.has(dip));
   if (member === undefined) return;
+  if (vipSpecOf(vip).hairpin === "drop")
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `this machine is ${member}, a member of the VIP's own pool, and the VIP has "hairpin: drop"; test from a machine outside the pool, or with --force`,
+    );
   context.notify(
-    `${context.paintError("warning:")} this machine is ${member}, a member of the VIP's own pool. Connections that the ` +
-      "VIP leads back to it may be dropped. Test from a machine outside the pool, or with --force",
+    `${context.paintError("warning:")} this machine is ${member}, a member of the VIP's own pool; ` +
+      "other clients take another path",
   );
-  throw new ReportedError(EXIT.refused);
 }
 
 export function wholeNumber(text: string, most: number, where: string, least = 1): number {

@@ -107,9 +107,7 @@ export interface FlowFacts {
 const CHECK_TIMEOUT_MS = 14_000;
 
 /** DIPs of all pools that the VIP's rules name. */
-export async function membersOfVip(client: Client, address: string): Promise<readonly string[]> {
-  const vip = await vipAt(client, address);
-  if (vip === null) return [];
+export async function membersOfVip(client: Client, vip: DecodedObject): Promise<readonly string[]> {
   const names = new Set(vipSpecOf(vip).rules.map(({ pool }) => pool));
   const tenant = metadataOf(vip).tenant;
   const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant });
@@ -164,7 +162,7 @@ export async function readFlow(client: Client, flow: Flow): Promise<FlowFacts> {
 }
 
 /** VIP with this address, or null. */
-async function vipAt(client: Client, address: string): Promise<DecodedObject | null> {
+export async function vipAt(client: Client, address: string): Promise<DecodedObject | null> {
   const ref = await vipRefOf(client, { vip: address }).catch((caught: unknown) => {
     if ((caught as { readonly code?: string }).code === "NOT_FOUND") return null;
     throw caught;

@@ -152,6 +152,16 @@ describe("a read", () => {
     expect((await site.run("status --endpoints manager-1:1")).code).toBe(4);
   });
 
+  it("names the commands that make a site when no endpoints were given", async () => {
+    const site = new FakeSite("no site");
+    site.world.env("127.0.0.1");
+    const { code, err } = await site.run("status", { variables: { ANANTA_ENDPOINTS: "" } });
+    expect([code, err]).toEqual([
+      4,
+      expect.stringMatching(/^error: nothing listens.*\n.*ananta init.*join.*npm start/),
+    ]);
+  });
+
   it("exits 4 at once when another kind of server listens, and says so", async () => {
     const stranger: Mischief = () => {
       throw new AnantaError("UNAVAILABLE", "what listens at manager-1:7401 does not speak gRPC", { foreign: true });

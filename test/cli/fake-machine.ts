@@ -220,6 +220,13 @@ export class FakeMachine {
         if (error !== null) throw error;
         if (isFounder && site.members.size <= 1) throw new AnantaError("FAILED_PRECONDITION", "last", { isLast: true });
         if (!dryRun) await change("leave", () => [site.members.delete(name), (site.drain = null)]);
+        return { voters: ["web2"] };
+      },
+      outlookWithout: () => {
+        const error = this.failure("ask for the outlook");
+        if (error !== null) return Promise.reject(error);
+        const memberships = [{ tenant: "bank", pool: "web", dip: "10.0.0.11" }];
+        return Promise.resolve({ memberships, survival: (voters) => ({ traffic: [], changes: voters }) });
       },
       setAddresses: (addresses) => change("set addresses", () => (site.addresses = addresses)),
       joinCommand: () => this.#change("create token", () => "ananta join 10.0.0.11 TOKEN"),

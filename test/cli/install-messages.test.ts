@@ -50,10 +50,14 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     "init",
     (machine) => machine.run(JOIN),
   ],
-  "this server was set up with other --addresses; leave that out, or to begin again, run: ananta leave": [
-    "init --addresses 10.0.0.60",
+  "this server was set up with other --name; leave that out, or to begin again, run: ananta leave": [
+    "init --name web9",
     (machine) => machine.run(INIT),
   ],
+  "this server was set up without --addresses; leave that out, and apply an AddressPool; see: ananta explain addresspool":
+    [INIT, (machine) => machine.run("init")],
+  "this server was set up with other --addresses; leave that out, and change them with: ananta edit addresspool default":
+    ["init --addresses 10.0.0.60", (machine) => machine.run(INIT)],
   "/etc/ananta/setup.json is damaged; restore it, or run: ananta leave --force": [
     "init",
     ({ files }) => files.set("/etc/ananta/setup.json", "{"),

@@ -273,6 +273,12 @@ describe.each([INIT, JOIN])("%s", (line) => {
     expect(machine.changes).toEqual([]);
   });
 
+  test("says when the server was set up already", async () => {
+    const machine = new FakeMachine();
+    expect((await machine.run(line)).out).toMatch(/^web1 serves as /);
+    expect((await machine.run(line)).out).toMatch(/^web1 was set up already, and serves as /);
+  });
+
   test("does not undo a server that an earlier run has set up", async () => {
     const machine = await after(line);
     const before = stateOf(machine);
@@ -304,6 +310,23 @@ describe("leave", () => {
       "systemctl stop ananta-agent.service",
       "leave",
     ]);
+  });
+
+  test("says what the site survives afterwards, and how to clean up its pools", async () => {
+    const { out } = await (await after(JOIN)).run("leave");
+    expect(out.split("\n").slice(1, -1)).toEqual([
+      "Without web1, the site survives: traffic: the loss of any one server; changes: not the loss of web2",
+      "Pools still list web1. Unless it joins again, run on a server of the site:",
+      "  ananta pool remove web 10.0.0.11 -t bank",
+    ]);
+  });
+
+  test("names the commands that tell so if it may not ask, or gets no answer", async () => {
+    const unanswered = Object.assign(await after(JOIN), { failure: refusing("ask for the outlook") });
+    for (const machine of [await after(`${JOIN} --roles host`), unanswered]) {
+      const { code, out } = await machine.run("leave");
+      expect([code, out]).toEqual([0, expect.stringMatching(/ananta status\n.*pool remove POOL 10.0.0.11\n$/)]);
+    }
   });
 
   test("lets the server serve again if the site refuses", async () => {

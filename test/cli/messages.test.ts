@@ -23,6 +23,8 @@ interface Given extends RunOptions {
   readonly captures?: readonly string[];
   /** Reason why host-1 cannot see into its machines. */
   readonly hiddenBecause?: string;
+  /** True: the command runs on a member of the Vip "looped", which drops flows that lead back. */
+  readonly isLooped?: boolean;
 }
 
 /** Command line, existing files and captures. */
@@ -53,6 +55,9 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
     "apply -f list.yaml",
     { files: { "list.yaml": "{apiVersion: ananta/v1, kind: List, items: 7}" } },
   ],
+  [`"web" is not a type; use one of ${TYPE_WORDS}; for a Vip of this name, write "vip web"`]: ["describe web"],
+  [`this machine is 10.1.0.4, a member of the VIP's own pool, and the VIP has "hairpin: drop"; test from a machine outside the pool, or with --force`]:
+    ["scope tcp looped 80", { isLooped: true }],
   '"vipz" is not a type; did you mean "vip"?': ["get vipz"],
   [`a mux cannot be deleted; only ${OBJECT_TYPE_WORDS} can`]: ["delete mux mux-1"],
   "names belong to one type; write for example vip/web": ["get vips,pools web"],
@@ -138,6 +143,11 @@ provokeAll("On the command line", provocations, async ([words, options]) => {
   site.captures = options?.captures ?? [];
   if (options?.hiddenBecause !== undefined)
     site.dipSockets = { host: "host-1", sockets: { hiddenBecause: options.hiddenBecause } };
+  if (options?.isLooped === true) {
+    const { vip } = site.wire("Vip/default/web");
+    site.put({ metadata: { name: "looped" }, vip: { ...vip, address: "203.0.113.12", hairpin: "drop" } });
+    site.ownAddresses = ["10.1.0.4"];
+  }
   const { err } = await site.run(words, options);
   return err.split("\n").map((line) =>
     line

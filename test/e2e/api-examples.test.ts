@@ -4,9 +4,12 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { foundSite } from "../../cli/enrolment/enrol.js";
 import { joinNetwork } from "../../cli/start/visitor.js";
 import { nodeId } from "../../lib/core/brands.js";
+import { identitySettings, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 import { managerConfig } from "../../manager/config.js";
 import { createManager } from "../../manager/manager.js";
 import { freePortBlock } from "../bench/measure/ports.js";
@@ -74,14 +77,11 @@ describe("on the site of npm start", () => {
   });
 });
 
-test.runIf(has("curl"))("with TLS, curl and Python verify the Manager and are known by their certificate", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "ananta-api-"));
-  const authority = await TestAuthority.create(folder);
-  const certificates = await authority.issue("spiffe://site-a/manager/1", { hosts: ["127.0.0.1"] });
-  const anna = await authority.issue("spiffe://site-a/operator/anna");
+/** Starts a Manager, and returns its port. The end of the test stops it and removes `folder`. */
+async function startManager(folder: string, tls: TlsSettings): Promise<number> {
   const port = await freePortBlock(2, 29_300);
   const own = { nodeId: nodeId(1), apiAddress: `127.0.0.1:${port}`, raftAddress: `127.0.0.1:${port + 1}` };
-  const env = createNodeEnv({ logLevel: "silent", tls: { tls: "required", certificates } });
+  const env = createNodeEnv({ logLevel: "silent", tls });
   const settings = { nodeId: own.nodeId, clusterId: "a".repeat(32), dataFolder: join(folder, "data"), bootstrap: true };
   const manager = createManager(env, managerConfig({ ...settings, replicas: [own] }), {
     version: "test",
@@ -95,6 +95,26 @@ test.runIf(has("curl"))("with TLS, curl and Python verify the Manager and are kn
     rmSync(folder, { recursive: true });
   });
   await expect.poll(() => manager.state.site, { timeout: 20_000 }).not.toBeNull();
+  return port;
+}
+
+test.runIf(has("curl"))("with TLS, curl gets in with the files that ananta init makes", async () => {
+  const top = mkdtempSync(join(tmpdir(), "ananta-api-"));
+  const folder = join(top, "server");
+  await foundSite({ folder, name: "web1", address: "127.0.0.1", roles: ["manager"] });
+  const { certificateFile, keyFile, caFile } = identitySettings(folder, "manager");
+  const port = await startManager(top, { tls: "required", certificateFile, keyFile, caFile });
+  const { command = "", output = /no example/ } = EXAMPLES.find((one) => one.command.includes(SERVER_FOLDER)) ?? {};
+  const script = command.replace(SERVER_FOLDER, folder).replace("10.0.0.11:7400", `127.0.0.1:${port}`);
+  expect(await run("sh", ["-c", script])).toMatch(output);
+});
+
+test.runIf(has("curl"))("with TLS, curl and Python verify the Manager and are known by their certificate", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "ananta-api-"));
+  const authority = await TestAuthority.create(folder);
+  const certificates = await authority.issue("spiffe://site-a/manager/1", { hosts: ["127.0.0.1"] });
+  const anna = await authority.issue("spiffe://site-a/operator/anna");
+  const port = await startManager(folder, { tls: "required", certificates });
 
   const { command = "", output = /no example/ } = EXAMPLES.find(isForTls) ?? {};
   const curl = (host: string, options = "") => {
@@ -105,6 +125,6 @@ test.runIf(has("curl"))("with TLS, curl and Python verify the Manager and are kn
   expect(await curl("127.0.0.1", "--http1.1")).toMatch(output);
   expect(await curl("localhost", "--ipv4")).toMatch(/^curl: \(60\)/); // the certificate lacks this name
   if (!has("python3")) return;
-  const variables = { ANANTA_ENDPOINTS: own.apiAddress, ANANTA_CERTIFICATES: anna };
+  const variables = { ANANTA_ENDPOINTS: `127.0.0.1:${port}`, ANANTA_CERTIFICATES: anna };
   expect(await run("python3", ["examples/api.py"], variables)).toBe(PYTHON_SAYS);
 });

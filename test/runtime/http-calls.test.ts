@@ -125,7 +125,7 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
   });
 
   test.each([
-    ["required", {}, "accepts only TLS"],
+    ["required", {}, "accepts only TLS: use https://.* curl --cacert"],
     ["required", { as: null }, "it presents no certificate"],
     ["both", { as: null }, "it presents no certificate"],
     ["required", { as: stranger }, "does not know"],

@@ -11,6 +11,7 @@ beforeAll(async () => {
   made = await everydaySite("messages", { hosts: [["10.0.0.11"], ["10.0.0.12"], ["10.0.0.13", "10.0.0.14"]] });
   await made.ok("expose web --port 80 --to host-1,host-2");
   await made.ok("expose web --port 8080 --pool one --to host-1");
+  await made.ok("pool add one 10.0.0.99");
 });
 afterAll(() => made.site.stop());
 
@@ -31,6 +32,8 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
     'vip/api: spec.address: "10.0.0" is not an IP address; write it as in 203.0.113.10 or 2001:db8::10':
       "expose api --port 80 --to host-1 --address 10.0.0",
     '"wbe1" is neither an address nor a host; ananta get hosts lists them': "pool add web wbe1",
+    '"web9" is neither an address nor a host; name members without a host by their address: 10.0.0.99':
+      "pool remove one web9",
     'host host-1 runs no machine of tenant "bank"': "expose web --port 80 --to host-1 -t bank",
     "host host-3 runs several machines; name one by its address: 10.0.0.13, 10.0.0.14": "pool add web host-3",
     '10.0.0.13 is no member of pool "web"; ananta pool health lists them': "pool drain web 10.0.0.13",

@@ -123,6 +123,44 @@ describe("expose", () => {
     ]);
   });
 
+  test("says that its change stays after a failed check, and names a command that undoes it", async () => {
+    const { ok, run } = await begin("way back");
+    await ok("expose web --port 80 --to host-1");
+    const before = await ok("expose web --port 80 -o yaml");
+    const advice = async (words: string) => lastLines((await run(`expose ${words} --within 2s`)).err)[0];
+    expect(await advice("web --port 81")).toBe("the change of vip/web stays; to take it back: ananta rollback vip web");
+    expect(await advice("web --port 81")).toBe("the rules of vip/web stay; to remove one: ananta edit vip web");
+    await ok("rollback vip web");
+    expect(await ok("expose web --port 80 -o yaml")).toBe(before);
+    expect(await advice("api --port 81 --to host-1")).toBe("vip/api stays; to take it away: ananta delete vip api");
+  });
+
+  test("warns of a port that no probe watches, and a pool of its own gives it one", async () => {
+    const { site, ok, run } = await begin("unwatched");
+    const warning = async (words: string) => (await run(`expose ${words}`)).err;
+    expect(await warning("web --port 80,81:80 --to host-1,host-2")).toBe("");
+    expect(await warning("web --port 443:8080")).toMatch(/^warning: pool web probes only port 80 .* of 443 .*--pool/);
+    expect(await warning("web --port 443 --pool tls --to host-1,host-2")).toBe("");
+    site.machine(2).unlisten(8_080 as Port);
+    await site.advance(4_000);
+    expect((await run("pool health tls")).out).toMatch(/10.0.0.12 .*down/);
+    expect(await warning("other --port 8080 --pool web"), "a second Vip").toMatch(/probes only port 8080 or 80 /);
+    await ok("expose out --outbound --to host-3");
+    expect(await warning("out --port 80")).toMatch(/^warning: pool out has no probe.*--probe tcp\n$/);
+    expect([await warning("out --port 80 --probe none"), await warning("out --port 80 --probe tcp")]).toEqual(["", ""]);
+  });
+
+  test("does not wait for a member that an operator has set down", async () => {
+    const { ok } = await begin("set down");
+    await ok("expose web --port 80 --to host-1,host-2,host-3");
+    const edit = (text: string): string => text.replace("adminState: none", "adminState: down");
+    await ok("edit pool web", { edit });
+    expect(lastLines(await ok("expose web --port 80"), 2)).toEqual([
+      `http://10.0.0.50/ is served by 2 of 3 machines, ${SURVIVES}`,
+      "  10.0.0.11 on host-1: adminState is down",
+    ]);
+  });
+
   test("says when one MUX carries everything, and when the address is not announced", async () => {
     const { ok, run } = await begin("one MUX");
     await ok("mux drain mux-2");

@@ -5,6 +5,7 @@
  *     call --> no web page --> route --> rights of the role --> query, body --> handlers of methods --> JSON
  */
 import { AnantaError } from "../../../lib/core/errors.js";
+import { definitionOf, KINDS } from "../../../lib/objects/kinds.js";
 import { show } from "../../../lib/objects/problems.js";
 import type { Env, Handler } from "../../../lib/runtime/env.js";
 import { errorAnswer, type HttpAnswer, type HttpCall, HttpError, jsonAnswer } from "../../../lib/runtime/http.js";
@@ -84,9 +85,19 @@ function routeTo(verb: string, path: string): { readonly route: Route; readonly 
   const found = matching.find(({ route }) => route.verb === verb);
   if (found !== undefined) return { route: found.route, variables: found.pattern.exec(path)?.groups ?? {} };
   if (matching.length === 0) {
-    const hint = `objects are at paths like /v1/tenants/default/vips/web, and ${DESCRIPTION.path} has all paths`;
+    const meant = withFullKind(path);
+    const hint = PATTERNS.some(({ pattern }) => pattern.test(meant))
+      ? `did you mean ${show(meant)}?`
+      : `objects are at paths like /v1/tenants/default/vips/web, and ${DESCRIPTION.path} has all paths`;
     throw new HttpError(404, "UNIMPLEMENTED", `${show(path)} is not a path of this API; ${hint}`);
   }
   const allow = matching.map(({ route }) => route.verb).join(", ");
   throw new HttpError(405, "UNIMPLEMENTED", `${show(path)} takes ${allow}, not ${verb}`, { allow });
 }
+
+/** Replaces a kind as the command line takes it, such as "pools" or "vip", with its word in paths. */
+const withFullKind = (path: string): string =>
+  path.replace(/^(\/v1\/(?:tenants\/[^/]+\/)?)([^/]+)/, (whole, before: string, word: string) => {
+    const kind = KINDS.find((one) => [one.toLowerCase(), ...definitionOf(one).aliases].includes(word));
+    return kind === undefined ? whole : `${before}${kind.toLowerCase()}s`;
+  });

@@ -2,7 +2,10 @@
 import { expect, test } from "vitest";
 import { createAgent } from "../../../agent/agent.js";
 import { agentConfig } from "../../../agent/config.js";
-import { enrolment, servers } from "../../../lib/client/methods.js";
+import { outlookWithout } from "../../../cli/install/outlook.js";
+import { survivalText } from "../../../cli/survival.js";
+import { Client } from "../../../lib/client/client.js";
+import { enrolment, operator, servers } from "../../../lib/client/methods.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { proofOf } from "../../../lib/runtime/key-proof.js";
 import { muxConfig } from "../../../mux/config.js";
@@ -63,6 +66,31 @@ test("the first server dies and is removed: its replica, MUX, host and key go, a
   expect([...state.muxes(), ...state.hosts()].map(({ name }) => name)).toEqual(["web2", "web3", "web2", "web3"]);
   expect([site.refused.get(2), site.refused.get(3)]).toEqual([["web1"], ["web1"]]);
   expect(site.failures).toEqual([]);
+});
+
+test("a server learns before it leaves what the site will survive, and its removal names its pools", async () => {
+  const site = await new JoinedSite("outlook").found(3);
+  for (const n of [1, 2, 3]) await startRoles(site, n);
+  const pool = (name: string, ...dips: string[]) => ({
+    metadata: { name },
+    backendPool: { members: dips.map((dip) => ({ dip })) },
+  });
+  const endpoints = [...site.managers.values()].map(({ address }) => address);
+  const client = new Client({ env: site.world.env("desk"), endpoints, timeoutMs: 10_000 });
+  const objects = [pool("web", "10.0.0.2", "10.0.0.3"), pool("other", "10.0.0.2")];
+  await site.world.run(client.change(operator.apply, { objects }));
+  await site.world.advance(1_000);
+  const outlook = await site.world.run(outlookWithout(client, "web3"));
+  client.close();
+  expect(outlook.memberships).toEqual([{ tenant: "default", pool: "web", dip: "10.0.0.3" }]);
+  for (const name of ["mux3", "host3"]) site.world.crash(name);
+  await site.world.advance(6_000);
+  const said = await site.ananta("server remove web3");
+  expect(said).toMatch(/Pools still list web3.*\n {2}ananta pool remove web 10.0.0.3\n$/);
+  site.kill(3);
+  await site.world.advance(2_000);
+  const voters = /voters: (.*)/.exec(said)![1]!.split(", ");
+  expect(survivalText(outlook.survival(voters))).toBe(await survives(site));
 });
 
 test.each([

@@ -17,11 +17,14 @@ const LIFETIME_MS = 10_000;
 /** Limits for a stranger: calls at a time, and megabytes of HTTP/2's own state. */
 const LIMITS = { settings: { maxConcurrentStreams: 100 }, maxSessionMemory: 1 };
 
+/** The remedy may depend on the kind of caller. */
+type Reasons = Readonly<Record<"grpc" | "http", AnantaError>>;
+
 export class Refusals {
   readonly #server = createServer(LIMITS);
-  readonly #reasons = new WeakMap<Http2Session, AnantaError>();
+  readonly #reasons = new WeakMap<Http2Session, Reasons>();
   readonly #sockets = new Set<Socket>();
-  #arriving: AnantaError | null = null;
+  #arriving: Reasons | null = null;
 
   constructor() {
     this.#server.on("session", (session) => {
@@ -31,8 +34,9 @@ export class Refusals {
     this.#server.on("stream", (stream, headers) => this.#answer(stream, headers));
   }
 
-  refuse(socket: Socket, message: string): void {
-    const reason = new AnantaError("UNAUTHENTICATED", message, { tls: true });
+  refuse(socket: Socket, message: string, httpMessage = message): void {
+    const reasonOf = (text: string): AnantaError => new AnantaError("UNAUTHENTICATED", text, { tls: true });
+    const reasons = { grpc: reasonOf(message), http: reasonOf(httpMessage) };
     const timer = setTimeout(() => socket.destroy(), LIFETIME_MS).unref();
     this.#sockets.add(socket);
     socket.once("close", () => {
@@ -40,8 +44,8 @@ export class Refusals {
       this.#sockets.delete(socket);
     });
     whenProtocolKnown(socket, (isHttp1) => {
-      this.#arriving = reason;
-      if (isHttp1) socket.end(http1Refusal(reason)).resume();
+      this.#arriving = reasons;
+      if (isHttp1) socket.end(http1Refusal(reasons.http)).resume();
       else this.#server.emit("connection", socket);
     });
   }
@@ -53,15 +57,15 @@ export class Refusals {
   #answer(stream: ServerHttp2Stream, request: IncomingHttpHeaders): void {
     stream.on("error", () => undefined); // the caller has gone
     const { session } = stream;
-    const reason = session === undefined ? undefined : this.#reasons.get(session);
-    if (session === undefined || reason === undefined || stream.closed || stream.destroyed) return;
+    const reasons = session === undefined ? undefined : this.#reasons.get(session);
+    if (session === undefined || reasons === undefined || stream.closed || stream.destroyed) return;
     if (!isGrpc(request)) {
-      const { status, headers, body } = errorAnswer(reason);
+      const { status, headers, body } = errorAnswer(reasons.http);
       stream.respond({ ":status": status, ...headers });
       stream.end(request[":method"] === "HEAD" ? undefined : body).resume();
       return;
     }
-    const { code, details, metadata } = statusOf(reason);
+    const { code, details, metadata } = statusOf(reasons.grpc);
     stream.respond(
       {
         ":status": 200,

@@ -129,10 +129,11 @@ export class TlsListener {
       return;
     }
     this.#note(socket.remoteAddress ?? "", "it speaks plain text");
+    const problem = `${identityPath(this.#certificates.identity)} accepts only TLS`;
     this.#refusals.refuse(
       socket,
-      `${identityPath(this.#certificates.identity)} accepts only TLS: give this program certificates, with the settings ` +
-        "tls and certificates, or ananta --certificates FOLDER",
+      `${problem}: give this program certificates, with the settings tls and certificates, or ananta --certificates FOLDER`,
+      `${problem}: use https:// and a certificate of the site, as with curl --cacert, --cert and --key; see docs/api.md`,
     );
   }
 

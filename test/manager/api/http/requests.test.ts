@@ -42,6 +42,16 @@ describe("a method", () => {
   });
 });
 
+test.each([
+  ["/v1/tenants/default/pools", 'did you mean "/v1/tenants/default/backendpools"?'],
+  ["/v1/tenants/pools/vip/web", 'did you mean "/v1/tenants/pools/vips/web"?'],
+  ["/v1/pools", 'did you mean "/v1/backendpools"?'],
+  ["/v1/pools/web", "/v1/openapi.json has all paths"],
+])("the unknown path %s gets a hint", async (path, hint) => {
+  const message = expect.stringContaining(hint) as string;
+  expect(await http(`GET ${path}`)).toMatchObject({ status: 404, json: { code: "UNIMPLEMENTED", message } });
+});
+
 describe("JSON of messages", () => {
   test("has words for enums, numbers for 64 bits, and all default values", () => {
     const json = { flow: { protocol: "udp" }, fromMs: "9007199254740991", tenant: null };

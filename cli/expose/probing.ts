@@ -1,0 +1,42 @@
+/** Finds exposed TCP ports whose failure no probe would notice. A pool has one probe, and that has one port. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { ApplyObject } from "../../lib/objects/kinds.js";
+import { vipSpecOf } from "../message-parts.js";
+import { poolSpecIn, vipSpecIn } from "../objects/written.js";
+import { type Exposure, serves } from "./objects.js";
+
+/** Returns a warning with its remedy, or null. `pool` and `vip` are the objects after the change. */
+export async function probeWarning(
+  client: Client,
+  exposure: Exposure,
+  { pool, vip }: { readonly pool: ApplyObject; readonly vip: ApplyObject },
+): Promise<string | null> {
+  const spec = poolSpecIn(pool);
+  const rules = exposure.ports
+    .filter(({ protocol }) => protocol === "tcp")
+    .flatMap((port) => vipSpecIn(vip)?.rules.find((rule) => serves(rule, port)) ?? []);
+  if (spec === null || rules.length === 0 || exposure.probe === "none") return null;
+  const { name } = pool.ref;
+  if (spec.probe === null) return `pool ${name} has no probe, so a service that stops goes unnoticed; add --probe tcp`;
+  // A member with a port of its own serves all rules there.
+  if (spec.members.every(({ port }) => port)) return null;
+  const probed = spec.probe.port === 0 ? await firstPorts(client, pool) : [spec.probe.port];
+  const others = rules.filter(({ backendPort }) => probed.some((port) => port !== backendPort));
+  if (others.length === 0) return null;
+  const ports = others.map(({ port }) => port).join(", ");
+  return (
+    `pool ${name} probes only port ${probed.join(" or ")} of its machines, so a failure of ${ports} alone goes ` +
+    "unnoticed; for a probe of its own, expose a port with --pool NAME --to MACHINES"
+  );
+}
+
+/** Backend ports of each Vip's first rule for the pool. A probe without a port takes that of the oldest Vip. */
+async function firstPorts(client: Client, { ref }: ApplyObject): Promise<readonly number[]> {
+  const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: ref.tenant });
+  const ports = pages
+    .flatMap(({ objects }) => objects)
+    .flatMap((vip) => vipSpecOf(vip).rules.find((rule) => rule.pool === ref.name && rule.backendPort > 0) ?? [])
+    .map(({ backendPort }) => backendPort);
+  return [...new Set(ports)];
+}

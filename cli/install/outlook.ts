@@ -1,0 +1,23 @@
+/** State of the site after a server has left it. It is read before, because afterwards the site refuses the server. */
+import type { Client } from "../../lib/client/client.js";
+import { servers } from "../../lib/client/methods.js";
+import { clusterView } from "../cluster-view.js";
+import { type Membership, membershipsOf } from "../objects/memberships.js";
+import { type Survival, survivalWithout } from "../survival.js";
+
+export interface Outlook {
+  readonly memberships: readonly Membership[];
+  /** `voters` are the names of the servers that vote afterwards. */
+  survival(voters: readonly string[]): Survival;
+}
+
+export async function outlookWithout(client: Client, server: string): Promise<Outlook> {
+  const [memberships, { response }, surveys] = await Promise.all([
+    membershipsOf(client, server),
+    client.read(servers.listServers, { stale: true }),
+    client.survey({ digest: false }),
+  ]);
+  const view = clusterView(surveys, client.clock.wallMs());
+  const nodeIdOf = (name: string): number => response.servers.find((one) => one.name === name)?.nodeId ?? 0;
+  return { memberships, survival: (voters) => survivalWithout(view, server, voters.map(nodeIdOf)) };
+}

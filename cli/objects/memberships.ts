@@ -1,0 +1,42 @@
+/** Places of a server's machines in pools. They stay when the server leaves the site. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { metadataOf, poolSpecOf, statusOf } from "../message-parts.js";
+
+/** Maximum number of commands that are printed. */
+const COMMANDS_MAX = 10;
+
+export interface Membership {
+  readonly tenant: string;
+  readonly pool: string;
+  readonly dip: string;
+}
+
+/** The site knows the machines of a host only until the host is removed. The read needs no majority. */
+export async function membershipsOf(client: Client, host: string): Promise<readonly Membership[]> {
+  const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant: "", stale: true });
+  return pages
+    .flatMap(({ objects }) => objects)
+    .flatMap((pool) => {
+      const { tenant, name } = metadataOf(pool);
+      // The status also has former members that drain.
+      const listed = new Set(poolSpecOf(pool).members.map(({ dip }) => dip));
+      const members = statusOf(pool).members.filter((member) => member.host === host && listed.has(member.dip));
+      return members.map(({ dip }) => ({ tenant, pool: name, dip }));
+    });
+}
+
+/** Lines that say how to take the machines of a former server out of their pools. */
+export function cleanUpLines(server: string, memberships: readonly Membership[]): readonly string[] {
+  if (memberships.length === 0) return [];
+  const commands = memberships.slice(0, COMMANDS_MAX).map(({ tenant, pool, dip }) => {
+    return `  ananta pool remove ${pool} ${dip}${tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`}`;
+  });
+  const more = memberships.length - commands.length;
+  return [
+    `Pools still list ${server}. Unless it joins again, run on a server of the site:`,
+    ...commands,
+    ...(more > 0 ? [`  and likewise for ${more} more`] : []),
+  ];
+}
