@@ -113,9 +113,10 @@ export class Context {
     }
     const exitCode = exitCodeOf(caught, this.#isChange);
     const unknown = exitCode === EXIT.outcomeUnknown ? "outcome unknown: " : "";
-    const hint = caught.facts["noReplica"] === true ? " (--endpoints or ANANTA_ENDPOINTS name others)" : "";
+    const hasNoReplica = caught.facts["noReplica"] === true && this.#client !== null; // `join` has its own address
+    const hint = hasNoReplica ? " (--endpoints or ANANTA_ENDPOINTS name others)" : "";
     this.notify(`${label} ${unknown}${caught.message}${hint} (${caught.code})`);
-    if (caught.facts["noReplica"] === true && !this.#hasEndpoints)
+    if (hasNoReplica && !this.#hasEndpoints)
       this.notify(
         "To set this server up, run `ananta init` or `ananta join`. In the sources, `npm start` runs a site.",
       );
