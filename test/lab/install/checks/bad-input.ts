@@ -150,6 +150,7 @@ export const disturbedJoins: readonly Check[] = [
     const { code, output } = await joining;
     const tookMs = Math.round(performance.now() - offMs);
     await WEB1.boot();
+    await until("the start of the Manager", SETTLE_SECONDS, () => WEB1.run("systemctl is-active ananta-manager"));
     await WEB3.run(join(token));
     return `exit code ${code} after ${tookMs} ms, "${output.trim().split("\n").at(-1) ?? ""}"`;
   }),
