@@ -136,6 +136,15 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     expect(Math.min(...times(60, () => connect()))).toBeGreaterThanOrEqual(8 * RANGES[16]!);
   });
 
+  it("a machine's port leaves a recalled range with the query after its answer, even before the next tick", () => {
+    makeBusy(() => query());
+    const port = query();
+    expect(host.tookLast).toBe(true);
+    change(upsert({ kind: "recall", ...OF_MACHINE, protocol: 17, ranges: [port >> 3] }));
+    expect(answer(port).toMachine).toHaveLength(1);
+    expect(RANGES.filter((range) => range !== port >> 3)).toContain(query(nextPort) >> 3);
+  });
+
   const denies = { direction: "out", protocol: "all", ports: [], peer: "0.0.0.0/0", action: "deny" } as const;
   const group: HostItem = { kind: "group", group: "default/closed", rules: [{ ...denies, priority: 1 }] };
   it.each<[string, () => void, string | null]>([

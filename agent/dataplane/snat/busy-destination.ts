@@ -150,11 +150,14 @@ export class BusyDestination {
     if (!this.#isOwn(entry)) return 0;
     const machinePort = nat.dipPort(entry);
     if (isAborted(nat, entry)) return machinePort;
+    const isUsable = this.#isUsable(port >>> RANGE_SHIFT);
+    // The query after an answer must leave such a range, and the kernel cannot tell which one that is.
+    if (!isUsable && this.flow.protocol !== PROTOCOL_TCP) return machinePort;
     if (!isOver(nat, entry)) {
       const isDirect = direct.isUnconfirmed(entry) || direct.isDirect(entry, nowMs);
       return isDirect ? machinePort : machinePort | TRANSLATED;
     }
-    if (!this.#isUsable(port >>> RANGE_SHIFT)) return machinePort; // the next query must leave the range
+    if (!isUsable) return machinePort;
     known.forget(entry); // a known flow would get the answers to the next flow on the port
     return machinePort | TRANSLATED | this.#offersOf(entry, port, nowMs);
   }
