@@ -1,7 +1,7 @@
 /**
  * `leave`: undoes `init` or `join`.
  *
- *     may it leave? -> drain -> stop MUX and agent -> leave the site -> "removing" -> network, data, files -> setup.json
+ *     may it leave? -> drain -> stop MUX and agent -> leave the site -> "removing" -> network, files -> setup.json
  *
  * The server keeps its key until the site has forgotten it, so a run after an interruption can ask again.
  */

@@ -1,4 +1,4 @@
-/** Settings and units of a server that `init` or `join` sets up. They come from the same code as those of site files. */
+/** Settings and units of a server that `init` or `join` sets up. Site files use the same code. */
 import { identitySettings, SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";

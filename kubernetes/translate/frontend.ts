@@ -2,7 +2,7 @@
  * [pure] Translates the Services that have one address into Ananta's objects. Such a *frontend* is one Vip, the pools
  * of its rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
  *
- * Of two Services that cannot share, the one that has the address wins, and otherwise the older one. The other one is
+ * If two Services cannot share, the one that has the address wins, and otherwise the older one. The other one is
  * left out as a whole.
  */
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";

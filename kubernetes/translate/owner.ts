@@ -1,5 +1,5 @@
 /**
- * [pure] Names and labels of the objects that one controller owns in a site. A name is readable text and a hash, because
+ * [pure] Names and labels of the objects that one controller owns. A name is readable text and a hash, because
  * Ananta's names have 63 characters and those of Kubernetes more. The hash covers the owner, so that clusters with
  * equal Services can share a tenant.
  */

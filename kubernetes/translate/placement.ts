@@ -31,7 +31,7 @@ export interface Place extends Request {
 export interface Addresses {
   /** Vips that the Service's group has in this family. There are two while one replaces the other. */
   readonly stored: readonly Place[];
-  /** True if the tenant may take the address from this AddressPool, or with "" from any. A tenant's operator sees none. */
+  /** True if the tenant may take the address from this AddressPool, or with "" from any. Tenants see no pools. */
   isInPool(address: string, addressPool: string): boolean;
   /** Name for a new Vip. It depends on the request, because the address of a Vip cannot change. */
   nameFor(request: Request): string;

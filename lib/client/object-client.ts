@@ -71,7 +71,7 @@ export class ObjectClient extends Client {
     }
   }
 
-  /** Returns all objects of a kind; of all tenants unless one is given. `selector` chooses by labels: "app=web,!old". */
+  /** Returns all objects of a kind; of all tenants unless one is given. `selector`: such as "app=web,!old". */
   async list(
     kind: ObjectKind,
     tenant = "",

@@ -1,4 +1,4 @@
-/** Three servers on loopback found and join a site, as real processes with real certificates. The tests are one story. */
+/** Three servers on loopback found and join a site, as real processes with certificates. The tests are one story. */
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";

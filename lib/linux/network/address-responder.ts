@@ -155,7 +155,7 @@ export class AddressResponder {
       if (length <= 0) return;
       const frame = this.#buffer.subarray(0, length);
       const claim = this.#claims.size > 0 ? readNeighbourClaim(frame) : null;
-      // A MUX turns its server's questions for VIPs back into the interface, and so hears its own answers to its probes.
+      // A MUX turns its server's questions for VIPs back into the interface, and so answers its own probes.
       if (claim !== null && claim.mac !== this.#link.mac)
         for (const claims of this.#claims) if (claims.has(claim.address)) claims.set(claim.address, claim.mac);
       const question = readNeighbourQuestion(frame);

@@ -98,7 +98,7 @@ function ofPool(name: string, before: BackendPoolSpec, after: BackendPoolSpec): 
   ];
 }
 
-/** Managers do not know the builds of MUXes and hosts, so they cannot refuse a table that some would compute wrongly. */
+/** Managers do not know the builds of MUXes and hosts, so they only warn of a table that some compute wrongly. */
 function ofTable(name: string, stored: PoolObject | null, spec: BackendPoolSpec): readonly string[] {
   const before = stored === null ? 0 : capacityWith(stored, stored.spec);
   const after = capacityWith(stored, spec);

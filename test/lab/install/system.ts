@@ -20,7 +20,7 @@ const COMMAND_SECONDS = 180;
 const NSPAWN_OPTIONS = [
   "--boot --quiet --console=read-only --register=no --keep-unit --settings=no",
   "--link-journal=no --resolv-conf=off --timezone=off --private-network",
-  // What a MUX and a Host Agent need beside the defaults.
+  // A MUX and a Host Agent need these beside the defaults.
   "--capability=CAP_BPF,CAP_PERFMON,CAP_IPC_LOCK --system-call-filter='bpf @pkey'",
   "--bind=/run/systemd/nspawn/tun:/dev/net/tun",
 ].join(" ");
