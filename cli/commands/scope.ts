@@ -96,7 +96,7 @@ export function scopeCommand(context: Context): Command {
         "force",
       ]),
     )
-    .option("--force", "test from a member of the pool even with hairpin: drop")
+    .option("--force", "test even if this machine is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(
@@ -112,7 +112,7 @@ export function scopeCommand(context: Context): Command {
     .option("--payload <text>", "content of the datagram", "ananta scope")
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
-    .option("--force", "test from a member of the pool even with hairpin: drop")
+    .option("--force", "test even if this machine is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(

@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 import { vipSpecOf } from "../message-parts.js";
-import { UsageError } from "../terminal/exit-codes.js";
+import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import { vipAddressOf } from "../vip-address.js";
 import { membersOfVip, vipAt } from "./facts.js";
 import type { Service } from "./test-connections.js";
@@ -27,8 +27,8 @@ export async function serviceOf(client: Client, { protocol, vip, port, tenant }:
 }
 
 /**
- * Warns if this machine is a member of one of the VIP's pools. Throws FAILED_PRECONDITION if the VIP drops the
- * connections that lead back to it, because the test would then fail for a service that works.
+ * Ends the command if this machine is a member of one of the VIP's pools. On a server of `ananta init` or `join` it
+ * only warns, because such a site may have no other machine. The VIP must let connections lead back for that.
  */
 export async function checkOwnMembership(
   context: Context,
@@ -46,10 +46,12 @@ export async function checkOwnMembership(
       "FAILED_PRECONDITION",
       `this machine is ${member}, a member of the VIP's own pool, and the VIP has "hairpin: drop"; test from a machine outside the pool, or with --force`,
     );
-  context.notify(
-    `${context.paintError("warning:")} this machine is ${member}, a member of the VIP's own pool; ` +
-      "other clients take another path",
-  );
+  const warning = `${context.paintError("warning:")} this machine is ${member}, a member of the VIP's own pool`;
+  const hasJoined = (context.shell.joinedServer?.() ?? null) !== null;
+  context.notify(`${warning}; other clients take another path`);
+  if (hasJoined) return;
+  context.notify("Nothing was tested. Test from a machine outside the pool, or with --force");
+  throw new ReportedError(EXIT.refused);
 }
 
 export function wholeNumber(text: string, most: number, where: string, least = 1): number {

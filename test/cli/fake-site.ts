@@ -31,6 +31,8 @@ export interface RunOptions {
   readonly files?: Record<string, string>;
   readonly variables?: Readonly<Record<string, string>>;
   readonly isTty?: boolean;
+  /** True: the command runs on a server of `ananta init` or `join`. */
+  readonly hasJoined?: boolean;
   /** Changes in the editor. Default: none. */
   readonly edit?: (text: string) => string;
   /** Time in ms after which Ctrl-C is sent. */
@@ -158,6 +160,7 @@ export class FakeSite {
           connect: () => (this.connection === null ? unused() : Promise.resolve(this.connection)),
           openUdp: unused,
         },
+        joinedServer: () => (options.hasJoined === true ? { endpoints: [], operator: () => ({ tls: "off" }) } : null),
         variables: { ANANTA_ENDPOINTS: this.endpoints, ...options.variables },
         out: { write: (text) => void (written.out += text), isTty },
         err: { write: (text) => void (written.err += text), isTty },

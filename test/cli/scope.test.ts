@@ -22,13 +22,21 @@ test("a symptom of HTTP, TLS or DNS is not made by the load balancer, and one of
   expect([symptom("http-999"), symptom("toString")]).toEqual([null, null]);
 });
 
-test("a machine of the pool is warned, and its test goes on", async () => {
+test("a machine of the pool is warned before it sends anything", async () => {
   const site = await siteWithWeb("own member");
+  site.ownAddresses = ["127.0.0.1", "10.1.0.5"];
+  const { code, err } = await site.run("scope tcp web 80");
+  expect(err).toContain("this machine is 10.1.0.5, a member of the VIP's own pool");
+  expect(code).toBe(1);
+});
+
+test("a joined server of the pool is warned, and its test goes on", async () => {
+  const site = await siteWithWeb("own joined member");
   site.ownAddresses = ["127.0.0.1", "10.1.0.5"];
   site.connection = { source: "10.1.0.5", sourcePort: 40_000, result: "open", tookMs: 1 };
   const members = [{ dip: "10.1.0.4", answered: true, packetsIn: 3 }];
   site.memberChecks = { tenant: "default", pool: "web", rule: "p80", members };
-  const { code, err } = await site.run("scope tcp web 80");
+  const { code, err } = await site.run("scope tcp web 80", { hasJoined: true });
   expect(err).toMatch(/^warning: this machine is 10.1.0.5, a member of the VIP's own pool/);
   expect(code).toBe(0);
 });

@@ -136,16 +136,14 @@ describe("scope", () => {
 
   it("warns a member of the pool, and names the connections that lead back to it with --force", async () => {
     const member = site.machine(1);
-    const withoutVip = await scope(`tcp ${VIP} 80 -o json`, member);
-    expect(withoutVip.code).toBe(1);
-    expect(withoutVip.err).toContain("warning: this machine is 10.0.1.1, a member of the VIP's own pool");
+    const warned = await scope(`tcp ${VIP} 80`, member);
+    expect(warned.code).toBe(1);
+    expect(warned.err).toContain("this machine is 10.0.1.1, a member of the VIP's own pool");
+    const withoutVip = await scope(`tcp ${VIP} 80 --force -o json`, member);
     expect(JSON.parse(withoutVip.out)).toMatchObject({ cause: "no-outbound-vip", hop: "MUX" });
     // Packets to an internal VIP keep their source address.
     await site.apply(vip(RULE, { hairpin: "drop", scope: "internal" }));
     await site.advance(1_000);
-    const refused = await scope(`tcp ${VIP} 80`, member);
-    expect([refused.code, refused.out]).toEqual([1, ""]);
-    expect(refused.err).toContain("error: this machine is 10.0.1.1, a member of the VIP's own pool");
     const forced = await scope(`tcp ${VIP} 80 --attempts 40 --force -o json`, member);
     const { connections, hairpinsDropped, ...said } = JSON.parse(forced.out) as Hairpins;
     expect(said).toMatchObject({ cause: "own-member", outcome: "LB configuration" });
