@@ -180,10 +180,7 @@ export class FakeSite {
             files[path] = text;
             return Promise.resolve();
           },
-          remove: (path) => {
-            delete files[path];
-            return Promise.resolve();
-          },
+          remove: (path) => Promise.resolve(void Reflect.deleteProperty(files, path)),
         },
         edit: (path, text) => {
           files[path] = options.edit?.(text) ?? text;
