@@ -53,7 +53,7 @@ export const SNAT_MANAGEMENT: StagePolicy<"release" | "allocate"> = {
   name: "snat-management",
   priority: 5,
   batchMax: 1_024,
-  keyBatchMax: 128, // about the processor time that a batch costs anyway
+  keyBatchMax: 64, // less processor time than a batch costs anyway
   kinds: [
     {
       kind: "release",

@@ -200,7 +200,7 @@ describe("a stage that pauses backlogs", () => {
     expect(batches).toEqual([0, 0, BATCH_MS, BATCH_MS].map((atMs) => ({ atMs, names: "aaaa" })));
   });
 
-  test("leaves half of the time to others, whose events start at once", async () => {
+  test("leaves three quarters of the time to others, whose events start at once", async () => {
     const { time, offer, batches } = site();
     offer("b");
     await time.advance(1);
@@ -211,9 +211,9 @@ describe("a stage that pauses backlogs", () => {
     expect(batches).toEqual([
       { atMs: 0, names: "b" },
       { atMs: 1, names: "aaaa" },
-      { atMs: 21, names: "aaaa" },
       { atMs: 26, names: "b" },
       { atMs: 41, names: "aaaa" },
+      { atMs: 81, names: "aaaa" },
     ]);
   });
 
@@ -229,8 +229,8 @@ describe("a stage that pauses backlogs", () => {
     expect(batches.filter(({ names }) => names !== "b")).toEqual([
       { atMs: 0, names: "aaaa" },
       { atMs: 22, names: "aa" },
-      { atMs: 42, names: "aa" },
       { atMs: 62, names: "aa" },
+      { atMs: 102, names: "aa" },
     ]);
   });
 
