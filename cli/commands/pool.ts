@@ -21,7 +21,7 @@ interface HealthOptions {
 
 export function poolCommand(context: Context): Command {
   const pool = new Command("pool").description("backend pools: the health of members, and changes of one");
-  pool.configureHelp({ subcommandTerm: (command) => command.name() }); // with arguments, they leave no room for the text
+  pool.configureHelp({ subcommandTerm: (command) => command.name() }); // arguments leave no room for the text
   pool
     .command("health")
     .description("the state of each member with its reason; exits 3 when one is neither up nor draining")

@@ -121,8 +121,8 @@ export function neighbourAnnouncement(address: IpAddress, mac: Uint8Array): Uint
 }
 
 /**
- * Returns a frame that asks whether any machine has `address` (RFC 5227 §2.1.1, RFC 4862 §5.4.2). It names no asker, so
- * it changes nothing that other machines remember.
+ * Returns a frame that asks whether any machine has `address` (RFC 5227 §2.1.1, RFC 4862 §5.4.2). It names no asker,
+ * so it changes nothing that other machines remember.
  */
 export function neighbourProbe(address: IpAddress, mac: Uint8Array): Uint8Array {
   const words = addressWords(address)!; // an IpAddress always parses, as below
