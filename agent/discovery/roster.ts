@@ -1,0 +1,20 @@
+/**
+ * The roster: a file in which an orchestrator names the machines of a host, and says which of their connections may
+ * leave only through a VIP.
+ */
+import { z } from "zod";
+import { isPrefix } from "../../lib/core/prefix.js";
+
+const prefixes = z.array(z.string().refine(isPrefix, "is not a prefix")).readonly();
+
+/** Destinations that a machine reaches through an outbound VIP, or not at all. */
+const hold = z.object({ destinations: prefixes, except: prefixes });
+
+export const rosterSchema = z.object({
+  /** Applies to all addresses in `sources` that belong to no listed machine. */
+  hold: hold.extend({ sources: prefixes }),
+  /** By identity. */
+  machines: z.record(z.string(), z.object({ name: z.string(), hold: z.array(hold).readonly() })),
+});
+
+export type Roster = z.infer<typeof rosterSchema>;
