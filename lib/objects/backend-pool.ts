@@ -1,7 +1,20 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
+import { IDENTITY_LENGTH_MAX, IDENTITY_LEVEL, MACHINE_TEXT } from "../core/machine.js";
 import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
-import { address, choice, integer, list, nullable, port, record, seconds, text, type ValueOf } from "./fields.js";
+import {
+  address,
+  choice,
+  integer,
+  list,
+  nullable,
+  port,
+  record,
+  seconds,
+  since,
+  text,
+  type ValueOf,
+} from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
 import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
@@ -30,6 +43,15 @@ const member = record("a member with a dip", {
     default: "none",
     description: "up or down overrides the probe; none: the probe decides.",
   }),
+  identity: since(
+    IDENTITY_LEVEL,
+    text("an identity", {
+      lengthMax: IDENTITY_LENGTH_MAX,
+      pattern: MACHINE_TEXT,
+      advice: `write at most ${IDENTITY_LENGTH_MAX} ASCII characters without spaces`,
+      description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any machine with the address. Needs feature level ${IDENTITY_LEVEL} of the cluster.`,
+    }),
+  ),
 });
 
 const payload = (description: string) =>

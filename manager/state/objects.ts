@@ -55,4 +55,7 @@ export interface Dip {
   readonly dipId: DipId;
   readonly tenant: string;
   readonly address: IpAddress;
+  /** See lib/core/machine.ts. Another identity at the address is another DIP, with an id of its own. */
+  readonly identity?: string;
+  readonly name?: string;
 }

@@ -2,7 +2,7 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { BackendPoolSpec, PoolMember } from "../../lib/objects/backend-pool.js";
-import type { PoolObject } from "./objects.js";
+import type { Dip, PoolObject } from "./objects.js";
 import { versionsOf } from "./vip-map.js";
 
 /** Maximum number of members that are searched. An index of so few would cost more memory than it saves time. */
@@ -11,7 +11,17 @@ const SEARCHED_MAX = 128;
 /** Specs are never modified. Their indexes are forgotten with them. */
 const indexes = new WeakMap<BackendPoolSpec, ReadonlyMap<IpAddress, PoolMember>>();
 
-export function memberAt(spec: BackendPoolSpec, address: IpAddress): PoolMember | undefined {
+/** True if the member means this machine, and not another one that has or had its address. */
+export const isMeant = ({ identity }: PoolMember, dip: Dip): boolean =>
+  identity === undefined || identity === dip.identity;
+
+/** Member that stands for the DIP. */
+export function memberOf(spec: BackendPoolSpec, dip: Dip): PoolMember | undefined {
+  const member = memberAt(spec, dip.address);
+  return member !== undefined && isMeant(member, dip) ? member : undefined;
+}
+
+function memberAt(spec: BackendPoolSpec, address: IpAddress): PoolMember | undefined {
   if (spec.members.length <= SEARCHED_MAX) return spec.members.find(({ dip }) => dip === address);
   let index = indexes.get(spec);
   if (index === undefined) indexes.set(spec, (index = new Map(spec.members.map((member) => [member.dip, member]))));

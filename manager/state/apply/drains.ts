@@ -2,6 +2,7 @@
 import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import type { Drain } from "../drain-table.js";
 import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import { isMeant } from "../pool-members.js";
 import type { State } from "../state.js";
 import type { PoolObject } from "../objects.js";
 
@@ -13,13 +14,18 @@ import type { PoolObject } from "../objects.js";
 export function settleDrains(state: State, { poolId, ref, spec, active }: PoolObject, index: LogIndex): void {
   const { drains, dips, time } = state;
   const timeoutMs = spec.drainTimeoutSeconds * 1_000;
-  const idOf = (dip: string): DipId => dips.getOrCreate(ref.tenant, dip as never).dipId;
+  const withIds = (members: readonly PoolMember[]): readonly (readonly [DipId, PoolMember])[] =>
+    members.flatMap((member) => {
+      const dip = dips.getOrCreate(ref.tenant, member.dip);
+      return isMeant(member, dip) ? [[dip.dipId, member] as const] : [];
+    });
+  const activeMembers = withIds(active?.members ?? []);
   const wanted = new Map<DipId, Drain["leftPort"]>();
   for (const { dipId, leftPort } of drains.ofPool(poolId)) if (leftPort !== null) wanted.set(dipId, leftPort);
-  for (const { dip, port } of active?.members ?? []) wanted.set(idOf(dip), port);
-  for (const { dip, weight } of spec.members) {
-    if (weight === 0) wanted.set(idOf(dip), null);
-    else wanted.delete(idOf(dip));
+  for (const [dipId, { port }] of activeMembers) wanted.set(dipId, port);
+  for (const [dipId, { weight }] of withIds(spec.members)) {
+    if (weight === 0) wanted.set(dipId, null);
+    else wanted.delete(dipId);
   }
   for (const { dipId } of drains.ofPool(poolId)) if (!wanted.has(dipId)) forget(state, poolId, dipId);
   for (const [dipId, leftPort] of wanted) {
@@ -35,8 +41,8 @@ export function settleDrains(state: State, { poolId, ref, spec, active }: PoolOb
     }
     state.projection.memberChanged(dipId);
   }
-  for (const member of active?.members ?? []) {
-    const drain = drains.get(poolId, idOf(member.dip));
+  for (const [dipId, member] of activeMembers) {
+    const drain = drains.get(poolId, dipId);
     if (drain !== null && drain.leftPort !== null) keepVerdict(state, drain, member, index);
   }
 }

@@ -7,7 +7,7 @@ import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { VipOutbound } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";
-import { memberAt } from "../pool-members.js";
+import { memberOf } from "../pool-members.js";
 import type { VipMap } from "../vip-map.js";
 
 export interface OutboundVip {
@@ -92,7 +92,7 @@ export class OutboundIndex {
     const found = new Map<VipId, OutboundVip>();
     for (const poolId of dip.pools) {
       const pool = this.#objects.poolById(poolId);
-      if (pool === null || pool.deleting || memberAt(pool.spec, dip.address) === undefined) continue;
+      if (pool === null || pool.deleting || memberOf(pool.spec, dip) === undefined) continue;
       for (const vip of this.#objects.usersOf(poolId)) {
         const { address } = vip.spec;
         const outbound: OutboundExtras | null = vip.spec.outbound;

@@ -8,7 +8,7 @@ import type { HealthProbe } from "../../../lib/objects/backend-pool.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import type { PoolObject, VipObject } from "../objects.js";
-import { memberAt } from "../pool-members.js";
+import { memberOf } from "../pool-members.js";
 import type { VipMap } from "../vip-map.js";
 import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
@@ -41,17 +41,18 @@ export function hostDipItems(
     if (pool === null) continue; // cannot happen: a pool that names a DIP is stored
     const { name } = pool.ref;
     const drain = drains.get(poolId, dipId);
-    for (const group of pool.spec.securityGroups) guards.add(group);
     // Active versions come first: if two have the same key, packets are handled as MUXes send them until the change is
     // activated.
-    const members = bothVersions(pool).flatMap((spec) => memberAt(spec, address) ?? []);
+    const members = bothVersions(pool).flatMap((spec) => memberOf(spec, dip) ?? []);
     const isMember = members.length > 0;
+    if (!isMember && drain === null) continue; // the pool means another machine with this address
+    for (const group of pool.spec.securityGroups) guards.add(group);
     // Hosts must know a member that will serve again before MUXes choose it.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));
     if (drain !== null && drain.leftPort !== null) ports.add(drain.leftPort);
     const { probe } = pool.spec;
-    const probed = probePort(objects, pool, address);
+    const probed = probePort(objects, pool, dip);
     if (probe !== null && probed > 0)
       items.push(shared.of(pool.spec, `probe/${poolId}`, probed, () => [probeRow(poolId, probe, probed)]));
     for (const vip of objects.usersOf(poolId)) {
@@ -119,9 +120,9 @@ function recallItems({ objects, snat }: ItemSources, dip: DipRecord): readonly H
  * Port for the probe of a member; 0: none. A probe of "the port that the member serves on" needs a rule with that port.
  * Without one there is nothing to probe.
  */
-function probePort(objects: VipMap, pool: PoolObject, address: IpAddress): number {
+function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number {
   const { probe } = pool.spec;
-  const member = memberAt(pool.spec, address);
+  const member = memberOf(pool.spec, dip);
   if (probe === null || pool.deleting || member === undefined) return 0;
   const served = objects
     .usersOf(pool.poolId)

@@ -21,6 +21,7 @@ import {
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import { capacityWith } from "../pool-capacity.js";
+import { isMeant, memberOf } from "../pool-members.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
 import type { HostTable } from "../host-table.js";
@@ -95,10 +96,10 @@ export function vipItems({ objects, dips, withdrawals, snat }: ItemSources, vip:
     }
   }
   for (const nat of active.inboundNat) {
-    const members = objects.pool(vip.ref.tenant, nat.pool)?.active?.members ?? [];
+    const pool = objects.pool(vip.ref.tenant, nat.pool)?.active ?? null;
     for (const { rule, dip, port } of vip.natPorts) {
       const record = dips.find(vip.ref.tenant, dip);
-      if (rule !== nat.name || record === null || !members.some((member) => member.dip === dip)) continue;
+      if (rule !== nat.name || record === null || pool === null || memberOf(pool, record) === undefined) continue;
       if (isPortLent(snat, active.address, protocolNumber(nat.protocol), port)) continue;
       items.push({ kind: "nat", vipId, protocol: protocolNumber(nat.protocol), port, dipId: record.dipId });
     }
@@ -152,8 +153,9 @@ function buildPoolItem(
   const members: MuxPoolMember[] = [];
   const records = dips.mustAll(ref.tenant, spec.members);
   for (const [at, member] of spec.members.entries()) {
-    const { dipId, locator, hostId } = records[at]!; // `records` has one item per member
-    if (locator === null || hostId === null) continue;
+    const dip = records[at]!; // `records` has one item per member
+    const { dipId, locator, hostId } = dip;
+    if (locator === null || hostId === null || !isMeant(member, dip)) continue;
     const { isExpired, silentSinceMs, drain: hostDrain } = hosts.must(hostId);
     const isDown =
       // With `failOpen`, members that are down get flows when none is up. A silent host must not, so there it counts as
@@ -173,15 +175,11 @@ function buildPoolItem(
         ...(member.role === "backup" ? { backup: true } : {}),
       });
   }
-  const left = drains.leftOf(poolId);
-  if (left.length > 0) {
-    const stays = new Set<IpAddress>(spec.members.map(({ dip }) => dip));
-    for (const { dipId, isOver } of left) {
-      const { address, hostId } = dips.must(dipId);
-      if (hostId === null || stays.has(address)) continue;
-      const state = isOver ? MEMBER_ENDED : health.isDown(poolId, dipId) ? MEMBER_DOWN : MEMBER_DRAINING;
-      members.push({ dipId, weight: 0, state, backup: true });
-    }
+  for (const { dipId, isOver } of drains.leftOf(poolId)) {
+    const dip = dips.must(dipId);
+    if (dip.hostId === null || memberOf(spec, dip) !== undefined) continue;
+    const state = isOver ? MEMBER_ENDED : health.isDown(poolId, dipId) ? MEMBER_DOWN : MEMBER_DRAINING;
+    members.push({ dipId, weight: 0, state, backup: true });
   }
   members.sort((a, b) => a.dipId - b.dipId); // a Maglev table is a function of the set of members
   return {

@@ -104,6 +104,7 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "BackendPool.members.weight": 50,
   "BackendPool.members.role": "backup",
   "BackendPool.members.adminState": "down",
+  "BackendPool.members.identity": "another-machine",
   "BackendPool.maxMembers": 200,
   "BackendPool.failoverPercent": 50,
   "BackendPool.allDown": "drop",

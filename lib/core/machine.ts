@@ -1,0 +1,13 @@
+/**
+ * Identity and name of a machine. Addresses of pods and containers are reused within seconds. The identity tells a
+ * machine from earlier and later ones with its address; the name is only for operators.
+ */
+
+/** First feature level at which DIPs have identities and names, and hosts change their DIPs on a running stream. */
+export const IDENTITY_LEVEL = 8;
+
+export const IDENTITY_LENGTH_MAX = 128;
+/** A namespace, a slash and the longest name of a pod. */
+export const MACHINE_NAME_LENGTH_MAX = 317;
+/** Printable ASCII without spaces, because terminals show both in columns. */
+export const MACHINE_TEXT = /^[!-~]*$/;
