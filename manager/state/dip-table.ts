@@ -2,8 +2,8 @@
  * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a
  * host first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
  *
- * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it, unique in the site.
- * It is *in use* while it is hosted, a pool names it, or it owns port ranges.
+ * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it. All DIPs with one
+ * locator have one host. A DIP is *in use* while it is hosted, a pool names it, or it owns port ranges.
  */
 import { familyOf } from "../../lib/core/address.js";
 import { assert } from "../../lib/core/assert.js";
@@ -11,6 +11,9 @@ import type { DipId, HostId, IpAddress, PoolId } from "../../lib/core/brands.js"
 import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
 import type { Dip } from "./objects.js";
+
+/** Feature level from which several DIPs of a host may have one locator. */
+export const SHARED_LOCATOR_LEVEL = 8;
 
 export interface DipRecord extends Dip {
   /** Host that runs the DIP. Null together with `locator`: none. */
@@ -33,7 +36,7 @@ export class DipTable {
   readonly #records = new IdTable<DipId, DipRecord>();
   readonly #byIdentity = new Map<string, DipRecord>();
   readonly #byAddress = new Map<IpAddress, DipRecord[]>();
-  readonly #byLocator = new Map<IpAddress, DipRecord>();
+  readonly #byLocator = new Map<IpAddress, readonly DipRecord[]>();
   /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
   #ofMembers = new WeakMap<readonly Member[], MemberRecords>();
   readonly #images: BeforeImages;
@@ -106,20 +109,34 @@ export class DipTable {
     return this.#byAddress.get(address) ?? [];
   }
 
-  /** DIP that is reached at this outer address, or null. */
-  atLocator(locator: IpAddress): DipRecord | null {
-    return this.#byLocator.get(locator) ?? null;
+  /** DIPs that are reached at this outer address, in order of id. */
+  allAtLocator(locator: IpAddress): readonly DipRecord[] {
+    return this.#byLocator.get(locator) ?? [];
   }
 
-  /** Sets host and locator of the DIP, or removes both. The locator must be free. */
+  /** One of them, or null. If one has the locator as its own address, it is that one. */
+  atLocator(locator: IpAddress): DipRecord | null {
+    const dips = this.allAtLocator(locator);
+    return dips.find(({ address }) => address === locator) ?? dips[0] ?? null;
+  }
+
+  /** Sets host and locator of the DIP, or removes both. No other host may have the locator. */
   place(record: DipRecord, place: { readonly hostId: HostId; readonly locator: IpAddress } | null): void {
     this.#images.keep(record, (before) => ({ ...before }));
-    if (record.locator !== null) this.#byLocator.delete(record.locator);
+    if (record.locator !== null) {
+      const left = this.allAtLocator(record.locator).filter((other) => other !== record);
+      if (left.length === 0) this.#byLocator.delete(record.locator);
+      else this.#byLocator.set(record.locator, left);
+    }
     record.hostId = place?.hostId ?? null;
     record.locator = place?.locator ?? null;
     if (record.locator === null) return;
-    assert(!this.#byLocator.has(record.locator), "a locator reaches one DIP");
-    this.#byLocator.set(record.locator, record);
+    const others = this.allAtLocator(record.locator);
+    assert((others[0] ?? record).hostId === record.hostId, "a locator reaches one host");
+    this.#byLocator.set(
+      record.locator,
+      [...others, record].sort((a, b) => a.dipId - b.dipId),
+    );
   }
 
   /** Removes a DIP that nothing refers to. */

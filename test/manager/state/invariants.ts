@@ -7,6 +7,7 @@ import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.j
 import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import { isEqual } from "../../../lib/core/equal.js";
+import { SHARED_LOCATOR_LEVEL } from "../../../manager/state/dip-table.js";
 import { assignNatPorts } from "../../../manager/state/nat-ports.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import { byNumber } from "../../../manager/state/order.js";
@@ -294,8 +295,8 @@ function assertReferences({ objects }: State, vip: VipObject): void {
   }
 }
 
-/** Checks that a DIP has one host, which lists it, and that a locator reaches one DIP. */
-export function assertDipsAndHosts({ dips, hosts }: State): void {
+/** Checks that a DIP has one host, which lists it, and that a locator reaches one host. */
+export function assertDipsAndHosts({ dips, hosts, featureLevel }: State): void {
   const locators = new Set<IpAddress>();
   dips.all().forEach((dip, at, all) => {
     assert(dip.dipId < (all[at + 1]?.dipId ?? dips.nextId), "DIP ids rise");
@@ -306,7 +307,11 @@ export function assertDipsAndHosts({ dips, hosts }: State): void {
     if (dip.hostId === null || dip.locator === null) return;
     holds(hosts.must(dip.hostId).dips.includes(dip.dipId), () => `the host of DIP ${dip.dipId} lists it`);
     holds(
-      !locators.has(dip.locator) && dips.atLocator(dip.locator) === dip,
+      dips.allAtLocator(dip.locator).includes(dip) && dips.atLocator(dip.locator)?.hostId === dip.hostId,
+      () => `the locator of DIP ${dip.dipId} reaches it, and no other host`,
+    );
+    holds(
+      !locators.has(dip.locator) || featureLevel >= SHARED_LOCATOR_LEVEL,
       () => `the locator of DIP ${dip.dipId} reaches it alone`,
     );
     locators.add(dip.locator);
