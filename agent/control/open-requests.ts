@@ -26,7 +26,7 @@ const SESSION_WINDOW = 64;
 const SESSION_REST_MS = 300_000;
 
 export type RequestBody =
-  | { readonly kind: "allocate"; readonly ports: number }
+  | { readonly kind: "allocate"; readonly ports: number; readonly groupId?: number }
   /** These ranges were stopped, and removed from the durable record. */
   | { readonly kind: "release"; readonly ranges: readonly HeldRange[] };
 

@@ -12,6 +12,7 @@
  * (A4) New requests beyond the first stream's window for their tenant wait here (request-windows.ts).
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
+import { given } from "../../lib/core/present.js";
 import { isTransient } from "../../lib/core/retry.js";
 import type { HostRangeItem } from "../../lib/dataplane/host-items.js";
 import { RANGE_PORTS } from "../../lib/dataplane/layouts.js";
@@ -291,7 +292,8 @@ export class PortRequests {
     const { dipId, protocol } = action;
     const tenant = this.#options.inForce.view.dip(dipId)?.tenant ?? "";
     if (action.kind === "allocate") {
-      this.#requests.add({ tenant, dipId, protocol, body: { kind: "allocate", ports: action.ports } });
+      const { kind, ports, groupId } = action;
+      this.#requests.add({ tenant, dipId, protocol, body: { kind, ports, ...given({ groupId }) } });
       return;
     }
     const held = action.ranges
@@ -356,6 +358,6 @@ export class PortRequests {
 function wireRequest({ session, sequence, dipId, protocol, body }: OpenRequest): ananta.v1.SnatRequest.$Properties {
   const origin = { session, sequence };
   return body.kind === "allocate"
-    ? { origin, dipId, allocate: { protocol, ports: body.ports } }
+    ? { origin, dipId, allocate: { protocol, ports: body.ports, groupId: body.groupId ?? null } }
     : { origin, dipId, release: { blocks: heldBlocks(body.ranges).map(encodeBlock) } };
 }

@@ -1,6 +1,6 @@
 /**
  * [pure] Decides when a host requests SNAT ports and when it releases some, so that new connections find a free port
- * and hosts do not hoard ports. For each DIP and protocol:
+ * and hosts do not hoard ports. For each DIP, protocol and group of VIPs (lib/core/destinations.ts):
  *
  *     need     = max(16, half of the standing reserve, ports for 4 s at the current rate,
  *                    half of the ports in use but at most 128)
@@ -10,8 +10,8 @@
  * (R1) There is one open request per DIP and protocol. A release counts as one.
  * (R2) A refusal is followed by a pause. For a request of ports it is as long as the Managers say, plus up to a quarter
  *      at random, so that hosts that were refused together do not return together. Without a hint the pause doubles
- *      each time, half of it random. It ends early when its reason is over. Requests and releases have separate pauses.
- *      A refused release has cost two durable writes, so its pauses always double.
+ *      each time, half of it random. It ends early when its reason is over. Releases have a separate pause, and so
+ *      have the requests of each group. A refused release has cost two durable writes, so its pauses always double.
  * (R3) Every DIP with an outbound VIP has a reserve before its first connection. The Managers set the size of a
  *      standing reserve, and grant it with the VIP (manager/state/snat/reserves.ts).
  * (R4) Ranges that the Managers recall are released once their flows are over, whatever the reserve, and before ports
@@ -32,17 +32,28 @@ export interface PortDemand {
   readonly newFlowsPerSecond: number;
   /** Number of flows that wait for a port. */
   readonly waiting: number;
+  /** Absent: 0. */
+  readonly groupId?: number;
+  /** Ids of the VIPs in the DIP's other groups, whose ranges this demand must not release. */
+  readonly otherVips?: readonly number[];
 }
 
 export interface IdleRange {
   readonly vip: string;
+  readonly vipId?: number;
   readonly protocol: PortProtocol;
   readonly range: number;
   readonly dipId: DipId;
 }
 
 export type ReserveAction<Range extends IdleRange> =
-  | { readonly kind: "allocate"; readonly dipId: DipId; readonly protocol: PortProtocol; readonly ports: number }
+  | {
+      readonly kind: "allocate";
+      readonly dipId: DipId;
+      readonly protocol: PortProtocol;
+      readonly ports: number;
+      readonly groupId?: number;
+    }
   | {
       readonly kind: "release";
       readonly dipId: DipId;
@@ -91,15 +102,26 @@ interface Account {
   awaitsStanding: boolean;
   /** Number of pauses that have ended early since the last grant. */
   resumes: number;
-  readonly pauses: Readonly<Record<RequestKind, Pause>>;
+  /** Group of the last request. */
+  groupId: number;
+  /** By the id of the group. */
+  readonly requestPauses: Map<number, Pause>;
+  readonly releasePause: Pause;
+}
+
+interface StandingReserve {
+  readonly dipId: number;
+  readonly protocol: number;
+  readonly ports: number;
+  readonly groupId?: number;
 }
 
 export class PortReserve {
   readonly #policy: ReservePolicy;
   readonly #random: Random;
   readonly #accounts = new Map<string, Account>();
-  /** Standing reserves in ports, by DIP and protocol; null: none were received. */
-  #standing: ReadonlyMap<string, number> | null = null;
+  /** Standing reserves in ports, by DIP, protocol and group; null: none were received. */
+  #standing: ReadonlyMap<string, ReadonlyMap<number, number>> | null = null;
 
   constructor(policy: ReservePolicy, random: Random) {
     this.#policy = policy;
@@ -107,10 +129,13 @@ export class PortReserve {
   }
 
   /** Replaces the sizes of all standing reserves. */
-  setStanding(
-    reserves: readonly { readonly dipId: number; readonly protocol: number; readonly ports: number }[],
-  ): void {
-    this.#standing = new Map(reserves.map(({ dipId, protocol, ports }) => [name(dipId, protocol), ports]));
+  setStanding(reserves: readonly StandingReserve[]): void {
+    const standing = new Map<string, Map<number, number>>();
+    for (const { dipId, protocol, ports, groupId = 0 } of reserves) {
+      const key = name(dipId, protocol);
+      standing.set(key, (standing.get(key) ?? new Map<number, number>()).set(groupId, ports));
+    }
+    this.#standing = standing;
     for (const account of this.#accounts.values()) account.awaitsStanding = false;
   }
 
@@ -119,14 +144,14 @@ export class PortReserve {
     const { basePorts, aheadMs, burstPortsMax } = this.#policy;
     const ahead = Math.ceil((demand.newFlowsPerSecond * aheadMs) / 1_000);
     const burst = Math.min(burstPortsMax, Math.ceil((demand.portsOwned - demand.portsFree) / 2));
-    const standing = this.#standing?.get(name(demand.dipId, demand.protocol)) ?? 0;
+    const standing = this.#standing?.get(name(demand.dipId, demand.protocol))?.get(demand.groupId ?? 0) ?? 0;
     return Math.max(basePorts, standing / 2, ahead, burst);
   }
 
   /**
-   * Returns the requests and releases that are due. `demands`: one per outbound DIP and protocol. `idle`: ranges that
-   * may be released, longest idle first. `recalled`: ranges without a flow that the Managers want back, of any DIP of
-   * the host.
+   * Returns the requests and releases that are due. `demands`: one per outbound DIP, protocol and group. `idle`: ranges
+   * that may be released, longest idle first. `recalled`: ranges without a flow that the Managers want back, of any DIP
+   * of the host.
    */
   step<Range extends IdleRange>(
     demands: readonly PortDemand[],
@@ -142,6 +167,7 @@ export class PortReserve {
         this.#request<Range>(demand, account, nowMs) ?? this.#release(demand, idle, account, nowMs);
       if (action === null) continue;
       account.open = true;
+      account.groupId = demand.groupId ?? 0;
       actions.push(action);
     }
     return actions;
@@ -152,8 +178,9 @@ export class PortReserve {
     const account = this.#account(dipId, protocol);
     account.open = false;
     account.resumes = 0;
-    account.pauses[kind].untilMs = 0;
-    account.pauses[kind].refusals = 0;
+    const pause = pauseOf(account, kind);
+    pause.untilMs = 0;
+    pause.refusals = 0;
   }
 
   /** Begins the pause after a refusal (R2). `retryAfterMs` 0: no hint. */
@@ -165,7 +192,7 @@ export class PortReserve {
   ): void {
     const account = this.#account(dipId, protocol);
     account.open = false;
-    const pause = account.pauses[kind];
+    const pause = pauseOf(account, kind);
     pause.refusals++;
     const ownMs = backoffMs(BACKOFF.portRequest, pause.refusals, () => this.#random.nextFloat());
     const hintMs = retryAfterMs * (1 + JITTER * this.#random.nextFloat());
@@ -178,10 +205,12 @@ export class PortReserve {
    */
   resume(dipId: DipId, protocol: PortProtocol, nowMs: number): void {
     const account = this.#account(dipId, protocol);
-    const pause = account.pauses.allocate;
     const withinMs = BACKOFF.portRequest.minMs * Math.min(++account.resumes, RESUME_SLOWEST);
-    pause.refusals = 0;
-    pause.untilMs = Math.min(pause.untilMs, nowMs + withinMs * this.#random.nextFloat());
+    const untilMs = nowMs + withinMs * this.#random.nextFloat();
+    for (const pause of account.requestPauses.values()) {
+      pause.refusals = 0;
+      pause.untilMs = Math.min(pause.untilMs, untilMs);
+    }
   }
 
   /** Notes that the outcome of a request is unknown. The next step decides by what the projection shows. */
@@ -199,7 +228,7 @@ export class PortReserve {
   *#returnRecalled<Range extends IdleRange>(recalled: readonly Range[], nowMs: number): Iterable<ReserveAction<Range>> {
     for (const { dipId, protocol } of recalled) {
       const account = this.#account(dipId, protocol);
-      if (account.open || nowMs < account.pauses.release.untilMs) continue; // (R1)
+      if (account.open || nowMs < account.releasePause.untilMs) continue; // (R1)
       account.open = true;
       const ranges = recalled.filter((range) => range.dipId === dipId && range.protocol === protocol);
       yield { kind: "release", dipId, protocol, ranges: ranges.slice(0, RELEASE_MAX) };
@@ -208,11 +237,12 @@ export class PortReserve {
 
   #request<Range extends IdleRange>(demand: PortDemand, account: Account, nowMs: number): ReserveAction<Range> | null {
     const { portsPerRange, askMax } = this.#policy;
-    const { dipId, protocol, portsFree, waiting } = demand;
+    const { dipId, protocol, portsFree, waiting, groupId = 0 } = demand;
+    const pausedUntilMs = account.requestPauses.get(groupId)?.untilMs ?? 0;
     const need = this.need(demand) + waiting;
-    if (portsFree >= need || nowMs < account.pauses.allocate.untilMs) return null; // (R3): at first no port is free
+    if (portsFree >= need || nowMs < pausedUntilMs) return null; // (R3): at first no port is free
     const ports = Math.min(askMax, Math.ceil((2 * need - portsFree) / portsPerRange) * portsPerRange);
-    return { kind: "allocate", dipId, protocol, ports };
+    return { kind: "allocate", dipId, protocol, ports, ...(groupId === 0 ? {} : { groupId }) };
   }
 
   #release<Range extends IdleRange>(
@@ -221,13 +251,13 @@ export class PortReserve {
     account: Account,
     nowMs: number,
   ): ReserveAction<Range> | null {
-    if (account.awaitsStanding || nowMs < account.pauses.release.untilMs) return null;
+    if (account.awaitsStanding || nowMs < account.releasePause.untilMs) return null;
     const { portsPerRange } = this.#policy;
-    const { dipId, protocol, portsFree } = demand;
+    const { dipId, protocol, portsFree, otherVips = [] } = demand;
     const spare = Math.floor((portsFree - 2 * this.need(demand)) / portsPerRange);
     if (spare < 1) return null;
     const ranges = idle
-      .filter((range) => range.dipId === dipId && range.protocol === protocol)
+      .filter((range) => range.dipId === dipId && range.protocol === protocol && !otherVips.includes(range.vipId ?? 0))
       .slice(0, Math.min(spare, RELEASE_MAX));
     return ranges.length === 0 ? null : { kind: "release", dipId, protocol, ranges };
   }
@@ -240,12 +270,22 @@ export class PortReserve {
         open: false,
         awaitsStanding: this.#standing !== null && !this.#standing.has(key),
         resumes: 0,
-        pauses: { allocate: { untilMs: 0, refusals: 0 }, release: { untilMs: 0, refusals: 0 } },
+        groupId: 0,
+        requestPauses: new Map(),
+        releasePause: { untilMs: 0, refusals: 0 },
       };
       this.#accounts.set(key, account);
     }
     return account;
   }
+}
+
+/** Pause that follows a refusal of the account's last request. */
+function pauseOf({ groupId, requestPauses, releasePause }: Account, kind: RequestKind): Pause {
+  if (kind === "release") return releasePause;
+  const pause = requestPauses.get(groupId) ?? { untilMs: 0, refusals: 0 };
+  requestPauses.set(groupId, pause);
+  return pause;
 }
 
 const name = (dipId: number, protocol: number): string => `${dipId}/${protocol}`;

@@ -108,8 +108,8 @@ export class HostFragments {
   }
 
   /** Queue by the time that the first fragment may wait for a port, which the machine's VIP sets. */
-  #queueOf({ dipId }: HostPacket): number {
-    const [leavesBy] = this.#parts.tables.outboundVips(dipId);
+  #queueOf({ dipId, destination }: HostPacket): number {
+    const [leavesBy] = this.#parts.tables.outboundVipsTo(dipId, destination);
     return leavesBy === undefined ? REORDERED : holdQueue(leavesBy.holdSeconds);
   }
 

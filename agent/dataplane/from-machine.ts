@@ -232,7 +232,9 @@ export class FromMachine {
     if (tables.locator(slot) !== source || !tables.leavesBy(dipId, destination) || !hasPorts(inner.protocol))
       return false;
     const isIpv6 = isIpv6Number(source);
-    return tables.outboundVips(dipId).every(({ vip }) => vip === destination || isIpv6Number(vip) !== isIpv6);
+    return tables
+      .outboundVipsTo(dipId, destination)
+      .every(({ vip }) => vip === destination || isIpv6Number(vip) !== isIpv6);
   }
 
   /** True if the segment may belong to a connection from before a restart, which the groups have let in. */

@@ -64,7 +64,7 @@ const DROPS: Readonly<Record<string, string>> = {
   security_group: "no rule of its security groups allows it",
   snat_hold_expired: "no SNAT port became free in time",
   snat_hold_full: "no SNAT port is free, and too many connections wait for one",
-  no_outbound_vip: "the machine has no VIP to leave by",
+  no_outbound_vip: "the machine has no VIP to leave by, or none whose outbound.destinations include this one",
   no_endpoint: "no rule leads from this VIP and port to the machine",
   hairpin: "the VIP led the machine back to itself, and its hairpin action is drop",
   nat_table_full: "the host has too many flows",

@@ -3,6 +3,7 @@
  * concerns this host's own DIPs. As in `mux-items.ts`, an absent field has its default.
  */
 import type { DipId, IpAddress, MuxId, PoolId, VipId } from "../core/brands.js";
+import type { Destinations } from "../core/destinations.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { PortProtocol } from "./mux-items.js";
@@ -73,7 +74,7 @@ export interface HostEndpointItem {
 }
 
 /** The DIP's own connections may use this VIP as source. */
-export interface HostOutboundItem {
+export interface HostOutboundItem extends Destinations {
   readonly kind: "outbound";
   readonly dipId: DipId;
   readonly vipId: VipId;

@@ -1,5 +1,6 @@
 /** Vip: a virtual address with its rules, its inbound NAT, and the pools that use it for outbound flows. */
 import type { IpAddress } from "../core/brands.js";
+import { DESTINATIONS_LEVEL, DESTINATIONS_MAX, EXCEPTIONS_MAX, PRIORITY_MAX } from "../core/destinations.js";
 import { PORT_RESERVE_LEVEL, PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
 import { ADDRESS_POOL_LEVEL } from "./address-pool.js";
 import type { Definition } from "./definition.js";
@@ -14,6 +15,7 @@ import {
   nullable,
   port,
   ports,
+  prefix,
   record,
   seconds,
   since,
@@ -111,6 +113,16 @@ const inboundNat = record("a mapping with name, protocol, ports, pool and backen
   backendPort: port({ description: "Port on the DIPs, 1 to 65535." }),
 });
 
+const remotes = (max: number, description: string) =>
+  since(
+    DESTINATIONS_LEVEL,
+    list("prefixes", prefix("198.51.100.0/24"), {
+      max,
+      default: [],
+      description: `${description} At most ${max}. Needs feature level ${DESTINATIONS_LEVEL} of the cluster.`,
+    }),
+  );
+
 const outbound = record(
   "a mapping with pools and maxPorts",
   {
@@ -154,6 +166,18 @@ const outbound = record(
       default: 3,
       description: "Time that a first packet waits for a port, 0 to 10 seconds.",
     }),
+    destinations: remotes(
+      DESTINATIONS_MAX,
+      "Prefixes that are reached through this Vip. A flow takes the Vip of its machine with the longest matching prefix. Left out: all addresses, as a prefix of length 0.",
+    ),
+    except: remotes(EXCEPTIONS_MAX, "Prefixes that are not reached through this Vip, whatever destinations says."),
+    priority: since(
+      DESTINATIONS_LEVEL,
+      integer("a priority", 0, PRIORITY_MAX, {
+        default: 0,
+        description: `If several Vips of a machine match with equally long prefixes, the highest priority wins; 0 to ${PRIORITY_MAX}. Needs feature level ${DESTINATIONS_LEVEL} of the cluster.`,
+      }),
+    ),
   },
   {
     storedFirst: ["pools", "minPorts"],

@@ -33,16 +33,17 @@ export function portWarnings(state: StateMachine, reports: PortReports, host: Ho
   for (const { dipId, protocol, busiest } of busy) {
     const dip = state.dip(dipId);
     const enoughPorts = 1 + [...busiest.values()].reduce((sum, { ports }) => sum + ports, 0) / WARNING_SHARE;
-    const ceiling = own.has(dipId) ? state.snatCeiling(dipId, protocol, enoughPorts) : null;
-    if (dip === null || ceiling === null || ceiling.ports === 0) continue;
-    // Flows to one destination go on at the next VIP when the first has no port left.
-    const inUse = ceiling.vips.flatMap(({ address }) => busiest.get(address) ?? []).sort((a, b) => b.ports - a.ports);
-    const destination = inUse[0]?.destination ?? "";
-    const usedPorts = inUse.reduce((sum, one) => sum + (one.destination === destination ? one.ports : 0), 0);
-    if (usedPorts < WARNING_SHARE * ceiling.ports) continue;
-    const remedy = REMEDIES[ceiling.limit](ceiling.vips.map(({ name }) => name).join(", "));
-    const possiblePorts = ceiling.ports;
-    warnings.push({ dip, protocol, destination: destination || "any destination", usedPorts, possiblePorts, remedy });
+    if (dip === null || !own.has(dipId)) continue;
+    for (const ceiling of state.snatCeilings(dipId, protocol, enoughPorts)) {
+      // Flows to one destination go on at the next VIP when the first has no port left.
+      const inUse = ceiling.vips.flatMap(({ address }) => busiest.get(address) ?? []).sort((a, b) => b.ports - a.ports);
+      const destination = inUse[0]?.destination ?? "";
+      const usedPorts = inUse.reduce((sum, one) => sum + (one.destination === destination ? one.ports : 0), 0);
+      if (ceiling.ports === 0 || usedPorts < WARNING_SHARE * ceiling.ports) continue;
+      const remedy = REMEDIES[ceiling.limit](ceiling.vips.map(({ name }) => name).join(", "));
+      const possiblePorts = ceiling.ports;
+      warnings.push({ dip, protocol, destination: destination || "any destination", usedPorts, possiblePorts, remedy });
+    }
   }
   return warnings.sort((a, b) => b.usedPorts / b.possiblePorts - a.usedPorts / a.possiblePorts);
 }

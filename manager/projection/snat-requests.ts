@@ -24,6 +24,7 @@ export function snatCommand(
       dipId,
       protocol,
       ports: checkPorts(request.allocate.ports, "allocate.ports"),
+      ...(request.allocate.groupId ? { groupId: request.allocate.groupId } : {}),
     };
   }
   if (request.release) {

@@ -28,7 +28,7 @@ import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import { readSnapshot } from "./snapshot/snapshot-reader.js";
 import { StateCapture, writeSnapshot } from "./snapshot/snapshot-writer.js";
 import { listBlocks, listContests, listPage, listUsage, usageOf } from "./snat/listing.js";
-import { portCeiling } from "./snat/ceiling.js";
+import { portCeilings } from "./snat/ceiling.js";
 import { reservesOf } from "./snat/reserves.js";
 import { sharePage } from "./snat/share-listing.js";
 import { digestOfBytes } from "./snapshot/state-digest.js";
@@ -196,7 +196,7 @@ export function createStateMachine(): InspectableStateMachine {
     snatPage: (filter, after) => listPage(state, filter, after),
     lentPorts: (spec, most) => lentPorts(state, spec, most),
     snatShares: (filter, after) => sharePage(state, filter, after),
-    snatCeiling: (dip, protocol, enoughPorts) => portCeiling(state, dip, protocol, enoughPorts),
+    snatCeilings: (dip, protocol, enoughPorts) => portCeilings(state, dip, protocol, enoughPorts),
     snatReserves: (host) => reservesOf(state, host),
     snatContests: () => listContests(state),
     snatUsage: () => listUsage(state),

@@ -172,7 +172,7 @@ export interface StateMachine {
   /** Standing reserves of the host's DIPs that exceed the minimum; see `snat/reserves`. */
   snatReserves(host: HostId): readonly PortReserveSize[];
   /** See `snat/ceiling`. */
-  snatCeiling(dip: DipId, protocol: 6 | 17, enoughPorts: number): PortCeiling | null;
+  snatCeilings(dip: DipId, protocol: 6 | 17, enoughPorts: number): readonly PortCeiling[];
   /**
    * Owned, guaranteed and maximum ranges of each DIP at each VIP, also of DIPs that own none. In pages like `snatPage`.
    */

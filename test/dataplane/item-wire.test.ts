@@ -47,6 +47,7 @@ const HOST_ITEMS: readonly HostItem[] = [
     onExhaustion: "drop",
     queueSeconds: 0,
   },
+  { kind: "outbound", dipId, vipId: 5 as VipId, vip, destinations: ["0.0.0.0/0"], except: ["10.0.0.0/8"], priority: 7 },
   {
     kind: "probe",
     poolId,

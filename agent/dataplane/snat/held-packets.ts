@@ -60,14 +60,18 @@ export class HeldPackets {
     return this.#queue.size;
   }
 
-  /** Number of packets of a DIP that wait for a port of this protocol. Walks all waiting packets: only for control. */
-  waiting(dipSlot: number, protocol: number): number {
-    let count = 0;
+  /** Remotes of a DIP's packets that wait for a port of this protocol. Walks all waiting packets: only for control. */
+  waiting(dipSlot: number, protocol: number): readonly number[] {
+    const remotes: number[] = [];
     for (let record = this.oldest(); record !== NOT_FOUND; record = this.newer(record)) {
       const isTcp = this.#flows.keys[record * 4 + 3]! >>> 24 === PROTOCOL_TCP;
-      if (this.dipSlot[record] === dipSlot && isTcp === (protocol === PROTOCOL_TCP)) count++;
+      if (this.dipSlot[record] === dipSlot && isTcp === (protocol === PROTOCOL_TCP)) remotes.push(this.remote(record));
     }
-    return count;
+    return remotes;
+  }
+
+  remote(record: number): number {
+    return this.#flows.keys[record * 4 + 1]!; // the record is in use
   }
 
   offset(record: number): number {

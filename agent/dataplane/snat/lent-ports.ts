@@ -230,7 +230,7 @@ export class LentPorts {
     const { slot, protocol, dip, remote, remotePort } = flow;
     if (this.#isSuspended || this.#isStopped || nat.size > nat.capacity * CROWDED) return false;
     if (tables.findDip(dipId) !== slot || tables.address[slot] !== dip || tables.isInternal(remote, slot)) return false;
-    const vips = tables.outboundVips(dipId);
+    const vips = tables.outboundVipsTo(dipId, remote);
     if (preferredVip(ports, dipId, vips, flow)?.vip !== flow.vip) return false;
     const isMapped = vips.some(({ mapsEndpointIndependently }) => mapsEndpointIndependently);
     if (protocol === PROTOCOL_UDP && (isMapped || remotePort >= unknownFromPort)) return false;

@@ -2,9 +2,9 @@
  * New flows of machines to the outside (Ananta §3.4.2, §3.5.1). Each gets a port of one of the DIP's VIPs that is free
  * for its destination. Without a free port, its first packet waits.
  *
- * The remote address selects the VIP. All flows of a machine to one remote address therefore use the same VIP, as long
- * as it has free ports (RFC 4787 REQ-2). With `paired` selection or endpoint-independent mapping, the machine has one
- * VIP for all remotes.
+ * The remote address selects a group of VIPs by their destinations (`outbound-vips.ts`), and then one of the group. All
+ * flows of a machine to one remote address therefore use the same VIP, as long as it has free ports (RFC 4787 REQ-2).
+ * With `paired` selection or endpoint-independent mapping, the machine has one VIP for all remotes of the group.
  *
  * The identifier of a ping takes the place of a port (RFC 5508 §3). It comes from the UDP ranges of the DIP, so that
  * MUXes need no table of their own for the reply.
@@ -66,7 +66,7 @@ export class Outbound {
     const { tables, held, lent } = this.#parts;
     const { inner, source, destination, dipId, flow, ticket, wasSent } = packet;
     if (wasSent && ticket === NO_TICKET) return DROP.no_flow; // the kernel has sent it by a flow that has ended since
-    const vips = tables.outboundVips(dipId);
+    const vips = tables.outboundVipsTo(dipId, destination);
     if (vips.length === 0) return DROP.no_outbound_vip;
     if (!packet.isRetried && !wasSent && held.size > 0 && held.isHeld(packet))
       return held.holdBehind(packet, vips[0]!.holdSeconds, nowMs) ? HELD : DROP.already_held; // not empty, also below
@@ -199,7 +199,8 @@ export class Outbound {
     parsePorts(store.view, packet.inner);
     const dipId = tables.dipId(held.dipSlot[record]!);
     withoutPorts.failed(dipId, nowMs);
-    if (tables.outboundVips(dipId)[0]?.answersExhaustion !== false) answerUnreachable(packet, dipId, out);
+    const [leavesBy] = tables.outboundVipsTo(dipId, held.remote(record));
+    if (leavesBy?.answersExhaustion !== false) answerUnreachable(packet, dipId, out);
     counters.drops[DROP.snat_hold_expired]!++;
     droppedFlows.note(packet.inner, DROP.snat_hold_expired, true, dipId, nowMs + endedFlows.wallAheadMs);
     held.remove(record);

@@ -3,6 +3,8 @@
  * `outbound`, a DIP may own many ports of a VIP that no longer serves it. These ports keep their open flows, and are
  * released once they are idle.
  */
+import type { VipId } from "../../../lib/core/brands.js";
+import { groupId } from "../../../lib/core/destinations.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
@@ -23,6 +25,9 @@ const UNUSED_MS = 60_000;
 export interface SnatDemand extends Readonly<PortDemand> {
   /** Number of flows whose first packet waits for a port. */
   readonly waiting: number;
+  readonly groupId: number;
+  /** VIPs of the DIP's other groups. */
+  readonly otherVips: readonly VipId[];
 }
 
 export interface DemandParts {
@@ -43,22 +48,24 @@ export function homeOf(ports: SnatPorts, dipId: number, vips: readonly OutboundV
   return home;
 }
 
-/** Demand of each DIP with an outbound VIP, for TCP and UDP. */
+/** Demand of each DIP at each group of its outbound VIPs, for TCP and UDP. */
 export function snatDemand({ tables, ports, held }: DemandParts, nowMs: number): readonly SnatDemand[] {
   const queries = tables.dipSlots().flatMap((slot) => {
     const dipId = tables.dipId(slot);
-    const vips = tables.outboundVips(dipId);
-    return vips.length === 0
-      ? []
-      : PROTOCOLS.map((protocol) => {
-          const { isPaired, mapsEndpointIndependently } = vips[0]!; // not empty
-          const hasOneVip = isPaired || (mapsEndpointIndependently && protocol === PROTOCOL_UDP);
-          const used = hasOneVip ? [vips[homeOf(ports, dipId, vips)]!] : vips; // the index is below the length
-          return { dipId, protocol, vips: used.map(({ vip }) => vip) };
-        });
+    return tables.outboundGroups(dipId).flatMap((group) =>
+      PROTOCOLS.map((protocol) => {
+        const { isPaired, mapsEndpointIndependently } = group[0]!; // not empty
+        const hasOneVip = isPaired || (mapsEndpointIndependently && protocol === PROTOCOL_UDP);
+        const used = hasOneVip ? [group[homeOf(ports, dipId, group)]!] : group; // the index is below the length
+        return { slot, dipId, protocol, group, vips: used.map(({ vip }) => vip) };
+      }),
+    );
   });
-  return ports.demand(queries, nowMs).map((demand) => {
-    return { ...demand, waiting: held.waiting(tables.findDip(demand.dipId), demand.protocol) };
+  return ports.demand(queries, nowMs).map((demand, index) => {
+    const { slot, dipId, protocol, group } = queries[index]!; // one demand per query
+    const waiting = held.waiting(slot, protocol).filter((remote) => tables.outboundVipsTo(dipId, remote) === group);
+    const others = tables.outboundVips(dipId).filter((vip) => !group.includes(vip));
+    return { ...demand, waiting: waiting.length, groupId: groupId(group), otherVips: others.map(({ vipId }) => vipId) };
   });
 }
 

@@ -406,11 +406,12 @@ export class SnatPorts {
     const demands = queries.map(({ dipId, protocol }): PortDemand => {
       return { dipId, protocol, portsOwned: 0, portsFree: 0, newFlowsPerSecond: 0 };
     });
-    const indexes = new Map(queries.map(({ dipId, protocol }, index) => [`${dipId}/${protocol}`, index]));
+    const indexes = new Map<string, number>();
+    for (const [index, { dipId, protocol, vips }] of queries.entries())
+      for (const vip of vips) indexes.set(`${dipId}/${protocol}/${vip}`, index);
     this.#sets.forEach((set, setRecord) => {
-      const index = set === undefined ? undefined : indexes.get(`${set.dipId}/${set.protocol}`);
-      // each index belongs to a query
-      if (set === undefined || index === undefined || !queries[index]!.vips.includes(set.vip)) return;
+      const index = set === undefined ? undefined : indexes.get(`${set.dipId}/${set.protocol}/${set.vip}`);
+      if (set === undefined || index === undefined) return;
       const demand = demands[index]!; // one per query
       const ports = set.usable.length * RANGE_PORTS;
       demand.portsOwned += ports;

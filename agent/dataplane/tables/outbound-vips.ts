@@ -1,11 +1,18 @@
-/** VIPs by which the flows of each DIP may leave the site. */
+/**
+ * VIPs by which the flows of each DIP may leave the site. A flow uses the group of VIPs (lib/core/destinations.ts) with
+ * the longest prefix that contains its remote, then the one with the highest priority, then the one with the lowest id.
+ */
 import type { VipId } from "../../../lib/core/brands.js";
+import { groupKey, groupsOf } from "../../../lib/core/destinations.js";
 import type { HostOutboundItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
+import { DestinationFilter, NO_MATCH } from "./destination-filter.js";
 
 export interface OutboundVip {
   readonly vipId: VipId;
   readonly vip: number;
+  readonly groupKey: string;
+  readonly filter: DestinationFilter;
   /** All flows of a DIP leave by the same VIP. */
   readonly isPaired: boolean;
   /** Idle times in ms; undefined: default of the data plane. */
@@ -24,10 +31,14 @@ export interface OutboundVip {
 const UDP_IDLE_MIN_MS = 120_000;
 
 const NO_VIPS: readonly OutboundVip[] = [];
+const NO_GROUPS: readonly (readonly OutboundVip[])[] = [];
 
 export class OutboundVips {
   readonly #addresses: Addresses;
   readonly #ofDip = new Map<number, readonly OutboundVip[]>();
+  readonly #groupsOfDip = new Map<number, readonly (readonly OutboundVip[])[]>();
+  /** By the key of their group. All members of a pool have equal lists, which may be long. */
+  readonly #filters = new Map<string, { readonly filter: DestinationFilter; users: number }>();
 
   constructor(addresses: Addresses) {
     this.#addresses = addresses;
@@ -38,21 +49,56 @@ export class OutboundVips {
     return this.#ofDip.get(dipId) ?? NO_VIPS;
   }
 
-  put(item: HostOutboundItem): void {
-    const added = outboundVip(item, this.#addresses.take(item.vip));
-    const vips = [...this.of(item.dipId), added].sort((a, b) => a.vipId - b.vipId);
-    this.#ofDip.set(item.dipId, vips);
+  /** Groups of the DIP's VIPs, by descending priority. None is empty. */
+  groupsOf(dipId: number): readonly (readonly OutboundVip[])[] {
+    return this.#groupsOfDip.get(dipId) ?? NO_GROUPS;
   }
 
-  remove({ dipId, vipId, vip }: HostOutboundItem): void {
-    const rest = this.of(dipId).filter((other) => other.vipId !== vipId);
-    this.#addresses.release(this.#addresses.find(vip));
-    if (rest.length === 0) this.#ofDip.delete(dipId);
-    else this.#ofDip.set(dipId, rest);
+  /** VIPs for the DIP's new flows to the remote, ascending by id. */
+  towards(dipId: number, remote: number): readonly OutboundVip[] {
+    const groups = this.groupsOf(dipId);
+    let best = NO_VIPS;
+    let longest = NO_MATCH;
+    for (let i = 0; i < groups.length; i++) {
+      const group = groups[i]!; // i < length
+      const length = group[0]!.filter.match(this.#addresses, remote); // not empty
+      if (length <= longest) continue;
+      best = group;
+      longest = length;
+    }
+    return best;
+  }
+
+  put(item: HostOutboundItem): void {
+    const key = groupKey(item);
+    const shared = this.#filters.get(key) ?? { filter: new DestinationFilter(item), users: 0 };
+    shared.users++;
+    this.#filters.set(key, shared);
+    const added = { ...optionsOf(item), vip: this.#addresses.take(item.vip), groupKey: key, filter: shared.filter };
+    const vips = [...this.of(item.dipId), added].sort((a, b) => a.vipId - b.vipId);
+    this.#set(item.dipId, vips);
+  }
+
+  remove(item: HostOutboundItem): void {
+    const key = groupKey(item);
+    if (--this.#filters.get(key)!.users === 0) this.#filters.delete(key); // `put` has counted it
+    this.#addresses.release(this.#addresses.find(item.vip));
+    const rest = this.of(item.dipId).filter((other) => other.vipId !== item.vipId);
+    this.#set(item.dipId, rest);
+  }
+
+  #set(dipId: number, vips: readonly OutboundVip[]): void {
+    if (vips.length === 0) {
+      this.#ofDip.delete(dipId);
+      this.#groupsOfDip.delete(dipId);
+      return;
+    }
+    this.#ofDip.set(dipId, vips);
+    this.#groupsOfDip.set(dipId, groupsOf([...vips].sort((a, b) => b.filter.priority - a.filter.priority)));
   }
 }
 
-function outboundVip(item: HostOutboundItem, vip: number): OutboundVip {
+function optionsOf(item: HostOutboundItem): Omit<OutboundVip, "vip" | "groupKey" | "filter"> {
   const {
     vipId,
     selection,
@@ -65,7 +111,6 @@ function outboundVip(item: HostOutboundItem, vip: number): OutboundVip {
   } = item;
   return {
     vipId,
-    vip,
     isPaired: selection === "paired",
     tcpIdleMs: tcp === undefined ? undefined : tcp * 1_000,
     udpIdleMs: udp === undefined ? undefined : Math.max(UDP_IDLE_MIN_MS, udp * 1_000),

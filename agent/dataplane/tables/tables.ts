@@ -200,6 +200,16 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#outbound.of(dipId);
   }
 
+  /** The same in groups with equal destinations. */
+  outboundGroups(dipId: number): readonly (readonly OutboundVip[])[] {
+    return this.#outbound.groupsOf(dipId);
+  }
+
+  /** The group that the DIP's new flows to this remote use; empty: none matches. */
+  outboundVipsTo(dipId: number, remote: number): readonly OutboundVip[] {
+    return this.#outbound.towards(dipId, remote);
+  }
+
   /** The DIP's flows may leave by this VIP. */
   leavesBy(dipId: number, vip: number): boolean {
     return this.outboundVips(dipId).some((outbound) => outbound.vip === vip);

@@ -1,6 +1,7 @@
 /** Converts items of a host's projection to messages and back. Fields have the same names in both forms. */
 import { assertNever } from "../../core/assert.js";
 import type { DipId } from "../../core/brands.js";
+import { groupKey } from "../../core/destinations.js";
 import { AnantaError } from "../../core/errors.js";
 import { given } from "../../core/present.js";
 import { hostItemKey, type HostItem } from "../../dataplane/host-items.js";
@@ -23,8 +24,11 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
       return { dip: { ...withoutKind(item), groups: [...(item.groups ?? [])] } };
     case "endpoint":
       return { endpoint: { ...withoutKind(item), groups: [...(item.groups ?? [])] } };
-    case "outbound":
-      return { outbound: withoutKind(item) };
+    case "outbound": {
+      const { destinations = [], except = [] } = item;
+      const outbound = { ...withoutKind(item), destinations: [...destinations], except: [...except] };
+      return groupKey(item) === "" ? { outbound } : { restrictedOutbound: outbound };
+    }
     case "probe":
       return { probe: { ...withoutKind(item), expectedStatus: [...(item.expectedStatus ?? [])] } };
     case "group":
@@ -60,7 +64,8 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
 }
 
 function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
-  const { dip, endpoint, outbound, range, mux, internal, site, probe, group, rule, table, owner, recall } = wire;
+  const { dip, endpoint, range, mux, internal, site, probe, group, rule, table, owner, recall } = wire;
+  const outbound = wire.outbound ?? wire.restrictedOutbound;
   if (range)
     return {
       kind: "range",
@@ -145,6 +150,9 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         idleReset: only(outbound.idleReset, false),
         onExhaustion: field.optionalOneOf(outbound.onExhaustion, ["drop"]),
         queueSeconds: outbound.queueSeconds,
+        destinations: unlessEmpty(outbound.destinations),
+        except: unlessEmpty(outbound.except),
+        priority: outbound.priority,
       }),
     };
   if (mux) {

@@ -4,10 +4,12 @@
  * every MUX knows by then. Where nothing can be granted, the host requests ports as it does later on.
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { groupsOf } from "../../../lib/core/destinations.js";
 import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import type { DipRecord } from "../dip-table.js";
 import type { AnyStoredObject } from "../objects.js";
 import { byNumber } from "../order.js";
+import type { OutboundVip } from "../snat/outbound-index.js";
 import { SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
 import { hasReserve, isSilent, powerOfTwoWithin, RESERVE_MIN, reserveRanges } from "../snat/reserves.js";
 import type { State } from "../state.js";
@@ -22,21 +24,23 @@ import type { ApplyContext } from "./outcome.js";
 const GRANTS_MAX = 512;
 const RANGES_MAX = 4_096;
 
-/** Grants to those of the DIPs that own no port of their VIPs. `most`: maximum number of ranges of one grant. */
+/** Grants to those of the DIPs that own no port of a group of their VIPs. `most`: maximum ranges of one grant. */
 export function grantFirstPorts(context: ApplyContext, dips: readonly DipId[], most = Infinity): void {
   const { state } = context;
   if (!state.epoch.isSettled || state.muxes.liveCount === 0) return;
-  const lacking: (readonly [DipRecord, SnatProtocol])[] = [];
+  const lacking: (readonly [DipRecord, readonly OutboundVip[], SnatProtocol])[] = [];
   for (const id of dips) {
     const dip = state.dips.must(id);
     // A silent host may be dead, and would keep the ports until it is fenced.
     if (!hasReserve(state, dip) || isSilent(state, dip)) continue;
-    for (const protocol of SNAT_PROTOCOLS) if (lacksPorts(state, dip, protocol)) lacking.push([dip, protocol]);
+    for (const vips of groupsOf(state.outbound.vipsFor(dip)))
+      for (const protocol of SNAT_PROTOCOLS)
+        if (lacksPorts(state, dip, vips, protocol)) lacking.push([dip, vips, protocol]);
     if (lacking.length >= GRANTS_MAX) break;
   }
-  for (const [dip, protocol] of lacking) {
+  for (const [dip, vips, protocol] of lacking) {
     const share = Math.max(RESERVE_MIN, powerOfTwoWithin(RANGES_MAX / lacking.length));
-    grantRanges(context, dip, protocol, Math.min(most, share, reserveRanges(state, dip, protocol)));
+    grantRanges(context, dip, vips, protocol, Math.min(most, share, reserveRanges(state, dip, vips, protocol)));
   }
 }
 
@@ -57,13 +61,9 @@ export function grantFirstPortsOf(context: ApplyContext, objects: readonly AnySt
   grantFirstPorts(context, [...new Set(members)].sort(byNumber));
 }
 
-const lacksPorts = (state: State, dip: DipRecord, protocol: SnatProtocol): boolean => {
-  const vips = state.outbound.vipsFor(dip);
-  return (
-    vips.some(({ isActive }) => isActive) &&
-    vips.every(({ address }) => ownedAt(state, address, protocol, dip.dipId) === 0)
-  );
-};
+const lacksPorts = (state: State, dip: DipRecord, vips: readonly OutboundVip[], protocol: SnatProtocol): boolean =>
+  vips.some(({ isActive }) => isActive) &&
+  vips.every(({ address }) => ownedAt(state, address, protocol, dip.dipId) === 0);
 
 const ownedAt = ({ snat }: State, vip: IpAddress, protocol: SnatProtocol, dip: DipId): number =>
   snat.space(vip, protocol)?.ownedBy(dip) ?? 0;

@@ -19,19 +19,20 @@ import { roomIn, type TableRoom, tableRoom } from "./table-room.js";
 const EPHEMERAL_FIRST = rangeOfPort(32_768);
 
 /**
- * Grants about `need` ranges, or returns what prevents it: the VIPs' ports, or the MUXes' tables. The epoch must be
- * settled, and a MUX live.
+ * Grants about `need` ranges of one of the VIPs, or returns what prevents it: the VIPs' ports, or the MUXes' tables.
+ * The epoch must be settled, and a MUX live.
  */
 export function grantRanges(
   context: ApplyContext,
   dip: DipRecord,
+  vips: readonly OutboundVip[],
   protocol: SnatProtocol,
   need: number,
 ): readonly RangeBlock[] | "stock" | "table" {
   const { state } = context;
   const room = tableRoom(state, dip.tenant, 2 * need);
   if (room.free < 1) return "table";
-  const choice = choose(context, state.outbound.vipsFor(dip), { dip: dip.dipId, protocol, need, room });
+  const choice = choose(context, vips, { dip: dip.dipId, protocol, need, room });
   if (typeof choice === "string") return choice;
   const { space, most } = choice;
   const from = state.featureLevel < PORT_RESERVE_LEVEL ? undefined : EPHEMERAL_FIRST;

@@ -68,13 +68,14 @@ export function allocateSnat(context: ApplyContext, command: AllocateSnatCommand
       `ports wanted are 1 to ${RANGES_PER_SPACE * PORTS_PER_RANGE}, not ${command.ports}`,
     );
   }
-  const vips = state.outbound.vipsFor(dip);
+  const vips = state.outbound.groupFor(dip, command.groupId);
   const [first] = vips;
   if (first === undefined) {
+    const rest = state.outbound.vipsFor(dip).length > 0 ? " for these destinations" : "";
     return refuse(
       context,
       "SNAT_NOT_CONFIGURED",
-      `no VIP's outbound names a pool with member ${dip.tenant}/${dip.address}`,
+      `no VIP's outbound names a pool with member ${dip.tenant}/${dip.address}${rest}`,
       { dip: dip.address },
     );
   }
@@ -86,7 +87,7 @@ export function allocateSnat(context: ApplyContext, command: AllocateSnatCommand
   if (!state.epoch.isSettled) return refuseUnsettled(context);
   if (state.muxes.liveCount === 0)
     return refuse(context, "NO_LIVE_MUX", "no MUX is live, so none could deliver the replies");
-  const blocks = grantRanges(context, dip, command.protocol, need);
+  const blocks = grantRanges(context, dip, vips, command.protocol, need);
   if (blocks === "table") return refuseTable(context, dip);
   if (blocks === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
   return succeed(context, { kind: "snat-allocated", blocks });

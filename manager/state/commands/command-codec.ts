@@ -7,6 +7,7 @@ import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../li
 import { assert } from "../../../lib/core/assert.js";
 import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../../lib/core/errors.js";
+import { DESTINATIONS_LEVEL } from "../../../lib/core/destinations.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../lib/core/feature-level.js";
 import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { utf8 } from "../../../lib/core/utf8.js";
@@ -200,8 +201,12 @@ function encodeCommand(command: Command, level: number): Fields {
       return [kind, command.name, command.reason, command.force ? 1 : 0];
     case "undrain-mux":
       return [kind, command.name];
-    case "allocate-snat":
-      return [kind, command.hostId, command.incarnation, command.dipId, command.protocol, command.ports];
+    case "allocate-snat": {
+      const fields = [kind, command.hostId, command.incarnation, command.dipId, command.protocol, command.ports];
+      if (command.groupId === undefined) return fields;
+      if (level < DESTINATIONS_LEVEL) needsLevel("groupId", DESTINATIONS_LEVEL, level);
+      return [...fields, command.groupId];
+    }
     case "release-snat":
       return [kind, command.hostId, command.incarnation, command.dipId, command.blocks.map(encodeBlock)];
     case "report-endpoints":
@@ -232,7 +237,8 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
   };
   switch (kind) {
     case "allocate-snat":
-      return malformed(`${kind} has ${length} fields instead of 5`);
+      expect(length < 6 || level < DESTINATIONS_LEVEL ? 5 : 6);
+      return { ...decodeAllocation(fields, at + 1), groupId: count(f, "groupId") };
     case "release-snat":
       expect(4);
       return { kind, ...requester(a, b, c), blocks: list(d, "blocks", decodeBlock) };

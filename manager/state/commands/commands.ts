@@ -362,6 +362,8 @@ export interface AllocateSnatCommand {
   readonly protocol: 6 | 17;
   /** Number of ports wanted, 1..64512, rounded up to ranges. Fewer may be granted, but at least one range. */
   readonly ports: number;
+  /** Id of a VIP of the group whose ports are wanted (lib/core/destinations.ts). Absent: VIPs without destinations. */
+  readonly groupId?: number;
 }
 
 export interface ReleaseSnatCommand {

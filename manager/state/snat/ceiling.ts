@@ -1,11 +1,13 @@
 /** Tells how many ports a DIP could get, for warnings. No command depends on the result. */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { groupsOf } from "../../../lib/core/destinations.js";
+import type { DipRecord } from "../dip-table.js";
 import type { State } from "../state.js";
 import type { OutboundVip } from "./outbound-index.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE, type SnatProtocol } from "./port-ranges.js";
 import { grantable, newcomersAt } from "./share.js";
 
-/** Ports that a DIP owns or could get now, at all its VIPs. */
+/** Ports that a DIP owns or could get now, at one group of its VIPs. */
 export interface PortCeiling {
   readonly ports: number;
   /** Reason why it gets no more: its `maxPorts`, the free ports of the VIPs, or the MUXes' table. */
@@ -14,17 +16,27 @@ export interface PortCeiling {
   readonly vips: readonly { readonly address: IpAddress; readonly name: string }[];
 }
 
-/** Returns null for a DIP without an outbound VIP. Results above `enoughPorts` may be too low, which saves time. */
-export function portCeiling(
+/** One ceiling for each group of the DIP's VIPs. Results above `enoughPorts` may be too low, which saves time. */
+export function portCeilings(
   state: State,
   dipId: DipId,
   protocol: SnatProtocol,
   enoughPorts: number,
-): PortCeiling | null {
-  const { dips, muxes, outbound, snat } = state;
-  const dip = dips.get(dipId);
-  const all = dip === null ? [] : outbound.vipsFor(dip);
-  if (dip === null || all.length === 0) return null;
+): readonly PortCeiling[] {
+  const dip = state.dips.get(dipId);
+  if (dip === null) return [];
+  return groupsOf(state.outbound.vipsFor(dip)).map((vips) => ceilingAt(state, dip, vips, protocol, enoughPorts));
+}
+
+function ceilingAt(
+  state: State,
+  dip: DipRecord,
+  all: readonly OutboundVip[],
+  protocol: SnatProtocol,
+  enoughPorts: number,
+): PortCeiling {
+  const { muxes, snat } = state;
+  const { dipId } = dip;
   const ownedAt = ({ address }: OutboundVip): number => snat.space(address, protocol)?.ownedBy(dipId) ?? 0;
   const isPaired = all.some((vip) => vip.isPaired);
   const vips = isPaired ? [all.reduce((home, vip) => (ownedAt(vip) > ownedAt(home) ? vip : home))] : all;

@@ -4,6 +4,7 @@
  * change of a pool or of such a VIP.
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
+import { groupKey } from "../../../lib/core/destinations.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import type { VipOutbound } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";
@@ -23,6 +24,7 @@ export interface OutboundVip {
   readonly minRanges: number;
   /** True when the DIP uses only one of its VIPs. */
   readonly isPaired: boolean;
+  readonly groupKey: string;
 }
 
 export interface VipLending {
@@ -56,6 +58,13 @@ export class OutboundIndex {
     this.#known.set(dip.dipId, found);
     for (const { vipId } of found) this.#inAnswers.add(vipId);
     return found;
+  }
+
+  /** VIPs of the DIP in the group that contains the VIP with this id; without an id, those without destinations. */
+  groupFor(dip: DipRecord, groupId: number | undefined): readonly OutboundVip[] {
+    const vips = this.vipsFor(dip);
+    const key = groupId === undefined ? "" : vips.find(({ vipId }) => vipId === groupId)?.groupKey;
+    return vips.filter((vip) => vip.groupKey === key);
   }
 
   /** Clears the cache after a change of a pool or of a VIP with `outbound`. */
@@ -107,6 +116,7 @@ export class OutboundIndex {
           isActive: vip.active !== null,
           minRanges: Math.floor((outbound.minPorts ?? 0) / PORTS_PER_RANGE),
           isPaired: outbound.selection === "paired",
+          groupKey: groupKey(outbound),
         });
       }
     }

@@ -2,7 +2,7 @@
  * Standing reserves: ports that a DIP owns before it needs them, so that its connections do not wait for the Managers.
  * Its Host Agent keeps between half of the reserve and all of it free (agent/control/port-reserve.ts).
  *
- * A reserve is the largest power of two of ranges within all of these bounds:
+ * A DIP has a reserve for each group of its VIPs. It is the largest power of two of ranges within all of these bounds:
  *
  *   1. `RESERVE_MAX`, and half of the DIP's `maxPorts`.
  *   2. The reserves of all DIPs of the site take a quarter of the MUXes' table.
@@ -13,6 +13,7 @@
  * The first grant of a DIP depends on this (apply/first-ports.ts), so a change needs a new feature level.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
+import { groupId, groupsOf } from "../../../lib/core/destinations.js";
 import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { answersProbes } from "../../../lib/dataplane/host-probe.js";
 import type { DipRecord } from "../dip-table.js";
@@ -38,31 +39,40 @@ export const hasReserve = (state: State, { hostId }: DipRecord): boolean =>
 export const isSilent = (state: State, { hostId }: DipRecord): boolean =>
   hostId === null || state.hosts.must(hostId).isExpired;
 
-/** Size of the DIP's reserve in ranges, at least `RESERVE_MIN`. O(DIPs at its VIPs). */
-export function reserveRanges(state: State, dip: DipRecord, protocol: SnatProtocol): number {
-  const { dips, muxes, outbound } = state;
+/** Size in ranges of the DIP's reserve at a group of VIPs, at least `RESERVE_MIN`. O(DIPs at its VIPs). */
+export function reserveRanges(
+  state: State,
+  dip: DipRecord,
+  vips: readonly OutboundVip[],
+  protocol: SnatProtocol,
+): number {
+  const { dips, muxes } = state;
   if (muxes.liveCount === 0) return RESERVE_MIN; // the size of the table is not known
   const inTable = (muxes.smallestCapacity.snatRanges * TABLE_SHARE) / (SNAT_PROTOCOLS.length * dips.size);
   if (inTable < 2 * RESERVE_MIN) return RESERVE_MIN; // a large site
   const most = Math.min(RESERVE_MAX, inTable);
-  return Math.max(RESERVE_MIN, ...outbound.vipsFor(dip).map((vip) => reserveAt(state, vip, protocol, most)));
+  return Math.max(RESERVE_MIN, ...vips.map((vip) => reserveAt(state, vip, protocol, most)));
 }
 
 export interface PortReserveSize {
   readonly dipId: DipId;
   readonly protocol: SnatProtocol;
   readonly ports: number;
+  readonly groupId: number;
 }
 
 /** Reserves of the host's DIPs that exceed `RESERVE_MIN`. */
 export function reservesOf(state: State, host: HostId): readonly PortReserveSize[] {
   const dips = (state.hosts.get(host)?.dips ?? []).map((id) => state.dips.must(id));
-  return dips.flatMap((dip) =>
-    SNAT_PROTOCOLS.flatMap((protocol) => {
-      const ranges = hasReserve(state, dip) ? reserveRanges(state, dip, protocol) : 0;
-      return ranges > RESERVE_MIN ? { dipId: dip.dipId, protocol, ports: ranges * PORTS_PER_RANGE } : [];
-    }),
-  );
+  const sizes: PortReserveSize[] = [];
+  for (const dip of dips.filter((one) => hasReserve(state, one)))
+    for (const vips of groupsOf(state.outbound.vipsFor(dip)))
+      for (const protocol of SNAT_PROTOCOLS) {
+        const ranges = reserveRanges(state, dip, vips, protocol);
+        if (ranges > RESERVE_MIN)
+          sizes.push({ dipId: dip.dipId, protocol, ports: ranges * PORTS_PER_RANGE, groupId: groupId(vips) });
+      }
+  return sizes;
 }
 
 function reserveAt({ snat, outbound }: State, vip: OutboundVip, protocol: SnatProtocol, most: number): number {

@@ -157,6 +157,9 @@ const outboundRow = (outbound: VipOutbound, vip: { readonly vipId: VipId; readon
   ...(outbound.idleReset ? {} : { idleReset: false as const }),
   ...(outbound.onExhaustion === "drop" ? { onExhaustion: "drop" as const } : {}),
   ...(outbound.queueSeconds === QUEUE_SECONDS_DEFAULT ? {} : { queueSeconds: outbound.queueSeconds }),
+  ...(outbound.destinations?.length ? { destinations: outbound.destinations } : {}),
+  ...(outbound.except?.length ? { except: outbound.except } : {}),
+  ...(outbound.priority ? { priority: outbound.priority } : {}),
 });
 
 /** Endpoints for the rules that lead to the pool, and for a member with this port. */

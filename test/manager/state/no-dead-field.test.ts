@@ -154,6 +154,9 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "Vip.outbound.idleReset": false,
   "Vip.outbound.onExhaustion": "drop",
   "Vip.outbound.queueSeconds": 1,
+  "Vip.outbound.destinations": ["192.0.2.0/24"],
+  "Vip.outbound.except": ["192.0.2.0/24"],
+  "Vip.outbound.priority": 1,
 };
 
 /** Fields without an effect on a view, and the tests of their effect. */

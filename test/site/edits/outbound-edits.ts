@@ -17,4 +17,7 @@ export const OUTBOUND_EDITS: readonly Edit[] = [
   { field: "outbound.idleReset", to: { "outbound.idleReset": false } },
   { field: "outbound.onExhaustion", to: { "outbound.onExhaustion": "drop" } },
   { field: "outbound.queueSeconds", to: { "outbound.queueSeconds": 0 } },
+  { field: "outbound.destinations", to: { "outbound.destinations": ["192.0.2.0/24"] } },
+  { field: "outbound.except", to: { "outbound.except": ["192.0.2.0/24"] }, fresh: "fail" },
+  { field: "outbound.priority", to: { "outbound.priority": 1 } },
 ];

@@ -1,0 +1,42 @@
+/** Matches remote addresses against the destinations of an outbound VIP. */
+import type { Destinations } from "../../../lib/core/destinations.js";
+import type { Addresses } from "./addresses.js";
+import { isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
+
+export const NO_MATCH = -1;
+
+interface Measured extends Prefix {
+  readonly bits: number;
+}
+
+export class DestinationFilter {
+  readonly priority: number;
+  /** Longest first; null: all addresses. */
+  readonly #destinations: readonly Measured[] | null;
+  readonly #except: readonly Measured[];
+
+  constructor({ destinations, except = [], priority = 0 }: Destinations) {
+    this.priority = priority;
+    this.#destinations = destinations === undefined ? null : parsed(destinations).sort((a, b) => b.bits - a.bits);
+    this.#except = parsed(except);
+  }
+
+  /** Length of the longest destination that contains the remote, or `NO_MATCH`. */
+  match(addresses: Addresses, remote: number): number {
+    const bits = this.#destinations === null ? 0 : firstMatch(this.#destinations, addresses, remote);
+    return bits === NO_MATCH || firstMatch(this.#except, addresses, remote) !== NO_MATCH ? NO_MATCH : bits;
+  }
+}
+
+const parsed = (texts: readonly string[]): Measured[] =>
+  texts
+    .flatMap((text) => parsePrefix(text) ?? [])
+    .map((prefix) => ({ ...prefix, bits: Number(prefix.text.split("/")[1]) }));
+
+function firstMatch(prefixes: readonly Measured[], addresses: Addresses, remote: number): number {
+  for (let i = 0; i < prefixes.length; i++) {
+    const prefix = prefixes[i]!; // i < length
+    if (isInPrefix(prefix, addresses, remote)) return prefix.bits;
+  }
+  return NO_MATCH;
+}

@@ -1,0 +1,48 @@
+/** A machine with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
+import { expect, it } from "vitest";
+import { SERVER_PORT } from "../../cli/start/site.js";
+import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
+import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
+import { Call } from "./call.js";
+import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
+
+const [GENERAL, PARTNER] = ["203.0.113.10", "203.0.113.11"];
+const SERVERS = ["192.0.2.1", "192.0.2.2"] as const;
+
+async function start(name: string, general: object = {}): Promise<WholeSite> {
+  const site = await WholeSite.start(
+    { name, hosts: [["10.0.1.1"]], muxes: 1, managers: 1 },
+    poolObject("web", ["10.0.1.1"]),
+  );
+  for (let featureLevel = 2; featureLevel <= DESTINATIONS_LEVEL; featureLevel++)
+    await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
+  await site.apply(
+    vipObject("general", GENERAL, { outbound: { pools: ["web"], ...general } }),
+    vipObject("partner", PARTNER, { outbound: { pools: ["web"], maxPorts: 256, destinations: [`${SERVERS[1]}/32`] } }),
+  );
+  await site.world.runUntil(() => site.nextHops(GENERAL) + site.nextHops(PARTNER) === 2, 5_000, "the routes");
+  return site;
+}
+
+it("each server sees the VIP for it, and no first packet waits", async () => {
+  const site = await start("destinations");
+  const calls = SERVERS.map((server) => new Call(site, site.machine(1), destination(server, SERVER_PORT)));
+  await site.world.runUntil(() => calls.every(({ end }) => end === "closed"), 1_000, "both answers");
+  expect(calls.map(({ text }) => /203\.0\.113\.\d+/.exec(text)?.[0])).toEqual([GENERAL, PARTNER]);
+  expect(site.agents[0]!.status().snatWaited).toBe(0);
+  await site.stop();
+});
+
+it("a machine gets further ports for one destination while it has reached its limit for the others", async () => {
+  const site = await start("destinations and limits", { maxPorts: 8 });
+  const flowsTo = (server: string, flows: number) =>
+    site.flows({
+      ...{ direction: "outbound", flows, opensPerSecond: 5_000, requestIntervalMs: 60_000 },
+      ...{ sources: [site.machine(1)], destinations: [destination(server, SERVER_PORT)] },
+    });
+  await site.untilOpen(flowsTo(SERVERS[0], 8), 8);
+  // Its reserve has 128 ports.
+  const partner = flowsTo(SERVERS[1], 250);
+  await site.untilOpen(partner, 250);
+  await site.stop();
+});
