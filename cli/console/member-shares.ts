@@ -32,7 +32,7 @@ export function memberShares({ backendPool, status }: ananta.v1.Object): readonl
     maxMembers: members.length,
     members: members.map(({ item }) => item),
     failoverPermille: (backendPool?.failoverPercent ?? 0) * 10,
-    ...(backendPool?.allDown === "drop" ? {} : { failOpen: true }),
+    ...((backendPool?.allDown || "failOpen") === "failOpen" ? { failOpen: true } : {}),
   });
   const total = serving.reduce((sum, { weight }) => sum + weight, 0);
   return members.map(({ item, ...member }) => ({

@@ -84,6 +84,8 @@ export interface MuxPoolItem {
   readonly failOpen?: true;
   /** TCP flows of a member that goes down are reset. Absent: they stay. UDP flows always move. */
   readonly resetOnProbeDown?: true;
+  /** If no member takes new flows, they get a TCP reset or "port unreachable". Absent: no answer. */
+  readonly rejects?: true;
 }
 
 /** The member takes new flows. */

@@ -27,6 +27,8 @@ export const POOL_MEMBERS_MAX = 10_000;
 /** The same below `GROWING_POOLS_LEVEL`. */
 export const FIXED_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
+/** First feature level with `allDown: reject`. */
+const REJECT_LEVEL = 8;
 
 const member = record("a member with a dip", {
   dip: address("10.1.0.4", { description: "Address of a machine behind the VIPs (its DIP), unique in the pool." }),
@@ -114,9 +116,10 @@ const spec = record("a mapping with members and maxMembers", {
     default: 0,
     description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
   }),
-  allDown: choice("an action", ["failOpen", "drop"], {
+  allDown: choice("an action", ["failOpen", "drop", "reject"], {
+    levels: { reject: REJECT_LEVEL },
     default: "failOpen",
-    description: "When no member is up: new flows go to all members, or are dropped.",
+    description: `When no member is up: new flows go to all members, are dropped, or get a TCP reset or "port unreachable". reject needs feature level ${REJECT_LEVEL} of the cluster.`,
   }),
   tcpOnDown: choice("an action", ["persist", "reset"], {
     default: "persist",

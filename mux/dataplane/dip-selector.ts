@@ -166,7 +166,10 @@ export class DipSelector {
       member = this.#handshakes.memberOfCopy(entry, this.#sequence(batch), rules.pool(rule));
     if (member === NOT_FOUND) member = this.#selectMember(header, rule, ports, hash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
-    if (member === NOT_FOUND) return ~DROP.no_dip;
+    if (member === NOT_FOUND) {
+      if (rules.pool(rule).item?.rejects === true) this.#encapsulator.reject(batch, header, now, out);
+      return ~DROP.no_dip;
+    }
     const dipSlot = members.dipSlot[member]!;
     if (dipSlot === NOT_FOUND) return ~DROP.no_dip;
     if (isTcp && !isFirst && this.#secondChance) {

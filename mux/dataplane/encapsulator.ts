@@ -7,21 +7,25 @@ import { AnswerLimit } from "../../lib/dataplane/answer-limit.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { isShortest, PATH_MTU_LEAST, type PathMtus } from "../../lib/dataplane/path-mtu.js";
+import { hasUnroutableSource } from "../../lib/packet/address-scope.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { fragmentCount, writeFragment } from "../../lib/packet/fragment.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import {
   ICMPV6_PACKET_TOO_BIG,
+  ICMPV6_UNREACHABLE,
+  ICMPV6_UNREACHABLE_PORT,
   icmpv6ErrorBytes,
   isIcmpError,
   UNREACHABLE_FRAGMENTATION_NEEDED,
+  UNREACHABLE_PORT,
   unreachableBytes,
   writeIcmpv6Error,
   writeUnreachable,
 } from "../../lib/packet/icmp.js";
-import { FLAG_DONT_FRAGMENT, IPV4_TOTAL_LENGTH } from "../../lib/packet/ipv4.js";
+import { FLAG_DONT_FRAGMENT, IPV4_TOTAL_LENGTH, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { IPV6_MTU_MIN_BYTES } from "../../lib/packet/ipv6.js";
-import { isIcmp } from "../../lib/packet/parse.js";
+import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { IP_IN_IP, overheadBytes, preferredFormat, TunnelWriter } from "../../lib/packet/tunnel.js";
 import { buildReset } from "./reset.js";
 import type { SentResets } from "./sent-resets.js";
@@ -175,32 +179,21 @@ export class Encapsulator {
   #answerTooBig(batch: PacketBatch, header: PacketHeader, mtu: number, nowMs: number, out: PacketBatch): number {
     if ((isIcmp(header) && isIcmpError(header)) || (header.fragment & 0x1fff) !== 0) return DROP.too_big;
     if (!this.#tooBig.take(header, nowMs)) return DROP.too_big;
-    if (header.family === 6) {
-      const at = out.reserve(icmpv6ErrorBytes(header.totalBytes), WIRE_LINK);
-      if (at < 0) return DROP.too_big;
-      const fields = {
-        source: [header.destination0, header.destination1, header.destination2, header.destination3] as const,
-        destination: [header.source0, header.source1, header.source2, header.source3] as const,
-        type: ICMPV6_PACKET_TOO_BIG,
-        code: 0,
-        parameter: Math.max(mtu, IPV6_MTU_MIN_BYTES),
-      };
-      writeIcmpv6Error(out.arena, at, fields, batch.arena, header.offset, header.totalBytes);
-      return DROP.too_big;
-    }
-    // The error quotes the header as received, so it needs the received length with options.
-    const headerBytes = (batch.view.getUint8(header.offset) & 15) * 4;
-    const totalBytes = batch.view.getUint16(header.offset + IPV4_TOTAL_LENGTH);
-    const at = out.reserve(unreachableBytes(headerBytes, totalBytes), WIRE_LINK);
-    if (at < 0) return DROP.too_big;
-    const fields = {
-      source: header.destination3,
-      destination: header.source3,
-      code: UNREACHABLE_FRAGMENTATION_NEEDED,
-      nextHopMtu: mtu,
-    };
-    writeUnreachable(out.arena, at, fields, batch.arena, header.offset, headerBytes, totalBytes);
+    if (header.family === 6) sendIcmpv6Error(batch, header, ICMPV6_PACKET_TOO_BIG, 0, Math.max(mtu, IPV6_MTU_MIN_BYTES), out);
+    else sendUnreachable(batch, header, UNREACHABLE_FRAGMENTATION_NEEDED, mtu, out);
     return DROP.too_big;
+  }
+
+  /**
+   * Answers a SYN or a UDP datagram as a closed port does. Other segments get no answer: their connection may be alive
+   * at a former member, whose host is about to report it.
+   */
+  reject(batch: PacketBatch, header: PacketHeader, nowMs: number, out: PacketBatch): void {
+    if (hasUnroutableSource(header)) return;
+    if (startsTcpFlow(header)) this.reset(batch, header, nowMs, out);
+    if (header.protocol !== PROTOCOL_UDP || !this.#resets.take(header, nowMs)) return;
+    if (header.family === 6) sendIcmpv6Error(batch, header, ICMPV6_UNREACHABLE, ICMPV6_UNREACHABLE_PORT, 0, out);
+    else sendUnreachable(batch, header, UNREACHABLE_PORT, 0, out);
   }
 
   /** Sends a reset to the sender of the parsed TCP segment, with the VIP as source. */
@@ -209,4 +202,24 @@ export class Encapsulator {
     const packet = buildReset(batch.view, header);
     if (packet !== null && out.append(packet)) this.#sentResets.note(header, nowMs);
   }
+}
+
+/** Sends an error about the parsed IPv4 packet to its source, from its destination. It is lost if `out` is full. */
+function sendUnreachable(batch: PacketBatch, header: PacketHeader, code: number, nextHopMtu: number, out: PacketBatch): void {
+  // The error quotes the header as received, so it needs the received length with options.
+  const headerBytes = (batch.view.getUint8(header.offset) & 15) * 4;
+  const totalBytes = batch.view.getUint16(header.offset + IPV4_TOTAL_LENGTH);
+  const at = out.reserve(unreachableBytes(headerBytes, totalBytes), WIRE_LINK);
+  if (at < 0) return;
+  const fields = { source: header.destination3, destination: header.source3, code, nextHopMtu };
+  writeUnreachable(out.arena, at, fields, batch.arena, header.offset, headerBytes, totalBytes);
+}
+
+/** The same for IPv6. */
+function sendIcmpv6Error(batch: PacketBatch, header: PacketHeader, type: number, code: number, parameter: number, out: PacketBatch): void {
+  const at = out.reserve(icmpv6ErrorBytes(header.totalBytes), WIRE_LINK);
+  if (at < 0) return;
+  const source = [header.destination0, header.destination1, header.destination2, header.destination3] as const;
+  const destination = [header.source0, header.source1, header.source2, header.source3] as const;
+  writeIcmpv6Error(out.arena, at, { source, destination, type, code, parameter }, batch.arena, header.offset, header.totalBytes);
 }

@@ -99,6 +99,7 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
         failoverPermille: pool.failoverPermille || undefined,
         failOpen: only(pool.failOpen, true),
         resetOnProbeDown: only(pool.resetOnProbeDown, true),
+        rejects: only(pool.rejects, true),
       }),
     };
   if (dip) {

@@ -189,6 +189,7 @@ function buildPoolItem(
     members,
     ...(spec.failoverPercent === 0 ? {} : { failoverPermille: spec.failoverPercent * 10 }),
     ...(spec.allDown === "failOpen" ? { failOpen: true } : {}),
+    ...(spec.allDown === "reject" ? { rejects: true } : {}),
     ...(spec.tcpOnDown === "reset" ? { resetOnProbeDown: true } : {}),
   };
 }

@@ -79,6 +79,7 @@ const MUX_ITEMS: readonly MuxItem[] = [
     failoverPermille: 1_000,
     failOpen: true,
     resetOnProbeDown: true,
+    rejects: true,
     members: members(DIP_MAX - 1_000, 655).map((member) => ({ ...member, state: MEMBER_DOWN, backup: true })),
   },
   { kind: "vip", vipId: DIP_MAX as never, address: long, announced: true, weight: 100 },

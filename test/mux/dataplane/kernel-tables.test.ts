@@ -189,6 +189,7 @@ it("a pool that found no room at first leaves with its rules", () => {
     slots: Uint16Array.of(0, 0, 0),
     members: Int32Array.of(5),
     resting: Int32Array.of(),
+    item: null,
   };
   balancer.putRule(ofPool(80, 1), 1, false);
   balancer.putPool(pool);
@@ -204,6 +205,12 @@ it("a pool that found no room at first leaves with its rules", () => {
   balancer.putRule(ofPool(80, 3), 1, false);
   balancer.putPool({ ...pool, poolId: 3 as PoolId });
   expect(slots()).toBe(3);
+  // Only the pipeline can answer for a pool that rejects flows.
+  const item = { kind: "pool", poolId: 3 as PoolId, maxMembers: 1, members: [], rejects: true } as const;
+  balancer.putPool({ ...pool, poolId: item.poolId, slots: Uint16Array.of(), resting: Int32Array.of(5), item });
+  expect(record[POOL.table]).toBe(MUX_BPF.enums.pool_table.NO_TABLE);
+  balancer.putPool({ ...pool, poolId: item.poolId, item });
+  expect(slots()).toBe(3);
 });
 
 it("a pool whose table grows gets a new place, and leaves the tables of others as they are", () => {
@@ -212,7 +219,7 @@ it("a pool whose table grows gets a new place, and leaves the tables of others a
   const put = (poolId: number, size: number, count: number): readonly number[] => {
     const slots = Uint16Array.from({ length: size }, (_, slot) => slot % count);
     const members = Int32Array.from({ length: count }, (_, at) => poolId * 10_000 + at);
-    balancer.putPool({ poolId: poolId as PoolId, slots, members, resting: Int32Array.of() });
+    balancer.putPool({ poolId: poolId as PoolId, slots, members, resting: Int32Array.of(), item: null });
     return Array.from(slots, (at) => members[at]!);
   };
   const table = (index: number): string => {
