@@ -6,6 +6,7 @@
  *         ^                                                            |
  *         +------------------ reconcile/status-writer <----------------+
  */
+import { setMaxListeners } from "node:events";
 import type { ObjectClient } from "../lib/client/index.js";
 import type { Check } from "../lib/runtime/ops-http.js";
 import type { KubernetesApi } from "./api/api.js";
@@ -17,7 +18,7 @@ import type { ControllerSettings } from "./settings.js";
 
 export interface ControllerOptions extends Pick<
   ControllerSettings,
-  "tenant" | "cluster" | "loadBalancerClass" | "defaultClass" | "nodeHealthPort" | "leaseNamespace"
+  "tenant" | "cluster" | "loadBalancerClass" | "defaultClass" | "backends" | "nodeHealthPort" | "leaseNamespace"
 > {
   readonly api: KubernetesApi;
   readonly client: ObjectClient;
@@ -66,6 +67,7 @@ export class Controller {
 
   async #work(signal: AbortSignal): Promise<void> {
     const { tenant, loadBalancerClass, defaultClass: isDefaultClass } = this.#options;
+    setMaxListeners(0, signal); // every watch and every writer that pauses listens to it
     const cluster = this.#options.cluster ?? (await this.#clusterIdentity(signal));
     if (cluster === null) return;
     const owner = { tenant, cluster, loadBalancerClass };

@@ -27,9 +27,10 @@ export function controllerMetrics(controller: Controller): readonly Metric[] {
       help: "Changes that wait to be sent to the site or to the API server.",
       type: "gauge",
       labels: ["queue"],
-      read: ifActive(({ waitingGroups, waitingStatuses }) => [
+      read: ifActive(({ waitingGroups, waitingStatuses, waitingGates }) => [
         { labels: { queue: "site" }, value: waitingGroups },
         { labels: { queue: "status" }, value: waitingStatuses },
+        { labels: { queue: "gate" }, value: waitingGates },
       ]),
     },
     {

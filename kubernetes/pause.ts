@@ -8,6 +8,9 @@ export type ControllerEnv = Pick<Env, "clock" | "random" | "log">;
 /** Pause after a failed call to the API server or the Managers. */
 const RETRY: Backoff = { minMs: 200, maxMs: 5_000 };
 
+/** The present time as Kubernetes writes it: RFC 3339, in whole seconds. */
+export const timestampOf = (clock: Clock): string => new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, "Z");
+
 /** Resolves after `ms`, or as soon as the signal is aborted. */
 export function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return Promise.resolve();

@@ -1,6 +1,7 @@
 /** Settings of the controller. docs/kubernetes.md explains them. */
 import { z } from "zod";
 import { managerAddresses, processFields, processName } from "../lib/runtime/setting-parts.js";
+import { BACKEND_KINDS } from "./translate/backends.js";
 
 const LABEL = "[a-z0-9]([a-z0-9-]*[a-z0-9])?";
 
@@ -18,6 +19,8 @@ export const controllerSettings = z.object({
     .default("ananta"),
   /** True also serves Services without a class. */
   defaultClass: z.boolean().default(false),
+  /** DIPs of the Services that do not choose. "pods" needs agents with `discovery`. */
+  backends: z.enum(BACKEND_KINDS).default("nodes"),
   /** Identity of the cluster in the labels of its objects. Null: the UID of the namespace kube-system. */
   cluster: processName.nullable().default(null),
   leaseNamespace: processName.default("ananta"),

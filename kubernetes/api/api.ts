@@ -1,11 +1,14 @@
 /** The API server of Kubernetes, as far as the controller needs it. Bodies are plain JSON. */
 
 export interface KubernetesApi {
-  /** Rejects with `ApiError` if the server refuses. A PATCH is a JSON merge patch (RFC 7386). */
-  request(method: "GET" | "POST" | "PUT" | "PATCH", path: string, body?: object): Promise<unknown>;
+  /** Rejects with `ApiError` if the server refuses. */
+  request(method: "GET" | "POST" | "PUT" | "PATCH", path: string, body?: object, patch?: PatchType): Promise<unknown>;
   /** Passes on the events of a watch. Resolves when the server ends it, and rejects when the signal does. */
   watch(path: string, signal: AbortSignal, listener: (event: WatchEvent) => void): Promise<void>;
 }
+
+/** "merge", the default, replaces whole lists (RFC 7386). "strategic-merge" replaces conditions of the same type. */
+export type PatchType = "merge" | "strategic-merge";
 
 export interface WatchEvent {
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";

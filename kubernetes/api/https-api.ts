@@ -6,7 +6,7 @@
 import type { IncomingMessage } from "node:http";
 import { Agent, request, type RequestOptions } from "node:https";
 import { AnantaError } from "../../lib/core/errors.js";
-import { ApiError, type KubernetesApi, messageOf, WATCH_SECONDS, type WatchEvent } from "./api.js";
+import { ApiError, type KubernetesApi, messageOf, type PatchType, WATCH_SECONDS, type WatchEvent } from "./api.js";
 
 /** Longest silence in ms of the server during a request. */
 const REQUEST_SILENCE_MS = 10_000;
@@ -56,8 +56,9 @@ export class HttpsApi implements KubernetesApi {
     });
   }
 
-  async request(method: string, path: string, body?: object): Promise<unknown> {
-    return JSON.parse(await textOf(await this.#send(path, { method, timeout: REQUEST_SILENCE_MS }, body)));
+  async request(method: string, path: string, body?: object, patch: PatchType = "merge"): Promise<unknown> {
+    const headers = { "content-type": method === "PATCH" ? `application/${patch}-patch+json` : "application/json" };
+    return JSON.parse(await textOf(await this.#send(path, { method, headers, timeout: REQUEST_SILENCE_MS }, body)));
   }
 
   async watch(path: string, signal: AbortSignal, listener: (event: WatchEvent) => void): Promise<void> {
@@ -74,8 +75,7 @@ export class HttpsApi implements KubernetesApi {
   }
 
   async #send(path: string, given: RequestOptions, body?: object): Promise<IncomingMessage> {
-    const type = given.method === "PATCH" ? "application/merge-patch+json" : "application/json";
-    const headers = { accept: "application/json", "content-type": type, "user-agent": "ananta-kubernetes" };
+    const headers = { ...(given.headers as object), accept: "application/json", "user-agent": "ananta-kubernetes" };
     const options: RequestOptions = { ...given, headers };
     await this.#access.sign(options);
     const { server, hasProxy } = this.#access;

@@ -1,15 +1,17 @@
-/** The cluster as the controller knows it: its Services by group, their endpoints, and the nodes. */
+/** The cluster as the controller knows it: its Services by group, their endpoints, the pods and the nodes. */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { KubernetesApi } from "../api/api.js";
 import { Reflector } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
-import type { Cluster } from "../translate/node-backends.js";
+import type { Cluster } from "../translate/backends.js";
 import { groupOf, type Owner } from "../translate/owner.js";
+import { gateType, type Pod, selects } from "../translate/pod.js";
 import type { Endpoint, Node, RawNode, RawService, RawSlice, Service, Slice } from "../translate/resources.js";
 import { readNode, readService, readSlice, SERVICE_NAME } from "../translate/resources.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { MultiIndex } from "./multi-index.js";
+import { PodView } from "./pod-view.js";
 
 export interface ViewOptions {
   readonly owner: Owner;
@@ -21,14 +23,27 @@ export interface ViewOptions {
 const withoutStatus = (service: Service | null): Service | null =>
   service && { ...service, resourceVersion: "", finalizers: [], ingress: [], conditions: [] };
 
+const labelKey = (namespace: string, label: readonly string[] = []): string => [namespace, ...label].join(" ");
+
+/** The part of a pod that decides about its membership, beyond what its endpoints say. */
+const membershipOf = (pod: Pod | null): string | null =>
+  pod !== null && (pod.gate?.isOtherwiseReady === true || pod.identity !== pod.uid)
+    ? `${pod.identity} ${pod.gate?.isOtherwiseReady === true}`
+    : null;
+
 export class ClusterView implements Cluster {
+  readonly pods: PodView;
   readonly #options: ViewOptions;
   /** Services to serve, and those that still have the controller's condition. */
   readonly #services: Reflector<RawService, Service>;
   readonly #slices: Reflector<RawSlice, Slice>;
   readonly #nodes: Reflector<RawNode, Node>;
   readonly #servicesByGroup = new MultiIndex<Service>();
+  /** By namespace and the first label of the selector. */
+  readonly #servicesByLabel = new MultiIndex<Service>();
   readonly #slicesByService = new MultiIndex<Slice>();
+  /** Null: a node has changed since they were collected. */
+  #nodeAddresses: ReadonlySet<string> | null = null;
 
   constructor(env: ControllerEnv, api: KubernetesApi, options: ViewOptions) {
     this.#options = options;
@@ -41,6 +56,9 @@ export class ClusterView implements Cluster {
         return this.serves(service) || conditionOf(service, type) !== null ? service : null;
       },
       changed: (before, after) => {
+        this.#servicesByLabel.replace(before, after, ({ namespace, selector }) =>
+          labelKey(namespace, Object.entries(selector ?? {})[0]),
+        );
         const cause = isEqual(withoutStatus(before), withoutStatus(after)) ? "status" : undefined;
         for (const group of this.#servicesByGroup.replace(before, after, (service) => groupOf(owner, service)))
           changed(group, cause);
@@ -61,14 +79,21 @@ export class ClusterView implements Cluster {
       path: "/api/v1/nodes",
       read: readNode,
       changed: () => {
+        this.#nodeAddresses = null;
         for (const group of this.#servicesByGroup.keys()) changed(group);
       },
     });
+    this.pods = new PodView(env, api, gateType(owner.loadBalancerClass));
+    this.pods.subscribe((before, after) => {
+      if (membershipOf(before) === membershipOf(after)) return;
+      for (const pod of [before, after])
+        for (const service of pod === null ? [] : this.servicesSelecting(pod)) changed(groupOf(owner, service));
+    });
   }
 
-  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all three kinds. */
+  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds. */
   async run(signal: AbortSignal, complete: () => void): Promise<void> {
-    const reflectors = [this.#services, this.#slices, this.#nodes];
+    const reflectors = [this.#services, this.#slices, this.#nodes, this.pods];
     const missing = new Set(reflectors);
     const listed = (reflector: (typeof reflectors)[number]): void => {
       if (missing.delete(reflector) && missing.size === 0) complete();
@@ -96,6 +121,22 @@ export class ClusterView implements Cluster {
 
   servicesOf(group: string): readonly Service[] {
     return this.#servicesByGroup.get(group);
+  }
+
+  /** Services that the controller serves, and whose selector the pod matches. */
+  servicesSelecting(pod: Pod): readonly Service[] {
+    return Object.entries(pod.labels)
+      .flatMap((label) => this.#servicesByLabel.get(labelKey(pod.namespace, label)))
+      .filter((service) => this.serves(service) && service.selector !== null && selects(service.selector, pod));
+  }
+
+  pod(uid: string): Pod | null {
+    return this.pods.pods.get(uid) ?? null;
+  }
+
+  isNodeAddress(address: string): boolean {
+    this.#nodeAddresses ??= new Set([...this.nodes.values()].flatMap(({ addresses }) => Object.values(addresses)));
+    return this.#nodeAddresses.has(address);
   }
 
   endpointsOf({ key }: Service, family: AddressFamily): readonly Endpoint[] {

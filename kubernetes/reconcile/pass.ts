@@ -6,19 +6,27 @@
  * 3. Vips that another one has replaced are deleted, and then the pools and security groups that no Vip names.
  */
 import type { AddressFamily } from "../../lib/core/address.js";
+import { listed } from "../../lib/core/listed.js";
+import type { Choice } from "../translate/backends.js";
 import { type Attempt, type Backends, type Frontend, translate } from "../translate/frontend.js";
+import { nodeBackends } from "../translate/node-backends.js";
 import type { Owner } from "../translate/owner.js";
 import type { Problem } from "../translate/placement.js";
+import { podBackends } from "../translate/pod-backends.js";
 import type { Service } from "../translate/resources.js";
 import { type Outcome, releaseOf, type Report, reportOf } from "../translate/status.js";
 import type { ClusterView } from "./cluster-view.js";
+import type { PoolStatuses } from "./pool-statuses.js";
 import type { SiteView, StoredVip } from "./site-view.js";
 
 export interface PassInput {
   readonly owner: Owner;
   readonly cluster: ClusterView;
   readonly site: SiteView;
-  readonly backends: () => Backends;
+  readonly pools: PoolStatuses;
+  readonly choiceOf: (service: Service) => Choice;
+  /** Port of kube-proxy's /healthz; null: no probe. */
+  readonly nodeHealthPort: number | null;
 }
 
 export interface GroupResult {
@@ -45,16 +53,19 @@ export async function reconcile(
 ): Promise<ReadonlyMap<string, GroupResult>> {
   const { owner, cluster, site } = input;
   const isInPool = await site.addressPools();
-  const backends = input.backends();
+  const kinds = { nodes: nodeBackends(owner, cluster, input.nodeHealthPort), pods: podBackends(owner, cluster) };
   const plans = groups.map((group) => {
     const all = cluster.servicesOf(group);
+    // The endpoints may change during the pass, and the status must tell what was sent.
+    const choices = new Map(all.filter((each) => cluster.serves(each)).map((each) => [each, input.choiceOf(each)]));
+    const backends: Backends = (service, family) => kinds[choices.get(service)?.kind ?? "nodes"](service, family);
     const frontends = FAMILIES.map((family): Progress => {
-      const services = all.filter((service) => cluster.serves(service) && service.families.includes(family));
+      const services = [...choices.keys()].filter((service) => service.families.includes(family));
       const stored = vipsOf(site, { group, family });
       const frontend = translate({ owner, family, services, stored, isInPool, backends });
       return { ...frontend, group, family, accepted: null, refusal: null };
     });
-    return { group, services: all, frontends };
+    return { group, services: all, choices, frontends };
   });
   const frontends = plans.flatMap((plan) => plan.frontends);
   const obsolete = (frontend: Progress): readonly string[] =>
@@ -66,17 +77,22 @@ export async function reconcile(
   await site.deleteUnused();
 
   return new Map(
-    plans.map(({ group, services, frontends }) => {
+    plans.map(({ group, services, choices, frontends }) => {
       // The finalizer stays while a Vip may still lead to the Service's node ports.
       const isClean = frontends.every((frontend) => obsolete(frontend).length === 0);
       let isSettled = isClean;
       const reports = services.flatMap((service): (readonly [Service, Report])[] => {
-        if (!cluster.serves(service)) return isClean ? [[service, releaseOf(service)]] : [];
+        const choice = choices.get(service);
+        if (choice === undefined) return isClean ? [[service, releaseOf(service)]] : [];
         const outcomes = service.families.flatMap((family) =>
           frontends.filter((each) => each.family === family).map((each) => outcomeOf(site, each, service)),
         );
         isSettled &&= outcomes.every(({ problem }) => problem === null);
-        return [[service, reportOf(service, outcomes)]];
+        const pools = choice.kind === "pods" ? frontends.flatMap(({ served }) => served.get(service.key) ?? []) : [];
+        const missing = pools.map((pool) => input.pools.missingIn(pool));
+        // The first status of a pool causes another pass.
+        if (missing.includes(null) && outcomes.every(({ problem }) => problem === null)) return [];
+        return [[service, reportOf(service, choice, [...outcomes, searchOf(missing.flatMap((each) => each ?? []))])]];
       });
       return [group, { reports, isSettled }];
     }),
@@ -101,6 +117,12 @@ async function tryAttempts(site: SiteView, frontends: readonly Progress[]): Prom
       else frontend.refusal ??= reason;
     }
   }
+}
+
+/** Outcome of the agents' search for the pods. `missing` has the addresses of those that they have not found. */
+function searchOf(missing: readonly string[]): Outcome {
+  const message = `no agent has found the pods at ${listed([...new Set(missing)])}, so they get no traffic; the agent of each node needs discovery`;
+  return { address: null, problem: missing.length === 0 ? null : { reason: "PodsNotFound", message } };
 }
 
 function outcomeOf(site: SiteView, frontend: Progress, service: Service): Outcome {

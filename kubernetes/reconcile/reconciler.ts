@@ -10,11 +10,13 @@
 import type { ObjectClient } from "../../lib/client/index.js";
 import { type KubernetesApi, messageOf } from "../api/api.js";
 import { backOff, type ControllerEnv, pause } from "../pause.js";
-import { nodeBackends } from "../translate/node-backends.js";
+import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner } from "../translate/owner.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { ClusterView } from "./cluster-view.js";
 import { type PassInput, reconcile } from "./pass.js";
+import { PoolStatuses } from "./pool-statuses.js";
+import { ReadinessGates } from "./readiness-gates.js";
 import { SiteView } from "./site-view.js";
 import { StatusWriter } from "./status-writer.js";
 
@@ -23,6 +25,7 @@ export interface ReconcilerOptions {
   readonly client: ObjectClient;
   readonly owner: Owner;
   readonly isDefaultClass: boolean;
+  readonly backends: BackendKind;
   readonly nodeHealthPort: number | null;
 }
 
@@ -31,6 +34,7 @@ export interface ReconcilerStatus {
   readonly services: ReadonlyMap<string, number>;
   readonly waitingGroups: number;
   readonly waitingStatuses: number;
+  readonly waitingGates: number;
   readonly passes: number;
   readonly failedPasses: number;
   /** Reason why the reconciler cannot work; null: it can. */
@@ -48,6 +52,7 @@ export class Reconciler {
   readonly #input: PassInput;
   readonly #conditionType: string;
   readonly #statuses: StatusWriter;
+  readonly #gates: ReadinessGates;
   readonly #marked = new Set<string>();
   readonly #unsettled = new Set<string>();
   /** Ends the wait for marked groups. */
@@ -58,7 +63,7 @@ export class Reconciler {
   #failedPasses = 0;
 
   constructor(env: ControllerEnv, options: ReconcilerOptions, signal: AbortSignal) {
-    const { api, client, owner, isDefaultClass, nodeHealthPort } = options;
+    const { api, client, owner, isDefaultClass, backends, nodeHealthPort } = options;
     this.#env = env;
     this.#signal = signal;
     const cluster = new ClusterView(env, api, {
@@ -68,7 +73,16 @@ export class Reconciler {
       changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
     });
     const site = new SiteView(client, owner, env.log, signal);
-    this.#input = { owner, cluster, site, backends: () => nodeBackends(owner, cluster, nodeHealthPort) };
+    const pools = new PoolStatuses(env, client, owner, (group) => this.#mark([group]));
+    this.#input = {
+      owner,
+      cluster,
+      site,
+      pools,
+      nodeHealthPort,
+      choiceOf: (service) => chooseBackends(cluster, service, backends),
+    };
+    this.#gates = new ReadinessGates(env, api, this.#input, signal);
     this.#conditionType = conditionType(owner.loadBalancerClass);
     this.#statuses = new StatusWriter(env, api, this.#conditionType, signal);
   }
@@ -78,7 +92,8 @@ export class Reconciler {
     this.#signal.addEventListener("abort", () => this.#wake?.(), { once: true });
     let working: Promise<unknown> = Promise.resolve();
     await this.#input.cluster.run(this.#signal, () => {
-      working = Promise.all([this.#runPasses(), this.#runResyncs()]); // (R1)
+      this.#gates.start();
+      working = Promise.all([this.#runPasses(), this.#runResyncs(), this.#input.pools.run(this.#signal)]); // (R1)
     });
     await working;
   }
@@ -93,6 +108,7 @@ export class Reconciler {
       services,
       waitingGroups: this.#marked.size,
       waitingStatuses: this.#statuses.waiting,
+      waitingGates: this.#gates.waiting,
       passes: this.#passes,
       failedPasses: this.#failedPasses,
       problem: this.#problem,
@@ -133,6 +149,7 @@ export class Reconciler {
       if (isSettled) this.#unsettled.delete(group);
       else this.#unsettled.add(group);
     }
+    this.#gates.review(groups);
     this.#passes++;
   }
 
@@ -157,6 +174,7 @@ export class Reconciler {
       if (waitedMs < this.#resyncMs || this.#signal.aborted) continue;
       waitedMs = 0;
       this.#resyncMs = this.#unsettled.size === 0 ? RESYNC.maxMs : Math.min(RESYNC.maxMs, 2 * this.#resyncMs);
+      await this.#input.pools.refresh().catch(() => undefined);
       const changed = await this.#input.site.refresh().catch(() => []);
       this.#mark([...changed, ...this.#unsettled]);
       this.#wake?.(); // even an empty pass prunes, and reports it if the Managers are away

@@ -43,8 +43,8 @@ export interface Attempt {
 export interface Frontend {
   /** The first attempt that the Managers accept counts. Empty: there should be no Vip. */
   readonly attempts: readonly Attempt[];
-  /** Keys of the Services whose ports are in the Vip. */
-  readonly served: ReadonlySet<string>;
+  /** Keys of the Services whose ports are in the Vip, each with the names of its pools. */
+  readonly served: ReadonlyMap<string, readonly string[]>;
   readonly problems: ReadonlyMap<string, Problem>;
 }
 
@@ -60,7 +60,7 @@ export const isSupported = ({ protocol }: ServicePort): boolean => protocol !== 
 export function translate(input: FrontendInput): Frontend {
   const { owner, family } = input;
   const problems = new Map<string, Problem>();
-  const served = new Set<string>();
+  const served = new Map<string, readonly string[]>();
   const [first] = input.services;
   if (first === undefined) return { attempts: [], served, problems };
   const addresses: Addresses = {
@@ -87,7 +87,7 @@ export function translate(input: FrontendInput): Frontend {
       }
     }
     listeners.push(...own);
-    served.add(service.key);
+    served.set(service.key, [...new Set(own.map(({ pool }) => pool.metadata?.name ?? ""))]);
   }
   const attempts = places.map(([vip, isFallback]) => ({
     vipName: vip.name,

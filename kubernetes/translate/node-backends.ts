@@ -9,25 +9,22 @@
  */
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
+import type { Cluster } from "./backends.js";
 import type { Backend, Backends } from "./frontend.js";
 import { metadataOf, nameOf, type Owner } from "./owner.js";
-import type { Endpoint, Node, Service } from "./resources.js";
-
-export interface Cluster {
-  readonly nodes: ReadonlyMap<string, Node>;
-  endpointsOf(service: Service, family: AddressFamily): readonly Endpoint[];
-}
-
-type PoolSpec = NonNullable<ApiObject["backendPool"]>;
-type Member = NonNullable<PoolSpec["members"]>[number];
+import { type Member, plannedMembers, type PoolSpec } from "./pools.js";
+import type { Node, Service } from "./resources.js";
 
 const WEIGHT_MAX = 1_000;
+
+const dipOf = (node: Node | undefined, family: AddressFamily): string | undefined =>
+  node?.isExcluded === false ? node.addresses[family] : undefined;
 
 /** `nodeHealthPort` is the port of kube-proxy's /healthz; null: no probe. The result is valid until a node changes. */
 export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: number | null): Backends {
   const shared: Partial<Record<AddressFamily, ApiObject>> = {};
   const allNodes = (family: AddressFamily): ApiObject => {
-    const members = [...cluster.nodes.values()].flatMap(({ addresses: { [family]: dip } }) => (dip ? [{ dip }] : []));
+    const members = [...cluster.nodes.values()].flatMap((node) => dipOf(node, family) ?? []).map((dip) => ({ dip }));
     return {
       metadata: metadataOf(owner, nameOf(owner, `nodes-${family}`)),
       backendPool: poolSpec(members, nodeHealthPort),
@@ -35,7 +32,10 @@ export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: num
   };
   const nodesOf = (service: Service, family: AddressFamily): ApiObject => ({
     metadata: metadataOf(owner, nameOf(owner, service.key, family), { "ananta/namespace": service.namespace }),
-    backendPool: poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort),
+    backendPool: {
+      ...poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort),
+      maxMembers: plannedMembers(service),
+    },
   });
   return (service, family) => {
     const pool = service.isLocal ? nodesOf(service, family) : (shared[family] ??= allNodes(family));
@@ -50,11 +50,11 @@ export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: num
  */
 function localMembers(cluster: Cluster, service: Service, family: AddressFamily): readonly Member[] {
   const readyAt = new Map<string, Set<string>>();
-  for (const { address, node, isReady } of cluster.endpointsOf(service, family)) {
-    const dip = node === null ? undefined : cluster.nodes.get(node)?.addresses[family];
+  for (const { address, node, state } of cluster.endpointsOf(service, family)) {
+    const dip = node === null || state === "unready" ? undefined : dipOf(cluster.nodes.get(node), family);
     if (dip === undefined) continue;
     const ready = readyAt.get(dip) ?? new Set(); // an endpoint may be in two slices for a while
-    readyAt.set(dip, isReady ? ready.add(address) : ready);
+    readyAt.set(dip, state === "ready" ? ready.add(address) : ready);
   }
   return [...readyAt].map(([dip, { size }]) =>
     size === 0

@@ -5,6 +5,7 @@
  */
 import { createHash } from "node:crypto";
 import type { ApiObject } from "../../lib/client/index.js";
+import type { Labels } from "../../lib/objects/label-selector.js";
 import type { Service } from "./resources.js";
 
 export interface Owner {
@@ -14,9 +15,7 @@ export interface Owner {
   readonly loadBalancerClass: string;
 }
 
-type Labels = Readonly<Record<string, string>>;
-
-/** Label of a Vip with its group: the Services that have one address. */
+/** Label of a Vip, or a pool of pods, with its group: the Services that have one address. */
 export const GROUP_LABEL = "ananta/group";
 
 /** 48 bits: two of 30,000 names with equal text collide with a probability below one in 500,000. */
@@ -48,6 +47,12 @@ export const metadataOf = (owner: Owner, name: string, labels: Labels = {}): Non
   name,
   labels: { ...ownerLabels(owner), ...labels },
 });
+
+/** Selects the objects of the owner in a list or watch. */
+export const ownerSelector = (owner: Owner): string =>
+  Object.entries(ownerLabels(owner))
+    .map((label) => label.join("="))
+    .join();
 
 export const owns = (owner: Owner, { metadata }: ApiObject): boolean =>
   Object.entries(ownerLabels(owner)).every(([key, value]) => metadata?.labels?.[key] === value);

@@ -1,5 +1,6 @@
 /** [pure] Services, EndpointSlices and Nodes, reduced to the fields that the controller uses. */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
+import type { Labels } from "../../lib/objects/label-selector.js";
 import { keyOf, type Resource } from "../api/reflector.js";
 
 /** Annotations of a Service. docs/kubernetes.md explains them. */
@@ -8,6 +9,7 @@ export const ANNOTATIONS = {
   addressPool: "ananta/address-pool",
   sharingKey: "ananta/sharing-key",
   ipMode: "ananta/ip-mode",
+  backends: "ananta/backends",
 } as const;
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
@@ -16,10 +18,14 @@ const LEAVING = "ToBeDeletedByClusterAutoscaler";
 export const SERVICE_NAME = "kubernetes.io/service-name";
 
 export interface ServicePort {
+  /** "" for the only port of a Service. */
+  readonly name: string;
   readonly protocol: "TCP" | "UDP" | "SCTP";
   readonly port: number;
   /** Null with `allocateLoadBalancerNodePorts: false`. */
   readonly nodePort: number | null;
+  /** Port of all pods. Null: only the endpoints know theirs, because it has a name or the Service no selector. */
+  readonly targetPort: number | null;
 }
 
 export interface Ingress {
@@ -51,6 +57,8 @@ export interface Service {
   /** The primary family comes first. */
   readonly families: readonly AddressFamily[];
   readonly ports: readonly ServicePort[];
+  /** Labels of its pods. Null: others write its EndpointSlices. */
+  readonly selector: Labels | null;
   /** True for `externalTrafficPolicy: Local`. */
   readonly isLocal: boolean;
   readonly healthCheckNodePort: number | null;
@@ -63,6 +71,8 @@ export interface Service {
   readonly sharingKey: string | null;
   /** As written. */
   readonly ipMode: string;
+  /** As written; null: the controller's setting decides. */
+  readonly backends: string | null;
   readonly finalizers: readonly string[];
   readonly ingress: readonly Ingress[];
   readonly conditions: readonly Condition[];
@@ -75,7 +85,12 @@ export interface RawService extends Resource {
     readonly loadBalancerIP?: string;
     readonly loadBalancerSourceRanges?: readonly string[];
     readonly ipFamilies?: readonly string[];
-    readonly ports?: readonly (Omit<ServicePort, "nodePort"> & { readonly nodePort?: number })[];
+    readonly selector?: Labels;
+    readonly ports?: readonly (Pick<ServicePort, "protocol" | "port"> & {
+      readonly name?: string;
+      readonly nodePort?: number;
+      readonly targetPort?: number | string;
+    })[];
     readonly externalTrafficPolicy?: string;
     readonly healthCheckNodePort?: number;
     readonly sessionAffinity?: string;
@@ -91,6 +106,7 @@ const listIn = (text = ""): readonly string[] => text.split(",").flatMap((item) 
 
 export function readService({ metadata, spec, status }: RawService): Service {
   const { namespace = "", name, uid, resourceVersion, annotations = {} } = metadata;
+  const selector = spec.selector !== undefined && Object.keys(spec.selector).length > 0 ? spec.selector : null;
   return {
     key: keyOf(metadata),
     namespace,
@@ -101,7 +117,14 @@ export function readService({ metadata, spec, status }: RawService): Service {
     wantsLoadBalancer: spec.type === "LoadBalancer" && metadata.deletionTimestamp === undefined,
     loadBalancerClass: spec.loadBalancerClass ?? null,
     families: (spec.ipFamilies ?? []).map(familyNamed),
-    ports: (spec.ports ?? []).map(({ protocol, port, nodePort = null }) => ({ protocol, port, nodePort })),
+    ports: (spec.ports ?? []).map(({ name = "", protocol, port, nodePort = null, targetPort = port }) => ({
+      name,
+      protocol,
+      port,
+      nodePort,
+      targetPort: selector !== null && typeof targetPort === "number" ? targetPort : null,
+    })),
+    selector,
     isLocal: spec.externalTrafficPolicy === "Local",
     healthCheckNodePort: spec.healthCheckNodePort ?? null,
     hasAffinity: spec.sessionAffinity === "ClientIP",
@@ -110,18 +133,22 @@ export function readService({ metadata, spec, status }: RawService): Service {
     addressPool: annotations[ANNOTATIONS.addressPool] || null,
     sharingKey: annotations[ANNOTATIONS.sharingKey] || null,
     ipMode: annotations[ANNOTATIONS.ipMode] ?? "VIP",
+    backends: annotations[ANNOTATIONS.backends] || null,
     finalizers: metadata.finalizers ?? [],
     ingress: status?.loadBalancer?.ingress ?? [],
     conditions: status?.conditions ?? [],
   };
 }
 
-/** An endpoint that serves. */
 export interface Endpoint {
   readonly address: string;
   readonly node: string | null;
-  /** False: it terminates, and should get connections only if no endpoint is ready. */
-  readonly isReady: boolean;
+  /** UID of its pod; null: it is none. */
+  readonly pod: string | null;
+  /** One that terminates still serves, and should get connections only if no endpoint is ready. */
+  readonly state: "ready" | "terminating" | "unready";
+  /** Its port numbers, by the name of the Service's port. */
+  readonly ports: Readonly<Record<string, number>>;
 }
 
 export interface Slice {
@@ -133,32 +160,40 @@ export interface Slice {
 
 export interface RawSlice extends Resource {
   readonly addressType: string;
+  readonly ports?: readonly { readonly name?: string; readonly port?: number }[] | null;
   readonly endpoints?:
     | readonly {
         readonly addresses: readonly string[];
         readonly nodeName?: string;
+        readonly targetRef?: { readonly kind?: string; readonly uid?: string };
         readonly conditions?: { readonly ready?: boolean; readonly serving?: boolean; readonly terminating?: boolean };
       }[]
     | null;
 }
 
-export function readSlice({ metadata, addressType, endpoints }: RawSlice): Slice | null {
+/** Leaves out the endpoints that terminate and have stopped serving. */
+export function readSlice({ metadata, addressType, ports: given, endpoints }: RawSlice): Slice | null {
   const name = metadata.labels?.[SERVICE_NAME];
   if (name === undefined || addressType === "FQDN") return null;
+  const ports = Object.fromEntries((given ?? []).flatMap(({ name = "", port }) => (port ? [[name, port]] : [])));
   return {
     service: keyOf({ ...metadata, name }),
     family: familyNamed(addressType),
-    endpoints: (endpoints ?? []).flatMap(({ addresses: [address = ""], nodeName = null, conditions }) => {
+    endpoints: (endpoints ?? []).flatMap(({ addresses, nodeName: node = null, targetRef, conditions }): Endpoint[] => {
       const { ready = true, serving = true, terminating = false } = conditions ?? {};
-      return ready || (serving && terminating) ? [{ address, node: nodeName, isReady: ready }] : [];
+      const address = parseIpAddress(addresses[0] ?? "");
+      if (address === null || (terminating && !ready && !serving)) return [];
+      const pod = targetRef?.kind === "Pod" ? (targetRef.uid ?? null) : null;
+      return [{ address, node, pod, state: ready ? "ready" : terminating ? "terminating" : "unready", ports }];
     }),
   };
 }
 
-/** A node that takes traffic of load balancers. */
 export interface Node {
   readonly name: string;
   readonly addresses: Readonly<Partial<Record<AddressFamily, string>>>;
+  /** True keeps it out of the pools of nodes. */
+  readonly isExcluded: boolean;
 }
 
 export interface RawNode extends Resource {
@@ -167,12 +202,12 @@ export interface RawNode extends Resource {
 }
 
 /**
- * Returns null for an excluded node. Whether a node is ready does not count (KEP-3458): it is not when it loses the API
- * server, and still serves then. The probes decide.
+ * Whether a node is ready does not count (KEP-3458): it is not when it loses the API server, and still serves then. The
+ * probes decide.
  */
-export function readNode({ metadata, spec, status }: RawNode): Node | null {
-  const isExcluded = (metadata.labels?.[EXCLUDED] ?? "false") !== "false";
-  if (isExcluded || spec?.taints?.some(({ key }) => key === LEAVING) === true) return null;
+export function readNode({ metadata, spec, status }: RawNode): Node {
+  const isLeaving = spec?.taints?.some(({ key }) => key === LEAVING) === true;
+  const isExcluded = isLeaving || (metadata.labels?.[EXCLUDED] ?? "false") !== "false";
   const addresses: Partial<Record<AddressFamily, string>> = {};
   for (const wanted of ["InternalIP", "ExternalIP"]) {
     for (const { type, address } of status?.addresses ?? []) {
@@ -180,5 +215,5 @@ export function readNode({ metadata, spec, status }: RawNode): Node | null {
       if (parsed !== null) addresses[familyOf(parsed)] ??= parsed;
     }
   }
-  return { name: metadata.name, addresses };
+  return { name: metadata.name, addresses, isExcluded };
 }

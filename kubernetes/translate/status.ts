@@ -3,6 +3,7 @@
  * condition also marks the Service as this controller's, because a change of its type erases its class.
  */
 import { isEqual } from "../../lib/core/equal.js";
+import type { Choice } from "./backends.js";
 import { isSupported } from "./frontend.js";
 import type { Problem } from "./placement.js";
 import { ANNOTATIONS, type Condition, type Ingress, type Service } from "./resources.js";
@@ -31,7 +32,7 @@ export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
 
 /** `outcomes` are in the order of the Service's families. */
-export function reportOf(service: Service, outcomes: readonly Outcome[]): Report {
+export function reportOf(service: Service, choice: Choice, outcomes: readonly Outcome[]): Report {
   const addresses = outcomes.flatMap(({ address }) => address ?? []);
   const modeProblem = ipModeProblem(service);
   const ipMode = modeProblem === null ? service.ipMode : "VIP";
@@ -40,12 +41,13 @@ export function reportOf(service: Service, outcomes: readonly Outcome[]): Report
     protocol: each.protocol,
     ...(isSupported(each) ? {} : { error: "UnsupportedProtocol" }),
   }));
-  const [problem] = [...outcomes.map(({ problem }) => problem), protocolProblem(service), modeProblem].filter(Boolean);
+  const problems = [...outcomes.map(({ problem }) => problem), protocolProblem(service), modeProblem, choice.problem];
+  const problem = problems.find(Boolean);
+  const way = choice.kind === "pods" ? "to its pods" : "through the nodes";
+  const message = `all MUXes send ${addresses.join(" and ")} ${way}${choice.because ? `, because ${choice.because}` : ""}`;
   return {
     ingress: addresses.map((ip) => ({ ip, ipMode, ports })),
-    condition: problem
-      ? { status: "False", ...problem }
-      : { status: "True", reason: "InForce", message: `all MUXes serve ${addresses.join(" and ")}` },
+    condition: problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message },
   };
 }
 

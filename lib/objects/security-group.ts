@@ -22,7 +22,8 @@ const rule = record(
       max: 32,
       ifTooMany: "more than 32 ports; use ranges",
       default: [],
-      description: 'Destination ports, for tcp and udp: 8080 or "9000-9010". Inbound they are ports of the VIP if a Vip names the group, and of the DIP if a pool does. Left out: all.',
+      description:
+        'Destination ports, for tcp and udp: 8080 or "9000-9010". Inbound they are ports of the VIP if a Vip names the group, and of the DIP if a pool does. Left out: all.',
     }),
     peer: text("a peer", {
       accepts: (peer) => peer === "probe" || NAMED_GROUP.test(peer) || isPrefix(peer),

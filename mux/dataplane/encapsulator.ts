@@ -179,7 +179,8 @@ export class Encapsulator {
   #answerTooBig(batch: PacketBatch, header: PacketHeader, mtu: number, nowMs: number, out: PacketBatch): number {
     if ((isIcmp(header) && isIcmpError(header)) || (header.fragment & 0x1fff) !== 0) return DROP.too_big;
     if (!this.#tooBig.take(header, nowMs)) return DROP.too_big;
-    if (header.family === 6) sendIcmpv6Error(batch, header, ICMPV6_PACKET_TOO_BIG, 0, Math.max(mtu, IPV6_MTU_MIN_BYTES), out);
+    if (header.family === 6)
+      sendIcmpv6Error(batch, header, ICMPV6_PACKET_TOO_BIG, 0, Math.max(mtu, IPV6_MTU_MIN_BYTES), out);
     else sendUnreachable(batch, header, UNREACHABLE_FRAGMENTATION_NEEDED, mtu, out);
     return DROP.too_big;
   }
@@ -205,7 +206,13 @@ export class Encapsulator {
 }
 
 /** Sends an error about the parsed IPv4 packet to its source, from its destination. It is lost if `out` is full. */
-function sendUnreachable(batch: PacketBatch, header: PacketHeader, code: number, nextHopMtu: number, out: PacketBatch): void {
+function sendUnreachable(
+  batch: PacketBatch,
+  header: PacketHeader,
+  code: number,
+  nextHopMtu: number,
+  out: PacketBatch,
+): void {
   // The error quotes the header as received, so it needs the received length with options.
   const headerBytes = (batch.view.getUint8(header.offset) & 15) * 4;
   const totalBytes = batch.view.getUint16(header.offset + IPV4_TOTAL_LENGTH);
@@ -216,10 +223,24 @@ function sendUnreachable(batch: PacketBatch, header: PacketHeader, code: number,
 }
 
 /** The same for IPv6. */
-function sendIcmpv6Error(batch: PacketBatch, header: PacketHeader, type: number, code: number, parameter: number, out: PacketBatch): void {
+function sendIcmpv6Error(
+  batch: PacketBatch,
+  header: PacketHeader,
+  type: number,
+  code: number,
+  parameter: number,
+  out: PacketBatch,
+): void {
   const at = out.reserve(icmpv6ErrorBytes(header.totalBytes), WIRE_LINK);
   if (at < 0) return;
   const source = [header.destination0, header.destination1, header.destination2, header.destination3] as const;
   const destination = [header.source0, header.source1, header.source2, header.source3] as const;
-  writeIcmpv6Error(out.arena, at, { source, destination, type, code, parameter }, batch.arena, header.offset, header.totalBytes);
+  writeIcmpv6Error(
+    out.arena,
+    at,
+    { source, destination, type, code, parameter },
+    batch.arena,
+    header.offset,
+    header.totalBytes,
+  );
 }

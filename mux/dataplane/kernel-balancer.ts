@@ -161,7 +161,13 @@ export class KernelBalancer {
   // ---- pools ----
 
   /** Stores the Maglev table of a pool that has been added or changed, or else its resting members. */
-  putPool({ poolId, slots, members, resting, item }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
+  putPool({
+    poolId,
+    slots,
+    members,
+    resting,
+    item,
+  }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
     // The kernel would drop new flows. Without a table it leaves them to the pipeline, which answers.
     if (slots.length === 0 && item?.rejects === true) {
       this.removePool(poolId);

@@ -1,0 +1,90 @@
+/**
+ * The status of the pools of pods: which members the agents have found, and which ones the MUXes use. A watch reports
+ * changes at once. Listings correct it, because a replica that is cut off from its leader keeps a watch open.
+ */
+import type { EditableObject, ObjectClient } from "../../lib/client/index.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { type ControllerEnv, persist } from "../pause.js";
+import { GROUP_LABEL, type Owner, ownerSelector } from "../translate/owner.js";
+import { PODS_LABEL } from "../translate/pod-backends.js";
+import type { Member } from "../translate/pools.js";
+
+interface PoolStatus {
+  /** Addresses of the primary members that no host runs. */
+  readonly missing: readonly string[];
+  /** Members that were up when all MUXes last had the pool, by `keyOf`. */
+  readonly inForce: readonly string[];
+}
+
+const keyOf = ({ dip, identity }: Member): string => `${dip ?? ""} ${identity ?? ""}`;
+
+export class PoolStatuses {
+  readonly #env: ControllerEnv;
+  readonly #client: ObjectClient;
+  readonly #tenant: string;
+  readonly #selector: string;
+  readonly #changed: (group: string) => void;
+  readonly #pools = new Map<string, PoolStatus>();
+  /** Pools with an event since the listing under way began. It may be wrong about them. */
+  #heard: Set<string> | null = null;
+
+  /** Calls `changed` with the group of each pool whose status has changed. */
+  constructor(env: ControllerEnv, client: ObjectClient, owner: Owner, changed: (group: string) => void) {
+    this.#env = env;
+    this.#client = client;
+    this.#tenant = owner.tenant;
+    this.#selector = `${ownerSelector(owner)},${PODS_LABEL}`;
+    this.#changed = changed;
+  }
+
+  /** Addresses of the pool's primary members that no agent has found; null: its status is not known yet. */
+  missingIn(pool: string): readonly string[] | null {
+    return this.#pools.get(pool)?.missing ?? null;
+  }
+
+  /** Returns a test for the members to which all MUXes send. O(the pool's members). */
+  inForceIn(pool: string): (member: Member) => boolean {
+    const keys = new Set(this.#pools.get(pool)?.inForce);
+    return (member) => keys.has(keyOf(member));
+  }
+
+  /** Watches the pools until the signal ends it. */
+  async run(signal: AbortSignal): Promise<void> {
+    const request = { kind: "BackendPool", tenant: this.#tenant, selector: this.#selector, signal };
+    await persist(this.#env, signal, "cannot watch the pools of pods", () =>
+      this.#client.watch(request, {
+        event: ({ type, object }) => {
+          const name = object?.metadata?.name;
+          if (!object || !name) return;
+          this.#heard?.add(name);
+          if (type === "deleted") this.#pools.delete(name);
+          else this.#put(name, object);
+        },
+      }),
+    );
+  }
+
+  /** Lists the pools. Calls must not overlap. */
+  async refresh(): Promise<void> {
+    const heard = (this.#heard = new Set());
+    const options = { selector: this.#selector };
+    const pools = await this.#client.list("BackendPool", this.#tenant, options).finally(() => (this.#heard = null));
+    const listed = new Map(pools.map((pool) => [pool.metadata?.name ?? "", pool]));
+    for (const name of this.#pools.keys()) if (!listed.has(name) && !heard.has(name)) this.#pools.delete(name);
+    for (const [name, pool] of listed) if (!heard.has(name)) this.#put(name, pool);
+  }
+
+  #put(name: string, { metadata, backendPool, status }: EditableObject): void {
+    const before = this.#pools.get(name);
+    const members = backendPool?.members ?? [];
+    const healthAt = (at: number): string | undefined => status?.members[at]?.health;
+    const isReady = status?.conditions.find(({ type }) => type === "Ready")?.status === true;
+    const after = {
+      missing: members.flatMap(({ dip, role }, at) => (healthAt(at) === "no-host" && role !== "backup" && dip) || []),
+      inForce: isReady ? members.filter((_, at) => healthAt(at) === "up").map(keyOf) : (before?.inForce ?? []),
+    };
+    if (isEqual(before, after)) return;
+    this.#pools.set(name, after);
+    this.#changed(metadata?.labels?.[GROUP_LABEL] ?? "");
+  }
+}

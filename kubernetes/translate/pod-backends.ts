@@ -1,0 +1,73 @@
+/**
+ * [pure] Pods as DIPs. The MUXes choose the pod, so the traffic policy and node ports do not matter. There is no probe:
+ * the EndpointSlices say which pods are ready.
+ *
+ *     ready, or waits only for its readiness gate    primary
+ *     terminating, but serving                       backup
+ *     in the network of its node                     the node's own DIP
+ *
+ * A member has the identity of its pod, so a later pod with the same address gets none of its traffic. Ports whose
+ * number is the same for all pods share a pool. For the others the members have the numbers.
+ */
+import type { ApiObject } from "../../lib/client/index.js";
+import type { AddressFamily } from "../../lib/core/address.js";
+import type { Cluster } from "./backends.js";
+import type { Backend, Backends } from "./frontend.js";
+import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js";
+import { type Member, plannedMembers } from "./pools.js";
+import type { Endpoint, Service, ServicePort } from "./resources.js";
+
+/** Label of the pools of pods. */
+export const PODS_LABEL = "ananta/pods";
+
+/** A UDP client may keep its port for ever. As with kube-proxy, it moves when its pod leaves the endpoints. */
+const UDP_DRAIN_SECONDS = 1;
+
+export function podBackends(owner: Owner, cluster: Cluster): Backends {
+  return (service, family) => {
+    const labels = { "ananta/namespace": service.namespace, [GROUP_LABEL]: groupOf(owner, service), [PODS_LABEL]: "" };
+    const endpoints = cluster.endpointsOf(service, family);
+    const pools = new Map<string, ApiObject>();
+    return (port): Backend => {
+      const name = podPoolName(owner, service, family, port);
+      const pool = pools.get(name) ?? {
+        metadata: metadataOf(owner, name, labels),
+        backendPool: {
+          members: onePerDip(endpoints.flatMap((endpoint) => memberOf(cluster, endpoint, port) ?? [])),
+          maxMembers: plannedMembers(service),
+          allDown: "reject",
+          drainTimeoutSeconds: port.protocol === "UDP" ? UDP_DRAIN_SECONDS : 0,
+        },
+      };
+      pools.set(name, pool);
+      return { pool, backendPort: port.targetPort ?? port.port };
+    };
+  };
+}
+
+export const podPoolName = (owner: Owner, service: Service, family: AddressFamily, port: ServicePort): string =>
+  nameOf(owner, service.key, family, port.protocol, port.targetPort === null ? `port ${port.name}` : "");
+
+/** Returns null if the endpoint gets no traffic of this port. */
+export function memberOf(cluster: Cluster, endpoint: Endpoint, { name, targetPort }: ServicePort): Member | null {
+  const { address: dip, state } = endpoint;
+  const pod = endpoint.pod === null ? null : cluster.pod(endpoint.pod);
+  // A pod is not ready before its gate is open, and the gate waits for this member.
+  if (state === "unready" && pod?.gate?.isOtherwiseReady !== true) return null;
+  const port = targetPort === null ? endpoint.ports[name] : 0;
+  if (typeof port !== "number") return null;
+  const identity = cluster.isNodeAddress(dip) ? null : (pod?.identity ?? endpoint.pod);
+  return {
+    dip,
+    ...(port === 0 ? {} : { port }),
+    ...(state === "terminating" ? { role: "backup" } : {}),
+    ...(identity === null ? {} : { identity }),
+  };
+}
+
+/** An endpoint may be in two slices for a while, and a pod that terminates may have left its address to a new one. */
+function onePerDip(members: readonly Member[]): Member[] {
+  const rankOf = ({ dip, role, identity, port }: Member): string => [dip, role ?? "", identity, port].join(" ");
+  const ranked = members.map((member) => ({ member, rank: rankOf(member) })).sort((a, b) => (a.rank < b.rank ? -1 : 1));
+  return ranked.flatMap(({ member }, at) => (member.dip === ranked[at - 1]?.member.dip ? [] : [member]));
+}
