@@ -24,7 +24,7 @@ export function tokenCommand(context: Context): Command {
   token
     .command("create")
     .description("make a token, and print the command with which a server joins")
-    .option("--roles <list>", "roles that it grants; manager gives all rights over the site", SERVER_ROLES.join(","))
+    .option("--roles <list>", "roles that it grants; manager and operator give all rights", SERVER_ROLES.join(","))
     .option("--life <span>", "time until it expires", "24h")
     .option("--uses <count>", "number of servers that may join with it (default: any)")
     .addOption(formatOption(["table", "json", "yaml"]))

@@ -75,6 +75,8 @@ export async function install(on: Surroundings, request: Request): Promise<ExitC
     roles: ROLES.filter((role) => record.roles.includes(role)),
     choices: choicesIn(record.setup),
   };
+  if (setup.roles.length === 0)
+    throw new UsageError("this token is for a program that manages the site; a server needs manager, mux or host");
   if (earlier === null) await checkServer(on, setup, record);
   if (request.isDryRun) return printPlan(on, setup, record);
   try {

@@ -6,10 +6,13 @@
  */
 import { AnantaError } from "./errors.js";
 
+/** Roles that run a process. A token grants these unless it names others. */
 export const SERVER_ROLES = ["manager", "mux", "host"] as const;
-export type ServerRole = (typeof SERVER_ROLES)[number];
+/** The role `operator` gives only an identity, for a program that manages the site. */
+export const ALL_ROLES = [...SERVER_ROLES, "operator"] as const;
+export type ServerRole = (typeof ALL_ROLES)[number];
 
-export const isServerRole = (text: unknown): text is ServerRole => (SERVER_ROLES as readonly unknown[]).includes(text);
+export const isServerRole = (text: unknown): text is ServerRole => (ALL_ROLES as readonly unknown[]).includes(text);
 
 export interface JoinToken {
   /** Name of the token in lists and messages. It is no secret. */
@@ -39,6 +42,7 @@ export function parseToken(text: string): JoinToken {
 /** Returns the roles in their usual order, each once. Throws INVALID_ARGUMENT for another word. */
 export function checkRoles(words: readonly string[]): readonly ServerRole[] {
   const wrong = words.find((word) => !isServerRole(word));
-  if (wrong === undefined) return SERVER_ROLES.filter((role) => words.includes(role));
-  throw new AnantaError("INVALID_ARGUMENT", `roles: "${wrong.slice(0, 64)}" is no role; use manager, mux or host`);
+  if (wrong === undefined) return ALL_ROLES.filter((role) => words.includes(role));
+  const message = `roles: "${wrong.slice(0, 64)}" is no role; use manager, mux, host or operator`;
+  throw new AnantaError("INVALID_ARGUMENT", message);
 }

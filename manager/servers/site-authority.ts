@@ -19,7 +19,7 @@ export interface SiteAuthority {
   /** Server of this Manager. */
   readonly own: Subject;
   /** Returns a certificate for each identity of the server. */
-  issue(server: Subject): Promise<readonly { readonly role: ServerRole | "operator"; readonly pem: string }[]>;
+  issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]>;
   /** Refuses the certificates with these keys, and ends their connections. The values are names of servers. */
   revoke(keys: ReadonlyMap<string, string>): void;
 }

@@ -4,7 +4,6 @@ import { initCommand, joinCommand, leaveCommand, restartCommand } from "../../cl
 import type { LocalInterface, Machine, Outcome } from "../../cli/install/machine.js";
 import type { SiteAccess } from "../../cli/install/site-access.js";
 import { type CreateCommand, runCli } from "../../cli/program.js";
-import type { Role } from "../../cli/site/site-schema.js";
 import type { Shell } from "../../cli/terminal/shell.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -47,6 +46,7 @@ export class FakeMachine {
     vips: 0,
     /** Node id that the next server with the role manager gets. */
     nodeId: 2,
+    tokenRoles: ["manager", "mux", "host"] as ServerRecord["roles"],
   };
   isRoot = true;
   hasSystemd = true;
@@ -180,7 +180,7 @@ export class FakeMachine {
     const { site, files } = this;
     const record = (): ServerRecord | null => JSON.parse(files.get(RECORD) ?? "null") as ServerRecord | null;
     const change = (text: string, act: () => unknown) => this.#change(text, () => void act());
-    const recordOf = (name: string, address: string, roles: readonly Role[], nodeId: number): ServerRecord => ({
+    const recordOf = (name: string, address: string, roles: ServerRecord["roles"], nodeId: number): ServerRecord => ({
       ...{ name, address, roles: [...roles], nodeId, isFounder: nodeId === 1, setup: site.setup },
       ...{ clusterId: "0123456789abcdef0123456789abcdef", clusterEpoch: 1, certificateSeconds: 60 },
       replicas: [...new Set([1, nodeId || 1])].map((id) => ({
@@ -201,7 +201,7 @@ export class FakeMachine {
         return next;
       },
       registerFounder: () => change("register", () => site.members.set(record()!.name, files.get(KEY)!)),
-      join: async ({ token, name, address, roles = ["manager", "mux", "host"], dryRun = false }) => {
+      join: async ({ token, name, address, roles = site.tokenRoles, dryRun = false }) => {
         if (token !== "TOKEN") throw new AnantaError("PERMISSION_DENIED", "wrong token");
         if (site.members.has(name) && site.members.get(name) !== files.get(KEY))
           throw new AnantaError("ALREADY_EXISTS", `${name} is taken`);

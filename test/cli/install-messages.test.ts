@@ -32,6 +32,10 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
   "--interface: eth2 is not up with an IPv4 address; use one of eth0, eth1": ["init --interface eth2", TWO_INTERFACES],
   "the site's MUXes answer ARP in 10.0.7.0/24, and this server is 10.0.0.11; name another --interface, or add --roles host":
     [JOIN, ({ site }) => (site.setup = JSON.stringify({ bgp: null, vipPrefixes: [], muxSubnet: "10.0.7.0/24" }))],
+  "this token is for a program that manages the site; a server needs manager, mux or host": [
+    JOIN,
+    ({ site }) => (site.tokenRoles = ["operator"]),
+  ],
   "systemd would not find ananta-mux; install the package, or link the programs into /usr/local/bin": [
     "init",
     ({ files }) => files.delete("/usr/bin/ananta-mux"),

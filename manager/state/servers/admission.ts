@@ -34,9 +34,9 @@ export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError
   if (token instanceof AnantaError) return token;
   if (token === null && servers.all().length > 0)
     return refusal("FAILED_PRECONDITION", "the site has its founder; further servers need a token");
-  const conflict = token === null ? null : conflictOf(facts, join.server);
-  if (conflict !== null) return conflict;
   const roles = wanted.length > 0 ? wanted : (token?.roles ?? []);
+  const conflict = token === null ? null : conflictOf(facts, { ...join.server, roles });
+  if (conflict !== null) return conflict;
   const nodeId = token === null ? join.nodeIdMin : nodeIdFor(servers, roles, join);
   if (nodeId === 0 && roles.every((role) => role === "manager"))
     return refusal("FAILED_PRECONDITION", `the site has its ${MANAGERS_MAX} Managers; join with the role mux or host`);
@@ -84,8 +84,13 @@ function validToken(
   return refusal("PERMISSION_DENIED", `token ${id} grants only the roles ${granted}; join with these, or ${NEW_TOKEN}`);
 }
 
-function conflictOf({ servers, isProcessName }: AdmissionFacts, { name, address }: Join["server"]): AnantaError | null {
-  const other = servers.all().find((one) => one.phase !== "removed" && (one.name === name || one.address === address));
+/** An operator listens nowhere, so it may share its address. */
+const holdsAddress = ({ roles }: Join["server"]): boolean => roles.some((role) => role !== "operator");
+
+function conflictOf({ servers, isProcessName }: AdmissionFacts, wanted: Join["server"]): AnantaError | null {
+  const { name, address } = wanted;
+  const hasAddress = (one: Server): boolean => one.address === address && holdsAddress(one) && holdsAddress(wanted);
+  const other = servers.all().find((one) => one.phase !== "removed" && (one.name === name || hasAddress(one)));
   if (other === undefined) {
     const message = `a MUX or host of the site is named ${name}; choose another name with --name`;
     return isProcessName(name) ? refusal("ALREADY_EXISTS", message) : null;

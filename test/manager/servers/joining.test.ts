@@ -61,6 +61,17 @@ test.each([0, 1, 2, 3, 4, 6, 9])("a join whose leader dies after %i ms is made o
   expect((await site.call(servers.listTokens, {})).tokens[1]).toMatchObject({ uses: 1, state: "used" });
 });
 
+test("an operator joins only with a token that names the role, and may share its address with a server", async () => {
+  const site = await new JoinedSite("operator").found();
+  await expect(site.join(2, { roles: ["operator"] })).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  await site.token("000001", { roles: ["operator"], usesMax: 1 });
+  const joined = { server: { nodeId: 0 }, certificates: [{ role: "operator" }], authorityKey: "" };
+  expect(await site.join(2, { tokenId: "000001" })).toMatchObject(joined);
+  expect(await site.join(2, { tokenId: "000001" })).toMatchObject(joined); // a second replica with the same key
+  await site.join(3, { roles: ["host"], address: "10.0.0.2" });
+  await expect(site.join(4, { address: "10.0.0.2" })).rejects.toMatchObject({ code: "ALREADY_EXISTS" });
+});
+
 test("a dry run and a refused join write nothing to the log", async () => {
   const site = await new JoinedSite("nothing").found();
   const before = site.managers.get(1)!.raftStatus().lastIndex;

@@ -59,7 +59,7 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
     for (const n of [2, 3, 4, 5]) await site.join(n);
     return site.join(6, { roles: ["manager"] });
   },
-  'roles: "operator" is no role; use manager, mux or host': (site) => site.join(2, { roles: ["operator"] }),
+  'roles: "admin" is no role; use manager, mux, host or operator': (site) => site.join(2, { roles: ["admin"] }),
   'address: "127.0.0.1" is no address of a server': (site) => site.join(2, { address: "127.0.0.1" }),
   "server web2 was removed from the site; run ananta leave there, and join again": async (site) => {
     await site.join(2);

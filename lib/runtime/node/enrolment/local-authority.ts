@@ -1,11 +1,12 @@
 /** The site's certificate authority, from the folder of a server that runs a Manager. */
 import { createPublicKey, X509Certificate } from "node:crypto";
 import { AnantaError } from "../../../core/errors.js";
+import type { ServerRole } from "../../../core/join-token.js";
 import type { Clock } from "../../env.js";
 import { keyText, pinOf } from "../../key-proof.js";
 import { certify } from "../tls/issue.js";
 import type { RevokedKeys } from "../tls/revoked-keys.js";
-import { type IdentityRole, readServer, requireServerFile, SERVER_FILES, type ServerRecord } from "./server-folder.js";
+import { readServer, requireServerFile, SERVER_FILES, type ServerRecord } from "./server-folder.js";
 
 type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & { readonly publicKey: string };
 
@@ -52,15 +53,15 @@ export class LocalAuthority {
     this.#revoked = options.revoked;
   }
 
-  /** Only the role `manager` gives the identities of a Manager and of an operator. */
-  issue(server: Subject): Promise<readonly { readonly role: IdentityRole; readonly pem: string }[]> {
+  /** The role `manager` also gives the identity of an operator. */
+  issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]> {
     const nowMs = this.#clock.wallMs();
     const validity = { fromMs: nowMs - this.#backdatedMs, untilMs: nowMs + this.certificateSeconds * 1_000 };
-    const roles = server.roles.flatMap((role): readonly IdentityRole[] => {
+    const roles = server.roles.flatMap((role): readonly ServerRole[] => {
       if (role !== "manager") return [role];
       return server.nodeId === 0 ? ["operator"] : ["manager", "operator"];
     });
-    const issued = roles.map(async (role) => {
+    const issued = [...new Set(roles)].map(async (role) => {
       const name = role === "manager" ? String(server.nodeId) : server.name;
       const identity = { trustDomain: this.#trustDomain, role, tenant: null, name };
       // Clients of the HTTP API compare the host with these names.

@@ -8,6 +8,7 @@
 import { X509Certificate } from "node:crypto";
 import { ananta } from "../../../../proto/gen/wire.js";
 import { AnantaError } from "../../../core/errors.js";
+import type { ServerRole } from "../../../core/join-token.js";
 import { BACKOFF, backoffMs } from "../../../core/retry.js";
 import type { Env } from "../../env.js";
 import { pinOf, proofOf } from "../../key-proof.js";
@@ -16,7 +17,6 @@ import { GrpcNetwork } from "../grpc-network.js";
 import type { CertificateStore } from "../tls/certificate-store.js";
 import {
   certificateFileOf,
-  type IdentityRole,
   knownManagers,
   requireServerFile,
   SERVER_FILES,
@@ -60,7 +60,7 @@ export class Renewal {
   /** Renews the certificates if they are due. Never rejects. */
   async #check(): Promise<void> {
     const { folder, store, issue = () => askManagers(this.#env, folder) } = this.#options;
-    const role = store.current.identity.role as IdentityRole; // the folder has no others
+    const role = store.current.identity.role as ServerRole; // the folder has no others
     try {
       if (this.#isDue(requireServerFile(folder, certificateFileOf(role)))) {
         const certificates = await issue();

@@ -16,7 +16,7 @@ import { mkdir, open, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
 import { AnantaError } from "../../../core/errors.js";
-import { SERVER_ROLES, type ServerRole } from "../../../core/join-token.js";
+import { ALL_ROLES, type ServerRole } from "../../../core/join-token.js";
 import type { ReportedManagers } from "../../manager-list.js";
 
 export const SERVER_FOLDER = "/var/lib/ananta/server";
@@ -31,9 +31,7 @@ export const SERVER_FILES = {
   removed: "removed.txt",
 } as const;
 
-export type IdentityRole = ServerRole | "operator";
-
-export const certificateFileOf = (role: IdentityRole): string => `${role}.crt`;
+export const certificateFileOf = (role: ServerRole): string => `${role}.crt`;
 
 /** Bounds in seconds of the life of certificates. */
 export const CERTIFICATE_SECONDS = { min: 60, usual: 30 * 86_400, max: 365 * 86_400 } as const;
@@ -41,7 +39,7 @@ export const CERTIFICATE_SECONDS = { min: 60, usual: 30 * 86_400, max: 365 * 86_
 const serverRecord = z.object({
   name: z.string(),
   address: z.string(),
-  roles: z.array(z.enum(SERVER_ROLES)).readonly(),
+  roles: z.array(z.enum(ALL_ROLES)).readonly(),
   /** 0: the server runs no Manager, also if it has that role. */
   nodeId: z.number(),
   isFounder: z.boolean(),
@@ -60,7 +58,7 @@ const contact = z.object({ pin: z.string(), endpoint: z.string() });
 const managerList = z.object({ addresses: z.array(z.string()), clusterEpoch: z.number(), index: z.number() });
 
 /** Settings with which a process or the command line uses one identity of the server. */
-export const identitySettings = (folder: string, role: IdentityRole) =>
+export const identitySettings = (folder: string, role: ServerRole) =>
   ({
     tls: "required",
     serverFolder: folder,
@@ -142,7 +140,7 @@ export async function writeCertificates(
   folder: string,
   certificates: readonly { readonly role: string; readonly pem: string }[],
 ): Promise<void> {
-  for (const role of [...SERVER_ROLES, "operator"] as const) {
+  for (const role of ALL_ROLES) {
     const pem = certificates.find((one) => one.role === role)?.pem;
     if (pem !== undefined) await writeServerFile(folder, certificateFileOf(role), pem);
   }
