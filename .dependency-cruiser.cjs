@@ -129,7 +129,7 @@ module.exports = {
       comment: "The controller talks to Managers through lib/client.",
       severity: "error",
       from: { path: "^kubernetes/" },
-      to: { path: "^(manager|mux|agent|cli|lib/linux)/" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux)/", pathNot: "^cli/enrolment/enrol\\.ts$" }, // nodes join as servers
     },
     {
       name: "nothing-imports-kubernetes",

@@ -1,29 +1,49 @@
 #!/usr/bin/env node
-/** Runs the controller for Kubernetes as a process. On SIGTERM it frees the Lease, and leaves all objects in place. */
+/**
+ * Runs the controller for Kubernetes as a process. On SIGTERM it frees the Lease, and leaves all objects in place. The
+ * verbs `run` and `keep` are for the pods of the chart.
+ */
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { connect } from "../lib/client/index.js";
 import { createRandom } from "../lib/core/random.js";
 import { type Running, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
 import { nodeClock } from "../lib/runtime/node/clock.js";
-import { createNodeLog } from "../lib/runtime/node/log.js";
+import { Renewal } from "../lib/runtime/node/enrolment/renewal.js";
+import { createNodeLog, type LogLevel } from "../lib/runtime/node/log.js";
+import { openTls } from "../lib/runtime/node/tls/certificate-store.js";
 import { mayListenBeyondLoopback } from "../lib/runtime/node/tls/settings.js";
 import { settingsHelp } from "../lib/runtime/settings-help.js";
 import { readSettings } from "../lib/runtime/settings.js";
 import { HttpsApi } from "./api/https-api.js";
 import { Controller } from "./controller.js";
 import { controllerMetrics } from "./metrics.js";
+import type { ControllerEnv } from "./pause.js";
 import { controllerSettings } from "./settings.js";
 
+const VERBS_HELP = [
+  "The chart also uses `run PART`, which starts a part with the certificate and settings of its pod, and `keep`, which",
+  "signs these certificates. docs/kubernetes.md explains all settings.",
+  "",
+];
+
+const envOf = (name: string, level: LogLevel = "info"): ControllerEnv => ({
+  clock: nodeClock,
+  random: createRandom(randomBytes(4).readUInt32LE()),
+  log: createNodeLog({ name, level }),
+});
+
 async function start(): Promise<Running> {
+  const [verb, ...rest] = process.argv.slice(2);
+  if (verb === "run") return (await import("./pods/runner.js")).startRunner(envOf("runner"), rest);
+  if (verb === "keep") return (await import("./pods/keeper.js")).startKeeper(envOf("keeper"), rest);
   const settings = readSettings(controllerSettings, { argv: process.argv.slice(2), env: process.env });
   const api = await HttpsApi.open(settings.kubeconfig);
   const client = connect({ ...settings, endpoints: settings.managers });
-  const env = {
-    clock: nodeClock,
-    random: createRandom(randomBytes(4).readUInt32LE()),
-    log: createNodeLog({ name: "kubernetes", level: settings.logLevel }),
-  };
+  const env = envOf("kubernetes", settings.logLevel);
+  const { serverFolder: folder } = settings;
+  const tls = folder === undefined ? null : openTls(settings, env.clock, env.log);
+  if (folder !== undefined && tls !== null) void new Renewal(env, { folder, store: tls.store }).run();
   const holder = `${hostname()}_${randomBytes(4).toString("hex")}`;
   const controller = new Controller(env, { ...settings, api, client, holder });
   const running = await startWithOperations(controller, {
@@ -43,4 +63,6 @@ async function start(): Promise<Running> {
   };
 }
 
-await runProcess(start, () => settingsHelp("kubernetes/main.js", "Controller for Kubernetes.", controllerSettings));
+await runProcess(start, () =>
+  settingsHelp("kubernetes/main.js", "Controller for Kubernetes.", controllerSettings, VERBS_HELP),
+);

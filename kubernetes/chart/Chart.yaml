@@ -1,0 +1,8 @@
+apiVersion: v2
+name: ananta
+description: Layer-4 load balancer for Services of the type LoadBalancer
+type: application
+version: 0.3.0
+appVersion: 0.3.0
+# From 1.30 on, the token of a pod names its node.
+kubeVersion: ">=1.30.0-0"

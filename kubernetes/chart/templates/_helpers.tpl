@@ -1,0 +1,173 @@
+{{/* Templates that name a `part` take (dict "root" $ "part" "agent"). */}}
+
+{{/* API addresses of the Managers. Inside the cluster, each is the name of a pod and of its Service. */}}
+{{- define "ananta.managers" -}}
+{{- $addresses := .Values.site.managers -}}
+{{- if not $addresses -}}
+{{- range until (int .Values.manager.replicas) -}}
+{{- $addresses = append $addresses (printf "ananta-manager-%d:7400" .) -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $addresses -}}
+{{- end -}}
+
+{{- define "ananta.labels" -}}
+{ app.kubernetes.io/name: ananta, app.kubernetes.io/component: {{ . }} }
+{{- end -}}
+
+{{- define "ananta.metadata" -}}
+metadata:
+  name: ananta-{{ .part }}
+  namespace: {{ .root.Release.Namespace }}
+  labels: {{ include "ananta.labels" .part }}
+{{- end -}}
+
+{{/* The service account of a part, with `cluster` and `namespace` as its rules. */}}
+{{- define "ananta.account" -}}
+{{- $namespace := .root.Release.Namespace -}}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "ananta.metadata" . }}
+{{- range $kind, $rules := dict "ClusterRole" .cluster "Role" .namespace }}
+{{- if $rules }}
+{{- $metadata := printf "{ name: ananta-%s, namespace: %s }" $.part $namespace }}
+{{- $name := printf "ananta-%s" $.part }}
+{{- if eq $kind "ClusterRole" }}
+{{- $name = printf "%s:%s" $namespace $name }}
+{{- $metadata = printf "{ name: %q }" $name }}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}
+metadata: {{ $metadata }}
+rules:
+{{- $rules | trim | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata: {{ $metadata }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ quote $name }} }
+subjects: [{ kind: ServiceAccount, name: ananta-{{ $.part }}, namespace: {{ $namespace }} }]
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "ananta.pod" -}}
+serviceAccountName: ananta-{{ .part }}
+enableServiceLinks: false
+{{- with .root.Values.imagePullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* Keeps the pods of a part on different nodes, where there are enough. */}}
+{{- define "ananta.spread" -}}
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector: { matchLabels: {{ include "ananta.labels" . }} }
+{{- end -}}
+
+{{- define "ananta.user" -}}
+securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
+{{- end -}}
+
+{{/* The one container of a part, with `port` for its probes, and optional `command`, `settings` and `capabilities`. */}}
+{{- define "ananta.container" -}}
+{{- $values := .root.Values -}}
+{{- $own := index $values .part -}}
+name: {{ .part }}
+image: {{ quote $values.image }}
+imagePullPolicy: {{ $values.imagePullPolicy }}
+command: [{{ .command | default (printf "ananta-kubernetes, run, %s" .part) }}]
+args:
+  - --opsAddress=0.0.0.0:{{ .port }}
+  {{- range $name, $value := merge (dict) (default dict $own.settings) (default dict .settings) }}
+  - {{ printf "--%s=%v" $name (ternary $value (toJson $value) (kindIs "string" $value)) | squote }}
+  {{- end }}
+ports: [{ name: ops, containerPort: {{ .port }} }]
+# A new pod first waits for its certificate.
+startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
+resources: {{ toJson $own.resources }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL]{{ with .capabilities }}, add: [{{ . }}]{{ end }} }
+env:
+  - { name: ANANTA_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+  - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+  - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+  - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
+  - { name: ANANTA_MANAGERS, value: {{ include "ananta.managers" .root | squote }} }
+  {{- if $values.site.managers }}
+  - { name: ANANTA_TENANT, value: {{ quote $values.site.tenant }} }
+  - name: ANANTA_JOIN_TOKEN
+    valueFrom: { secretKeyRef: { name: {{ $values.site.tokenSecret }}, key: {{ eq .part "agent" | ternary "host" "operator" }} } }
+  {{- end }}
+{{- end -}}
+
+{{/* The DaemonSet of the MUXes or the agents, in the network of the nodes. */}}
+{{- define "ananta.daemonSet" -}}
+{{- $own := index .root.Values .part -}}
+apiVersion: apps/v1
+kind: DaemonSet
+{{ include "ananta.metadata" . }}
+spec:
+  selector: { matchLabels: {{ include "ananta.labels" .part }} }
+  updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
+  minReadySeconds: 3
+  template:
+    metadata:
+      labels: {{ include "ananta.labels" .part }}
+    spec:
+      {{- include "ananta.pod" . | nindent 6 }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      priorityClassName: system-node-critical
+      nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}
+      tolerations: {{ toJson .tolerations }}
+      containers:
+        - {{ include "ananta.container" (merge (dict "port" $own.opsPort) .) | indent 10 | trim }}
+            {{- with .root.Values.interface }}
+            - { name: ANANTA_INTERFACE, value: {{ quote . }} }
+            {{- end }}
+          volumeMounts:
+            - { name: identity, mountPath: /run/ananta }
+            - { name: data, mountPath: /var/lib/ananta }
+            - { name: tun, mountPath: /dev/net/tun }
+      volumes:
+        - { name: identity, emptyDir: {} }
+        - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/{{ .part }}, type: DirectoryOrCreate } }
+        - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
+{{- end -}}
+
+{{- define "ananta.budget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ include "ananta.metadata" . }}
+spec:
+  maxUnavailable: 1
+  selector: { matchLabels: {{ include "ananta.labels" .part }} }
+{{- end -}}
+
+{{/* The rule with which a pod asks the keeper for its certificate. */}}
+{{- define "ananta.requestRule" -}}
+{{- if not .Values.site.managers }}
+- { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
+{{- end }}
+{{- end -}}
+
+{{/* Rules with which a pod that ends tells an upgrade from a removal. */}}
+{{- define "ananta.daemonSetRule" -}}
+- { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-{{ . }}], verbs: [get] }
+- { apiGroups: [""], resources: [namespaces], verbs: [get] }
+{{- end -}}
+
+{{/* Rules with which a pod makes and reads one Secret. Kubernetes cannot limit the name in a creation. */}}
+{{- define "ananta.secretRules" }}
+- { apiGroups: [""], resources: [secrets], verbs: [create] }
+- { apiGroups: [""], resources: [secrets], resourceNames: [{{ . }}], verbs: [get] }
+{{- end -}}

@@ -1,0 +1,38 @@
+{{- define "ananta.controllerClusterRules" }}
+- { apiGroups: [""], resources: [services, nodes, pods], verbs: [list, watch] }
+- { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
+- { apiGroups: [""], resources: [services/status, pods/status], verbs: [patch] }
+- { apiGroups: [""], resources: [events], verbs: [create] }
+- { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
+{{- include "ananta.requestRule" . }}
+{{- end }}
+{{- define "ananta.controllerRules" }}
+- { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
+{{- if .Values.site.managers }}{{ include "ananta.secretRules" "ananta-controller" }}{{ end }}
+{{- end }}
+{{- $controller := dict "root" $ "part" "controller" -}}
+{{- $rules := dict "cluster" (include "ananta.controllerClusterRules" $) "namespace" (include "ananta.controllerRules" $) -}}
+{{- $settings := pick .Values "loadBalancerClass" "defaultClass" -}}
+{{- $own := dict "port" 7490 "settings" $settings -}}
+{{ include "ananta.account" (merge $rules $controller) }}
+---
+apiVersion: apps/v1
+kind: Deployment
+{{ include "ananta.metadata" $controller }}
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  selector: { matchLabels: {{ include "ananta.labels" "controller" }} }
+  template:
+    metadata:
+      labels: {{ include "ananta.labels" "controller" }}
+    spec:
+      {{- include "ananta.pod" $controller | nindent 6 }}
+      {{- include "ananta.user" $ | nindent 6 }}
+      {{- include "ananta.spread" "controller" | nindent 6 }}
+      priorityClassName: system-cluster-critical
+      containers:
+        - {{ include "ananta.container" (merge $own $controller) | indent 10 | trim }}
+          volumeMounts: [{ name: identity, mountPath: /run/ananta }]
+      volumes: [{ name: identity, emptyDir: {} }]
+---
+{{ include "ananta.budget" $controller }}

@@ -1,0 +1,8 @@
+{{- if not .Values.site.managers }}
+{{- $mux := dict "root" $ "part" "mux" -}}
+{{- $rules := dict "cluster" (include "ananta.requestRule" $) "namespace" (include "ananta.daemonSetRule" "mux") -}}
+{{ include "ananta.account" (merge $rules $mux) }}
+---
+{{- $more := dict "capabilities" "NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK" "tolerations" .Values.mux.tolerations }}
+{{ include "ananta.daemonSet" (merge $more (dict "settings" (dict "routes" .Values.mux.routes)) $mux) }}
+{{- end }}

@@ -1,0 +1,68 @@
+# docs/kubernetes.md explains these values.
+
+# The image of scripts/packaging/Containerfile, in a registry that the nodes reach.
+image: ananta:0.3.0
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Addresses for Services, as in [10.0.0.50-10.0.0.59, "2001:db8:1::/120"]. They become the AddressPool "kubernetes".
+addresses: []
+
+loadBalancerClass: ananta
+# True also serves Services without a class.
+defaultClass: false
+
+# Interface of the nodes towards the router. Empty: the one that has the node's address.
+interface: ""
+
+# Life of the certificates that a site inside the cluster gives its pods. They are renewed after half of it.
+certificateSeconds: 2592000
+
+# A site outside the cluster. With its Managers named here, only the controller and the agents are installed.
+site:
+  # API addresses, as in [10.0.0.11:7400, 10.0.0.12:7400].
+  managers: []
+  tenant: default
+  # Secret with two join tokens, under the names of their roles: "host" for the nodes, "operator" for the controller.
+  tokenSecret: ananta-tokens
+
+# `settings` of each part are those of docs/settings.md, as in {logLevel: debug}.
+controller:
+  replicas: 2
+  settings: {}
+  resources:
+    requests: { cpu: 20m, memory: 256Mi }
+
+agent:
+  # Port of the node for metrics and probes.
+  opsPort: 7492
+  settings: {}
+  resources:
+    requests: { cpu: 50m, memory: 256Mi }
+
+mux:
+  # Empty: every node.
+  nodeSelector: {}
+  tolerations: []
+  # For BGP: {kind: bgp, asn: 64513, routers: [{asn: 64512}]}
+  routes: { kind: layer2 }
+  opsPort: 7491
+  settings: {}
+  resources:
+    requests: { cpu: 100m, memory: 384Mi }
+
+manager:
+  # 1, 3 or 5. It cannot be changed after the installation.
+  replicas: 3
+  # Empty: the cluster's default class.
+  storageClass: ""
+  storage: 2Gi
+  nodeSelector: {}
+  tolerations: []
+  settings: {}
+  resources:
+    requests: { cpu: 100m, memory: 384Mi }
+
+keeper:
+  resources:
+    requests: { cpu: 10m, memory: 192Mi }

@@ -1,0 +1,93 @@
+/** How a pod becomes a member of its site: by the keeper inside the cluster, or with a token of a site outside. */
+import { randomBytes, X509Certificate } from "node:crypto";
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
+import { type JoinOptions, joinSite, leaveSite } from "../../cli/enrolment/enrol.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { parseToken } from "../../lib/core/join-token.js";
+import { pinOf } from "../../lib/runtime/key-proof.js";
+import {
+  identitySettings,
+  readServer,
+  requireServerFile,
+  SERVER_FILES,
+  writeServerFile,
+} from "../../lib/runtime/node/enrolment/server-folder.js";
+import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
+import type { KubernetesApi } from "../api/api.js";
+import type { ControllerEnv } from "../pause.js";
+import { keepCertificate, keeperAsIssuer, newKey } from "./certificate-request.js";
+import { IDENTITY_FOLDER, serverNameOf, signerOf } from "./identities.js";
+import { DATA_FOLDER, type PodSettings } from "./part-settings.js";
+import { readOrMakeSecret } from "./secrets.js";
+
+export interface Membership {
+  /** Resolves when the pod has a certificate that will be renewed. `tls` has the settings that use it. */
+  join(): Promise<{ readonly clusterId: string; readonly tls: object }>;
+  /** Called when the part has been removed from the node for good. */
+  leave(): Promise<void>;
+}
+
+export function insideSite(env: ControllerEnv, api: KubernetesApi, pod: PodSettings, signal: AbortSignal): Membership {
+  return {
+    join: async () => {
+      const issuer = keeperAsIssuer(env, api, signerOf(pod.namespace), pod.pod, signal);
+      await keepCertificate(env, IDENTITY_FOLDER, issuer, signal);
+      // A site is what its authority signs, so the authority's key gives it its id.
+      const { publicKey } = new X509Certificate(requireServerFile(IDENTITY_FOLDER, CERTIFICATE_FILES.authorities));
+      return { clusterId: pinOf(publicKey), tls: { tls: "required", certificates: IDENTITY_FOLDER } };
+    },
+    leave: () => Promise.resolve(),
+  };
+}
+
+/** Returns a function that joins the site, at another Manager with each call. */
+function joiner({ managers }: PodSettings, token: string) {
+  let attempts = 0;
+  return (server: Pick<JoinOptions, "folder" | "name" | "address" | "roles">) =>
+    joinSite({ ...server, token, endpoint: managers[attempts++ % managers.length] ?? "" });
+}
+
+/** The node joins as a server with the role host. Its key stays on the node, and the agent renews the certificate. */
+export function hostOutside(pod: PodSettings, token: string): Membership {
+  const folder = join(DATA_FOLDER, `server-${parseToken(token).pin}`);
+  const server = { folder, name: serverNameOf(pod.node), address: pod.nodeAddresses[0] ?? "" };
+  const joinAs = joiner(pod, token);
+  return {
+    join: async () => {
+      const { clusterId } = readServer(folder) ?? (await joinAs({ ...server, roles: ["host"] }));
+      return { clusterId, tls: identitySettings(folder, "host") };
+    },
+    leave: async () => {
+      await leaveSite({ folder, timeoutMs: 3_000 }).catch((cause: unknown) => {
+        const message = `the site was not told; run there: ananta server remove ${server.name}`;
+        throw new AnantaError("UNAVAILABLE", message, {}, { cause });
+      });
+      await rm(folder, { recursive: true, force: true });
+    },
+  };
+}
+
+/**
+ * All replicas of the controller are one server with the role operator, whose key is in a Secret. Only the first join
+ * needs a valid token, because the site gives a known key its certificate again. The controller renews that.
+ */
+export function operatorOutside(api: KubernetesApi, pod: PodSettings, token: string): Membership {
+  const folder = IDENTITY_FOLDER;
+  const joinAs = joiner(pod, token);
+  return {
+    join: async () => {
+      const { key, name, address } = await readOrMakeSecret(api, { ...pod, name: "ananta-controller" }, () =>
+        Promise.resolve({
+          key: newKey(),
+          name: `kubernetes-${randomBytes(4).toString("hex")}`,
+          address: pod.nodeAddresses[0] ?? "",
+        }),
+      );
+      await writeServerFile(folder, SERVER_FILES.key, key);
+      const { clusterId } = await joinAs({ folder, name, address, roles: ["operator"] });
+      return { clusterId, tls: identitySettings(folder, "operator") };
+    },
+    leave: () => Promise.resolve(),
+  };
+}

@@ -1,0 +1,67 @@
+/**
+ * `ananta-kubernetes run PART [FLAG...]`: the first process of a pod. It gets the pod's certificate, completes the
+ * settings, and starts the part with the flags. It ends when the part does.
+ *
+ * An agent that ends leaves its programs on the node, so that connections outlive an upgrade. When its DaemonSet has
+ * gone, the runner removes them.
+ */
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { AnantaError } from "../../lib/core/errors.js";
+import { fail, type Running } from "../../lib/runtime/lifecycle.js";
+import { writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { readSettings } from "../../lib/runtime/settings.js";
+import { type ControllerEnv, persist } from "../pause.js";
+import { IDENTITY_FOLDER, type Part, PARTS } from "./identities.js";
+import { hostOutside, insideSite, operatorOutside } from "./membership.js";
+import { podSettings, settingsOf } from "./part-settings.js";
+import { isRemoved } from "./removal.js";
+import { apiOfPod } from "./service-account.js";
+
+const SETTINGS_FILE = "settings.json";
+
+export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly string[]): Promise<Running> {
+  const part = PARTS.find((each) => each === word);
+  if (part === undefined) throw new AnantaError("INVALID_ARGUMENT", `run needs one of ${PARTS.join(", ")}`);
+  const pod = readSettings(podSettings, { argv: [], env: process.env });
+  const api = apiOfPod();
+  const end = new AbortController();
+  const { signal } = end;
+  const outside = (token: string) => (part === "agent" ? hostOutside(pod, token) : operatorOutside(api, pod, token));
+  const site = pod.joinToken === undefined ? insideSite(env, api, pod, signal) : outside(pod.joinToken);
+  let child: ChildProcess | null = null;
+
+  const start = async (): Promise<void> => {
+    const member = await persist(env, signal, "cannot join the site", () => site.join());
+    if (member === null) return;
+    const own = await persist(env, signal, "cannot complete the settings", () =>
+      settingsOf(part, pod, member.clusterId, api),
+    );
+    await writeServerJson(IDENTITY_FOLDER, SETTINGS_FILE, { ...own, ...member.tls });
+    if (signal.aborted) return;
+    child = run(part, ["--config", join(IDENTITY_FOLDER, SETTINGS_FILE), ...flags]).on("exit", (code, cause) => {
+      if (!signal.aborted) fail(new AnantaError("UNAVAILABLE", `the ${part} has ended with ${cause ?? code}`));
+    });
+  };
+  void start();
+
+  return {
+    ready: () => [],
+    stop: async () => {
+      end.abort();
+      const ended = child?.kill("SIGTERM") === true ? once(child, "exit") : null;
+      const isForGood = (part === "mux" || part === "agent") && (await isRemoved(api, pod.namespace, part));
+      await ended;
+      if (!isForGood) return;
+      await once(run(part, ["--remove"]), "exit");
+      await site.leave();
+    },
+  };
+}
+
+function run(part: Part, words: readonly string[]): ChildProcess {
+  const main = new URL(`../../${part === "controller" ? "kubernetes" : part}/main.js`, import.meta.url);
+  return spawn(process.execPath, [fileURLToPath(main), ...words], { stdio: "inherit" });
+}

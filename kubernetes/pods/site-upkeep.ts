@@ -1,0 +1,47 @@
+/** The chores of an operator in a site inside the cluster: its feature level, its addresses, and nodes that have gone. */
+import { cluster, type ObjectClient, operator } from "../../lib/client/index.js";
+import { ADDRESS_POOL_LEVEL } from "../../lib/objects/address-pool.js";
+import type { Log } from "../../lib/runtime/env.js";
+
+/**
+ * Raises a new site to the level that the controller needs, and applies the AddressPool "kubernetes". Higher levels
+ * are the operator's choice, because they rule out the way back to an older build.
+ */
+export async function prepareSite(client: ObjectClient, addresses: readonly string[]): Promise<void> {
+  const { response } = await client.read(operator.clusterStatus, {});
+  for (let featureLevel = response.featureLevel + 1; featureLevel <= ADDRESS_POOL_LEVEL; featureLevel++)
+    await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
+  const name = "kubernetes";
+  if (addresses.length > 0) await client.apply([{ metadata: { name }, addressPool: { addresses: [...addresses] } }]);
+  else if ((await client.get({ kind: "AddressPool", name })) !== null)
+    await client.delete([{ kind: "AddressPool", name }]);
+}
+
+/** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */
+export class FormerNodes {
+  readonly #client: ObjectClient;
+  readonly #log: Log;
+  /** Names that had no node in the last round. A new node may be known here later than its host. */
+  #missing: ReadonlySet<string> = new Set();
+
+  constructor(client: ObjectClient, log: Log) {
+    this.#client = client;
+    this.#log = log;
+  }
+
+  /** `nodes` are the names of all nodes, as their hosts have them. */
+  async remove(nodes: ReadonlySet<string>): Promise<void> {
+    const client = this.#client;
+    const { hosts, muxes } = (await client.read(operator.clusterStatus, {})).response;
+    const before = this.#missing;
+    this.#missing = new Set([...hosts, ...muxes].map(({ name }) => name).filter((name) => !nodes.has(name)));
+    const hasGone = (name: string): boolean => before.has(name) && this.#missing.has(name);
+    for (const { name } of hosts.filter((host) => hasGone(host.name))) {
+      await client.change(operator.fenceHost, { host: name, reason: "its node was deleted" });
+      await client.change(operator.removeHost, { name });
+      this.#log.info("removed the host of a deleted node", { host: name });
+    }
+    for (const { name } of muxes.filter((mux) => hasGone(mux.name) && mux.state !== "live"))
+      await client.change(operator.removeMux, { name });
+  }
+}

@@ -1,0 +1,92 @@
+/** Installs Ananta in the lab's cluster, and makes the plain manifests from the chart. */
+import { on, shell } from "../site/commands.js";
+import { apply, HELM, kubectl } from "./cluster.js";
+import { ANANTA_IMAGE } from "./images.js";
+
+const CHART = "kubernetes/chart";
+export const NAMESPACE = "ananta";
+
+/** Life of certificates. It is short, so that every whole run renews them. */
+export const CERTIFICATE_SECONDS = 240;
+
+const VALUES = {
+  image: ANANTA_IMAGE,
+  addresses: ["10.20.0.100-10.20.0.199", "fd00:20::100/120"],
+  certificateSeconds: CERTIFICATE_SECONDS,
+};
+
+const helm = (words: string, values: object): Promise<string> =>
+  on(
+    "ctl",
+    `${HELM} ${words} --namespace ${NAMESPACE} --timeout 280s --values - <<'END'\n${JSON.stringify(values)}\nEND`,
+    300,
+  );
+
+/** Volumes for the Managers, on both nodes. */
+export const createVolumes = (): Promise<string> =>
+  apply(
+    ...[0, 1, 2].map((n) => ({
+      apiVersion: "v1",
+      kind: "PersistentVolume",
+      metadata: { name: `manager-${n}` },
+      spec: {
+        capacity: { storage: "2Gi" },
+        accessModes: ["ReadWriteOnce"],
+        local: { path: `/var/lib/volumes/${n}` },
+        claimRef: { namespace: NAMESPACE, name: `data-ananta-manager-${n}` },
+        nodeAffinity: {
+          required: {
+            nodeSelectorTerms: [
+              { matchExpressions: [{ key: "kubernetes.io/hostname", operator: "In", values: [`node${1 + (n % 2)}`] }] },
+            ],
+          },
+        },
+      },
+    })),
+  );
+
+export async function install(values: object = {}): Promise<void> {
+  await helm(`install ananta ${CHART} --create-namespace`, { ...VALUES, ...values });
+  await rolledOut();
+}
+
+/** Changes some values. Resolves when all pods have them. */
+export async function upgrade(values: object): Promise<void> {
+  await helm(`upgrade ananta ${CHART} --reuse-values`, values);
+  await rolledOut();
+}
+
+export async function uninstall(): Promise<void> {
+  await on("ctl", `${HELM} uninstall ananta --namespace ${NAMESPACE}`);
+  await kubectl(`wait pod --all --namespace ${NAMESPACE} --for delete --timeout 120s`);
+}
+
+export const rolledOut = (): Promise<string> =>
+  kubectl(`rollout status deployment,statefulset,daemonset --namespace ${NAMESPACE} --timeout 280s`, 600);
+
+/** Runs the command line `ananta` as the operator of the site inside the cluster. */
+export const ananta = (words: string): Promise<string> =>
+  kubectl(`exec --namespace ${NAMESPACE} deploy/ananta-keeper -- ananta ${words}`);
+
+const MANIFESTS = {
+  inside: { title: "Ananta inside the cluster", set: "addresses={192.0.2.10-192.0.2.19}" },
+  outside: { title: "Nodes that join a site outside the cluster", set: "site.managers={192.0.2.1:7400}" },
+};
+
+/** Returns the text of each manifest by its path. */
+export async function manifests(): Promise<ReadonlyMap<string, string>> {
+  const texts = new Map<string, string>();
+  for (const [name, { title, set }] of Object.entries(MANIFESTS)) {
+    const rendered = await shell(
+      `${HELM} template ananta ${CHART} --namespace ${NAMESPACE} --kube-version 1.34 --set '${set}'`,
+    );
+    const head = `# ${title} (docs/kubernetes.md).
+# \`npm run lab -- kubernetes manifests\` makes this file from the chart.
+apiVersion: v1
+kind: Namespace
+metadata: { name: ${NAMESPACE}, labels: { pod-security.kubernetes.io/enforce: privileged } }
+`;
+    texts.set(`kubernetes/manifests/${name}.yaml`, head + rendered.replace(/^# Source: .*\n/gm, ""));
+  }
+  return texts;
+}

@@ -1,0 +1,167 @@
+/** Other ways to install, and the way out. These checks come last, because each leaves another installation. */
+import { X509Certificate } from "node:crypto";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { type Check, expect } from "../../checks/check.js";
+import { on, Program, shell, sleep, until } from "../../site/commands.js";
+import { inFolder } from "../../site/plan.js";
+import { startProcess } from "../../site/processes.js";
+import { ananta, CERTIFICATE_SECONDS, install, manifests, NAMESPACE, rolledOut, uninstall, upgrade } from "../chart.js";
+import { kubectl } from "../cluster.js";
+import { ANANTA_IMAGE } from "../images.js";
+import { nodeAddresses, OUTSIDE_SITE, ROUTER } from "../network.js";
+import { calls, clearUp, eventually, LOCAL, pods, reachesBoth, viaNodes } from "../workloads.js";
+
+const NODES = ["node1", "node2"];
+
+/** All that Ananta could leave in the network of a node. Interfaces of pods come and go. */
+const networkOf = (node: string): Promise<string> =>
+  on(
+    node,
+    `ip -br link | cut -d' ' -f1 | grep -v '^veth\\|^cni0'; ip -d link show eth0 | grep -o 'xdp[a-z]*' || true
+    ip -br address show eth0; ip -br address show lo; ip rule; ip -6 rule; ip neighbour show nud permanent
+    for family in -4 -6; do ip $family route show table all | grep -v 'veth\\|cni0'; done
+    tc qdisc show dev eth0; tc filter show dev eth0 ingress; tc filter show dev eth0 egress; nft list tables | grep -v kube-proxy`,
+  );
+
+const recordOf = (node: string): string => inFolder(`${node}-network`);
+
+/** Call it before the installation. */
+export async function recordNetworks(): Promise<void> {
+  for (const node of NODES) writeFileSync(recordOf(node), await networkOf(node));
+}
+
+async function expectNetworksAsBefore(): Promise<string> {
+  for (const node of NODES) {
+    writeFileSync(`${recordOf(node)}.now`, await networkOf(node));
+    await shell(`diff '${recordOf(node)}' '${recordOf(node)}.now'`);
+  }
+  return "interfaces, programs, routes and rules";
+}
+
+async function serves(name: string): Promise<string> {
+  await pods("web-1a", "web-2a");
+  const address = await viaNodes.expose(name, "web", LOCAL);
+  await reachesBoth(address);
+  return address;
+}
+
+export const MANIFESTS_CHECK: Check = {
+  title: "the plain manifests are those of the chart",
+  run: async () => {
+    const old = [...(await manifests())].filter(([path, text]) => readFileSync(path, "utf8") !== text);
+    expect(old.length === 0, "other files; run: npm run lab -- kubernetes manifests");
+    return "both";
+  },
+};
+
+const renewal: Check = {
+  title: "pods renew their certificates, and the site is healthy",
+  run: async () => {
+    const names = "{range .items[?(@.status.certificate)]}{.metadata.generateName} {end}";
+    const running = (await kubectl(`get pods --namespace ${NAMESPACE} -o name`)).match(/ananta-(?!keeper).*/g) ?? [];
+    await until("a second certificate of each pod", CERTIFICATE_SECONDS, async () => {
+      const signed = (await kubectl(`get csr -o jsonpath='${names}'`)).split(" ");
+      return running.every((pod) => signed.filter((name) => name === `${pod}-`).length >= 2);
+    });
+    await eventually("a healthy site", () => ananta("status"));
+    return expect(running.length > 0, `all ${running.length} that ask the keeper`);
+  },
+};
+
+const bgp: Check = {
+  title: "the MUXes announce addresses over BGP",
+  run: async () => {
+    const sessions = [1, 2].map(
+      (n) => `protocol bgp node${n} { local as 64512; neighbor ${nodeAddresses(n)[0]} as 64513; error wait time 1, 3;
+        ipv4 { import all; export none; }; }`,
+    );
+    const kernel = "protocol kernel { merge paths on; ipv4 { export where source = RTS_BGP; }; }";
+    writeFileSync(
+      inFolder("bird.conf"),
+      [`router id ${ROUTER};`, "protocol device { }", kernel, ...sessions].join("\n"),
+    );
+    new Program("router", `bird -f -c '${inFolder("bird.conf")}' -s '${inFolder("bird.ctl")}'`);
+    await upgrade({
+      addresses: ["203.0.113.0/24"],
+      mux: { routes: { kind: "bgp", asn: 64_513, routers: [{ asn: 64_512 }] } },
+    });
+    const address = await serves("routed");
+    await eventually(
+      "two next hops",
+      async () => (await on("router", `ip route show ${address}`)).match(/nexthop/g)?.length === 2,
+    );
+    await calls(address, 100);
+    return `${address} by both nodes`;
+  },
+};
+
+export const REMOVAL_CHECK: Check = {
+  title: "uninstalling leaves the network of the nodes as it was",
+  run: async () => {
+    await uninstall();
+    return expectNetworksAsBefore();
+  },
+};
+
+/** Applies or deletes a plain manifest, with the replacements that docs/kubernetes.md names. */
+function manifest(verb: string, name: string, example: string, value: string): Promise<string> {
+  const text = readFileSync(`kubernetes/manifests/${name}.yaml`, "utf8");
+  writeFileSync(
+    inFolder("manifest.yaml"),
+    text.replaceAll(/ananta:\d[\d.]*/g, ANANTA_IMAGE).replaceAll(example, value),
+  );
+  return kubectl(`${verb} -f '${inFolder("manifest.yaml")}'`);
+}
+
+const plain: Check = {
+  title: "the plain manifest installs the site again, on the volumes that it had",
+  run: async () => {
+    const inside = ["inside", "192.0.2.10-192.0.2.19", "10.20.0.200-10.20.0.209"] as const;
+    await manifest("apply", ...inside);
+    await rolledOut();
+    const address = await serves("plain");
+    await clearUp();
+    await manifest("delete", ...inside);
+    await expectNetworksAsBefore();
+    return `${address} is served, and deleting the manifest leaves nothing on the nodes`;
+  },
+};
+
+const outside: Check = {
+  title: "nodes join a site outside the cluster with tokens, renew their certificates, and leave it",
+  run: async () => {
+    const folder = inFolder("outside");
+    mkdirSync(folder, { recursive: true });
+    const program = resolve("dist/test/lab/programs/outside-site.js");
+    startProcess("outside-site", "lb", [process.execPath, program, folder, OUTSIDE_SITE, "10.20.0.210-10.20.0.219"]);
+    await eventually("the site", () => shell(`[ -s '${folder}/host' ]`));
+    await kubectl(`create namespace ${NAMESPACE}`);
+    const tokens = ["host", "operator"].map((role) => `--from-file '${folder}/${role}'`);
+    await kubectl(`create secret generic ananta-tokens --namespace ${NAMESPACE} ${tokens.join(" ")}`);
+    await install({ site: { managers: [`${OUTSIDE_SITE}:7400`] } });
+    const address = await serves("joined");
+    const certificates = (): Promise<readonly string[]> =>
+      Promise.all(
+        Object.entries({
+          "deploy/ananta-controller": "/run/ananta/operator.crt",
+          "daemonset/ananta-agent": "/var/lib/ananta/server-*/host.crt",
+        }).map(([pod, file]) => kubectl(`exec --namespace ${NAMESPACE} ${pod} -- sh -c 'cat ${file}'`)),
+      );
+    const endMs = Math.max(...(await certificates()).map((pem) => Date.parse(new X509Certificate(pem).validTo)));
+    await sleep(endMs - Date.now());
+    const isRenewed = (pem: string): boolean => Date.parse(new X509Certificate(pem).validTo) > endMs;
+    expect((await certificates()).every(isRenewed), "a certificate that has expired");
+    await kubectl(`rollout restart deployment --namespace ${NAMESPACE}`); // its token is used up
+    await rolledOut();
+    await serves("renewed");
+    await clearUp();
+    await uninstall();
+    await expectNetworksAsBefore();
+    const list = `ANANTA_SERVER_FOLDER='${folder}/server' ${process.execPath} ${resolve("dist/cli/main.js")} server list`;
+    await eventually("a site without the nodes", async () => !(await on("lb", list)).includes("node"));
+    return `${address} is served by the MUX of the site`;
+  },
+};
+
+export const INSTALLATION_CHECKS: readonly Check[] = [MANIFESTS_CHECK, renewal, bgp, REMOVAL_CHECK, plain, outside];

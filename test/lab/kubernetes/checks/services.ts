@@ -1,0 +1,103 @@
+/** Parts of the contract of a Service that Kubernetes' own tests leave out. */
+import { type Check, expect } from "../../checks/check.js";
+import { on } from "../../site/commands.js";
+import { kubectl } from "../cluster.js";
+import { CLIENT, CLIENT_IPV6 } from "../network.js";
+import { callFromPod, calls, DNS, eventually, HTTP, LOCAL, pods, podsIn, query } from "../workloads.js";
+import { type ServiceCheck, serviceNamed, viaNodes } from "../workloads.js";
+
+export const EVEN_SPREAD: ServiceCheck = {
+  title: "one pod on one node and three on the other get equal shares, and see the client's address",
+  run: async (services) => {
+    const names = ["even-1a", "even-2a", "even-2b", "even-2c"];
+    await pods(...names);
+    const address = await services.expose("even", "even", services.backends === "nodes" ? LOCAL : {});
+    await eventually("all pods", async () => podsIn(await calls(address, 60)).length === names.length);
+    const answers = await calls(address, 4_000);
+    expect(answers.length === 4_000 && answers.every(({ caller }) => caller === CLIENT), "other callers");
+    const shares = names.map((name) => answers.filter(({ pod }) => pod === name).length / 40);
+    return expect(
+      shares.every((share) => Math.abs(share - 25) <= 3),
+      `${shares.map((share) => share.toFixed(1)).join(", ")} % of 4,000 connections`,
+    );
+  },
+};
+
+export const DUAL_STACK: ServiceCheck = {
+  title: "a dual-stack Service answers TCP and UDP in both families",
+  run: async (services) => {
+    await pods("web-1a", "web-2a");
+    await services.expose("dual", "web", { ...LOCAL, ipFamilyPolicy: "RequireDualStack", ports: [HTTP, DNS] });
+    const [ipv4 = "", ipv6 = ""] = (await serviceNamed("dual")).ingress.map(({ ip }) => ip);
+    for (const [target, client] of Object.entries({ [ipv4]: CLIENT, [`\\[${ipv6}\\]`]: CLIENT_IPV6 })) {
+      await eventually(`both pods at ${target}`, async () => {
+        const answers = await calls(target, 20);
+        return podsIn(answers).length === 2 && answers.every(({ caller }) => caller === client);
+      });
+    }
+    await eventually(`DNS at ${ipv4}`, () => query(ipv4));
+    await eventually(`DNS at ${ipv6}`, () => on("client", `dig +tries=1 +time=1 @${ipv6} who TXT`));
+    return `${ipv4} and ${ipv6}`;
+  },
+};
+
+const sharing: ServiceCheck = {
+  title: "two Services share a requested address, and a third one is told why it cannot",
+  run: async (services) => {
+    await pods("web-1a", "web-2a");
+    const address = "10.20.0.190";
+    const annotations = { "ananta/sharing-key": "front", "ananta/addresses": address };
+    await services.expose("share-http", "web", {}, annotations);
+    await services.expose("share-dns", "web", { ports: [DNS] }, annotations);
+    await services.create("share-late", "web", {}, annotations);
+    await eventually("HTTP", () => calls(address));
+    await eventually("DNS", () => query(address));
+    const told = /Warning +SharingConflict .* (Service .*)/;
+    return eventually("an Event", async () => told.exec(await kubectl("describe service share-late"))?.[1] ?? false);
+  },
+};
+
+const sctp: ServiceCheck = {
+  title: "a Service with an SCTP port serves its other ports, and says what it leaves out",
+  run: async (services) => {
+    await pods("web-1a", "web-2a");
+    await services.create("mixed", "web", { ports: [HTTP, { name: "signals", protocol: "SCTP", port: 9 }] });
+    const { ingress, conditions } = await eventually("a condition", async () => {
+      const service = await serviceNamed("mixed");
+      return service.conditions[0]?.reason === "UnsupportedProtocol" && service;
+    });
+    await eventually("HTTP", () => calls(ingress[0]?.ip ?? ""));
+    return conditions[0]?.message ?? "";
+  },
+};
+
+export const SERVICE_CHECKS: readonly ServiceCheck[] = [EVEN_SPREAD, DUAL_STACK, sharing, sctp];
+
+export const NODE_CHECKS: readonly Check[] = [
+  {
+    title: "with ipMode Proxy, pods reach a Service through the MUXes",
+    run: async () => {
+      await pods("web-1a", "web-2a", "caller-1a", "caller-2a");
+      const address = await viaNodes.expose("proxy", "web", {}, { "ananta/ip-mode": "Proxy" });
+      await eventually("the client", () => calls(address, 20));
+      for (let round = 0; round < 6; round++)
+        await Promise.all(["caller-1a", "caller-2a"].map((pod) => callFromPod(pod, address)));
+      return "12 calls from both nodes";
+    },
+  },
+  {
+    title: "an excluded node gets no connections",
+    run: async () => {
+      await pods("web-1a", "web-2a");
+      const label = "label node node1 node.kubernetes.io/exclude-from-external-load-balancers";
+      const address = await viaNodes.expose("excluded", "web", LOCAL);
+      const reaches = (names: string) =>
+        eventually(names, async () => podsIn(await calls(address, 30)).join() === names);
+      await reaches("web-1a,web-2a");
+      await kubectl(`${label}=`);
+      await reaches("web-2a").finally(() => kubectl(`${label}-`));
+      await reaches("web-1a,web-2a");
+      return "until its label is removed";
+    },
+  },
+];

@@ -1,0 +1,120 @@
+/** Kubernetes in the lab's namespaces: a control plane on ctl, and nodes with containerd, kubelet and kube-proxy. */
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { on, shell, until } from "../site/commands.js";
+import { namespaces, removeNamespaces } from "../site/namespaces.js";
+import { FOLDER, inFolder, SITE } from "../site/plan.js";
+import { startProcess, stopProcess } from "../site/processes.js";
+import { controlPlane, flags } from "./control-plane.js";
+import { buildImages, WORKLOAD_IMAGE } from "./images.js";
+import { CONTROL, createNetwork, NODE_NUMBERS, nodeAddresses, POD_NETWORKS, podNetworksOf } from "./network.js";
+
+const NODE_SCRIPT = resolve("test/lab/kubernetes/node.sh");
+export const CNI_PLUGINS = "/usr/lib/cni";
+const KUBECONFIG = inFolder("kubeconfig");
+const CERTIFICATE = inFolder("api.crt");
+
+/** These commands name their cluster and their folders, so that they never use those of the user. */
+export const KUBECTL = `kubectl --kubeconfig '${KUBECONFIG}' --cache-dir '${inFolder("cache")}'`;
+export const HELM = `env HOME='${inFolder("cache")}' helm --kubeconfig '${KUBECONFIG}'`;
+
+export const kubectl = (words: string, seconds = 200): Promise<string> => on("ctl", `${KUBECTL} ${words}`, seconds);
+export const read = async <Resource>(what: string): Promise<Resource> =>
+  JSON.parse(await kubectl(`get ${what} -o json`)) as Resource;
+export const apply = (...items: readonly object[]): Promise<string> =>
+  kubectl(`apply --validate=false -f - <<'END'\n${JSON.stringify({ apiVersion: "v1", kind: "List", items })}\nEND`);
+
+export async function startCluster(say: (line: string) => void): Promise<void> {
+  mkdirSync(FOLDER, { recursive: true });
+  await createNetwork();
+  const { etcd, apiServer } = controlPlane({ folder: FOLDER, address: CONTROL, port: 6_443 });
+  startProcess("etcd", "ctl", etcd);
+  startProcess("kube-apiserver", "ctl", apiServer);
+  await buildImages();
+  say("images");
+  await until("the API server", 180, () => kubectl("get --raw /readyz"));
+  const common = { kubeconfig: KUBECONFIG, "leader-elect": false, "secure-port": 0 };
+  const own = { "root-ca-file": CERTIFICATE, "flex-volume-plugin-dir": inFolder("flex") };
+  startProcess("kube-controller-manager", "ctl", ["kube-controller-manager", ...flags({ ...common, ...own })]);
+  startProcess("kube-scheduler", "ctl", ["kube-scheduler", ...flags(common)]);
+  startProcess("dns", "ctl", [process.execPath, resolve("dist/test/lab/programs/cluster-dns.js"), KUBECONFIG, CONTROL]);
+  await Promise.all([startNode(1), startNode(2)]);
+  say("two nodes");
+}
+
+export async function startNode(n: number): Promise<void> {
+  const name = `node${n}`;
+  const folder = inFolder(name);
+  mkdirSync(join(folder, "cni"), { recursive: true });
+  for (const [file, content] of Object.entries(nodeFiles(n, folder)))
+    writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
+  startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
+  await kubectl(`wait node/${name} --for create --timeout 180s`);
+  await kubectl(`wait node/${name} --for condition=Ready --timeout 180s`);
+}
+
+/** All processes of a node end with its first one. */
+export async function stopNode(n: number): Promise<void> {
+  const name = `node${n}`;
+  await stopProcess(name, "SIGKILL");
+  if (!existsSync(inFolder(name, "cgroups"))) return;
+  const remove = `unshare --mount bash '${NODE_SCRIPT}' remove '${inFolder(name)}' ${SITE}-${name}`;
+  await until(`the end of all processes of ${name}`, 60, () => shell(remove));
+}
+
+/** The logs stay. */
+export async function removeCluster(): Promise<void> {
+  await Promise.all(NODE_NUMBERS.map(stopNode));
+  await stopProcess("kube-apiserver", "SIGKILL");
+  await removeNamespaces(await namespaces());
+  await shell(`[ -d '${FOLDER}' ] || exit 0; cd '${FOLDER}'; mkdir -p logs
+    for file in node*/*.log; do [ ! -e $file ] || mv $file logs/\${file/\\//-}; done
+    find . -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
+}
+
+function nodeFiles(n: number, folder: string): Readonly<Record<string, string | object>> {
+  const plugin = n === 1 ? { type: "bridge", bridge: "cni0", isGateway: true, hairpinMode: true } : { type: "ptp" };
+  const ipam = {
+    type: "host-local",
+    ranges: podNetworksOf(n).map((subnet) => [{ subnet }]),
+    routes: [{ dst: "0.0.0.0/0" }, { dst: "::/0" }],
+  };
+  return {
+    addresses: nodeAddresses(n).join(),
+    "cni/10-pods.conflist": { cniVersion: "1.0.0", name: "pods", plugins: [{ ...plugin, ipam }] },
+    "containerd.toml": `version = 2
+      disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.zfs"]
+      [plugins."io.containerd.grpc.v1.cri"]
+      sandbox_image = "${WORKLOAD_IMAGE}"
+      restrict_oom_score_adj = true
+      disable_apparmor = true
+      cni = { bin_dir = "${CNI_PLUGINS}", conf_dir = "${folder}/cni" }`,
+    "kubelet.json": {
+      apiVersion: "kubelet.config.k8s.io/v1beta1",
+      kind: "KubeletConfiguration",
+      authentication: { anonymous: { enabled: false }, x509: { clientCAFile: CERTIFICATE } },
+      cgroupDriver: "cgroupfs",
+      failCgroupV1: false,
+      failSwapOn: false,
+      protectKernelDefaults: true,
+      oomScoreAdj: 0,
+      imageGCHighThresholdPercent: 100,
+      evictionHard: { "memory.available": "0%" },
+      makeIPTablesUtilChains: false,
+      volumePluginDir: "/var/lib/kubelet/volume-plugins",
+      clusterDNS: [CONTROL],
+      clusterDomain: "cluster.local",
+      resolvConf: "",
+    },
+    "kube-proxy.json": {
+      apiVersion: "kubeproxy.config.k8s.io/v1alpha1",
+      kind: "KubeProxyConfiguration",
+      mode: "nftables",
+      clientConnection: { kubeconfig: KUBECONFIG },
+      clusterCIDR: POD_NETWORKS.join(),
+      oomScoreAdj: 0,
+      // 0 leaves the kernel's values, of which some are not those of a namespace.
+      conntrack: { maxPerCore: 0, min: 0, tcpEstablishedTimeout: "0s", tcpCloseWaitTimeout: "0s" },
+    },
+  };
+}

@@ -1,0 +1,145 @@
+/**
+ * `npm run lab -- kubernetes`. Exit codes: 0 all checks passed, 1 some failed, 2 wrong arguments, 3 this machine cannot
+ * run the cluster.
+ */
+import "./own-site.js";
+import { spawnSync } from "node:child_process";
+import { existsSync, writeFileSync } from "node:fs";
+import { type Check, runChecks } from "../checks/check.js";
+import { missingPackages, type Packages, whyNot } from "../requirements.js";
+import { CommandError, shell } from "../site/commands.js";
+import { inFolder, SITE } from "../site/plan.js";
+import { createVolumes, install, manifests, NAMESPACE } from "./chart.js";
+import { ALL_CHECKS, SHORT_CHECKS } from "./checks/index.js";
+import { recordNetworks } from "./checks/installation.js";
+import { CNI_PLUGINS, KUBECTL, kubectl, removeCluster, startCluster } from "./cluster.js";
+import { figures } from "./figures.js";
+import { clearUp } from "./workloads.js";
+
+const VERBS = ["up", "check", "down", "manifests", "packages"] as const;
+const OPTIONS = ["--short", "--all"];
+
+const PACKAGES: Packages = {
+  "bind9-dnsutils": ["dig"],
+  bird2: ["bird"],
+  busybox: ["busybox"],
+  containerd: ["containerd", "ctr"],
+  curl: ["curl"],
+  "dnsmasq-base": ["dnsmasq"],
+  "etcd-server": ["etcd"],
+  iproute2: ["ip", "ss", "tc"],
+  nftables: ["nft"],
+  "nginx-light": ["nginx"],
+  openssl: ["openssl"],
+  procps: ["sysctl"],
+  runc: ["runc"],
+  wrk: ["wrk"],
+  ...(existsSync(`${CNI_PLUGINS}/ptp`) ? {} : { "containernetworking-plugins": ["ptp"] }),
+};
+const KUBERNETES = [
+  "kube-apiserver",
+  "kube-controller-manager",
+  "kube-scheduler",
+  "kubelet",
+  "kube-proxy",
+  "kubectl",
+  "helm",
+];
+
+/** Values of the chart with which a busy machine has no elections. */
+const SMALL = { manager: { replicas: 1 }, controller: { replicas: 1 } };
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+const say = (line: string): void =>
+  void process.stderr.write(`[lab ${Math.round(performance.now() / 1_000)}s] ${line}\n`);
+
+function end(code: number, problem: string): never {
+  process.stderr.write(`ananta: ${problem}\n`);
+  process.exit(code);
+}
+
+const args = process.argv.slice(2);
+const verb = VERBS.find((known) => known === args[0]) ?? null;
+const rest = args.slice(verb === null ? 0 : 1);
+const words = rest.filter((word) => !OPTIONS.includes(word));
+const isShort = rest.includes("--short");
+const checks = (isShort ? SHORT_CHECKS : ALL_CHECKS).filter(
+  ({ title }) => words.length === 0 || words.some((word) => title.includes(word)),
+);
+
+/** Logs of pods disappear with their node. */
+async function savePodLogs(name: string): Promise<string> {
+  const file = inFolder("logs", `${name}.log`);
+  const logs = `logs --namespace ${NAMESPACE} -l app.kubernetes.io/name=ananta --prefix --tail 200 --ignore-errors`;
+  await kubectl(`get pods,services,events -A -o wide >'${file}'; ${KUBECTL} ${logs} >>'${file}'`).catch(() => "");
+  return `the state of the cluster and the logs of its pods are in ${file}`;
+}
+
+/** Each check begins without the objects of others, and saves the logs if it fails. */
+const isolated = (check: Check, index: number): Check => ({
+  ...check,
+  run: () =>
+    clearUp()
+      .then(() => check.run())
+      .catch(async (cause: unknown) => {
+        throw new Error(await savePodLogs(`check${index + 1}`), { cause });
+      }),
+});
+
+async function up(): Promise<void> {
+  await removeCluster();
+  await shell(`rm -rf '${inFolder("logs")}'`);
+  await startCluster(say);
+  await Promise.all([recordNetworks(), createVolumes()]);
+  await install(isShort ? SMALL : {}).catch(async (caught: unknown) => {
+    say(await savePodLogs("install"));
+    throw caught;
+  });
+  say(`Ananta is installed. Its kubectl: ip netns exec ${SITE}-ctl ${KUBECTL}`);
+}
+
+async function check(): Promise<boolean> {
+  const options = { siteStays: false, idle: rest.includes("--all"), untilMs: Infinity };
+  const { passed, failed } = await runChecks(checks.map(isolated), options);
+  print(`${passed} passed, ${failed} failed`);
+  print(`RESULT ${JSON.stringify({ passed, failed, ...figures })}`);
+  return failed === 0;
+}
+
+function everything(): Promise<boolean> {
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
+    process.once(signal, () => void removeCluster().finally(() => process.exit(1)));
+  return up().then(check).finally(removeCluster);
+}
+
+async function writeManifests(): Promise<void> {
+  for (const [path, text] of await manifests()) writeFileSync(path, text);
+}
+
+function obstacle(): string | null {
+  const needed = verb === "manifests" ? ["helm"] : verb === "down" ? [] : KUBERNETES;
+  const missing = needed.filter((program) => spawnSync("which", [program]).status !== 0);
+  if (missing.length > 0) return `${missing.join(", ")} missing; "Tests" in docs/kubernetes.md says where to get them`;
+  return verb === "manifests" ? null : whyNot(PACKAGES, {});
+}
+
+const wrong = words.find((word) => word.startsWith("-"));
+if (wrong !== undefined) end(2, `unknown option ${wrong}; --help lists all`);
+if ((verb === "up" ? words : rest).length > 0 && verb !== null && verb !== "check")
+  end(2, `${verb} takes no arguments`);
+if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
+if (verb === "packages") {
+  print(missingPackages(PACKAGES).join(" "));
+  process.exit(0);
+}
+const problem = obstacle();
+if (problem !== null) end(3, problem);
+try {
+  if (verb === null || verb === "check") process.exit((await (verb === null ? everything() : check())) ? 0 : 1);
+  await { up, down: removeCluster, manifests: writeManifests }[verb]();
+  process.exit(0);
+} catch (caught) {
+  const { message, cause } = caught as Error;
+  const failed = [caught, cause].find((error) => error instanceof CommandError);
+  end(1, `${message}\n${failed?.output ?? ""}`.trimEnd());
+}

@@ -1,0 +1,75 @@
+/**
+ * The network of the cluster, in both families:
+ *
+ *     client 198.51.100.2 --- router 10.20.0.1, with a switch --+-- ctl    10.20.0.2   control plane, DNS
+ *                                                               +-- lb     10.20.0.3   a site outside the cluster
+ *                                                               +-- node1  10.20.0.11  pods 10.244.1.0/24 on a bridge
+ *                                                               +-- node2  10.20.0.12  pods 10.244.2.0/24, routed
+ *                                                               +-- node3  10.20.0.13  like node2; it comes later
+ */
+import { on, shell } from "../site/commands.js";
+import { SITE } from "../site/plan.js";
+
+export const CLIENT = "198.51.100.2";
+export const CLIENT_IPV6 = "2001:db8:51::2";
+/** A second address of the client. */
+export const OTHER_CLIENT = "198.51.100.3";
+export const ROUTER = "10.20.0.1";
+export const CONTROL = "10.20.0.2";
+export const OUTSIDE_SITE = "10.20.0.3";
+export const POD_NETWORKS = ["10.244.0.0/16", "fd00:244::/48"] as const;
+export const NODE_NUMBERS = [1, 2, 3] as const;
+
+export const nodeAddresses = (n: number): readonly [string, string] => [`10.20.0.1${n}`, `fd00:20::1${n}`];
+export const podNetworksOf = (n: number): readonly [string, string] => [`10.244.${n}.0/24`, `fd00:244:${n}::/64`];
+
+async function addServer(server: string): Promise<void> {
+  await shell(`ip netns add ${SITE}-${server}`);
+  const settings = ["all", "default"].flatMap((at) => [`ipv4.conf.${at}.rp_filter=0`, `ipv6.conf.${at}.accept_dad=0`]);
+  await on(server, `ip link set lo up; sysctl -qw ${settings.map((setting) => `net.${setting}`).join(" ")}`);
+}
+
+/** `network` is the beginning of the router's addresses, which end in 1. */
+async function plug(server: string, [ipv4, ipv6]: readonly string[], network: readonly string[]): Promise<void> {
+  await addServer(server);
+  await shell(`ip link add ${server} netns ${SITE}-router type veth peer name eth0 netns ${SITE}-${server}`);
+  await on("router", `ip link set ${server} up ${server === "client" ? "" : "master switch"}`);
+  await on(
+    server,
+    `ip address add ${ipv4}/24 dev eth0; ip address add ${ipv6}/64 dev eth0; ip link set eth0 up
+    ip route add default via ${network[0]}1; ip route add default via ${network[1]}1`,
+  );
+}
+
+export async function createNetwork(): Promise<void> {
+  const forwarding = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
+  const lan = ["10.20.0.", "fd00:20::"];
+  await addServer("router");
+  await on(
+    "router",
+    `${forwarding} net.ipv4.fib_multipath_hash_policy=1
+    ip link add switch address 02:00:00:00:00:01 up type bridge mcast_snooping 0
+    ip address add ${ROUTER}/24 dev switch; ip address add fd00:20::1/64 dev switch`,
+  );
+  await plug("client", [CLIENT, CLIENT_IPV6], ["198.51.100.", "2001:db8:51::"]);
+  await on("client", `ip address add ${OTHER_CLIENT}/24 dev eth0`);
+  await on("router", "ip address add 198.51.100.1/24 dev client; ip address add 2001:db8:51::1/64 dev client");
+  await plug("ctl", [CONTROL, "fd00:20::2"], lan);
+  await plug("lb", [OUTSIDE_SITE, "fd00:20::3"], lan);
+  for (const n of NODE_NUMBERS) {
+    await plug(`node${n}`, nodeAddresses(n), lan);
+    const routes = NODE_NUMBERS.filter((other) => other !== n).flatMap((other) =>
+      podNetworksOf(other).map((network, family) => `ip route add ${network} via ${nodeAddresses(other)[family]}`),
+    );
+    // As in most pod networks, what leaves the cluster gets the node's address.
+    const masquerade = POD_NETWORKS.map((network, family) => {
+      const ip = family === 0 ? "ip" : "ip6";
+      return `add rule inet pods out ${ip} saddr ${network} ${ip} daddr != ${network} masquerade`;
+    });
+    await on(
+      `node${n}`,
+      `${forwarding}; ${routes.join("; ")}
+      nft 'add table inet pods; add chain inet pods out { type nat hook postrouting priority 110; }; ${masquerade.join("; ")}'`,
+    );
+  }
+}

@@ -1,0 +1,86 @@
+#!/bin/bash
+# One node: containerd, kubelet and kube-proxy, fenced off from the machine. It has its own cgroups, mounts and
+# processes, keeps its files in memory, and cannot write any setting of the kernel except those of its network.
+#
+#   node.sh run FOLDER CGROUP      inside the node's network namespace; FOLDER has its settings and gets its logs
+#   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended; needs a mount namespace of its own
+set -euo pipefail
+verb=$1 folder=$2 cgroup=$3
+name=$(basename "$folder")
+
+# One line for each hierarchy: its mount options ("-" for cgroup v2), and the cgroup below which the node's are made.
+# In v2 a cgroup with processes cannot pass controllers on, so the node's are below the root.
+hierarchies() {
+  if grep -q :memory: /proc/self/cgroup; then awk -F: '$2 != "" { print $2, $3 }' /proc/self/cgroup; else echo "- /"; fi
+}
+place_of() { if [ "$1" = - ]; then echo /sys/fs/cgroup; else echo "/sys/fs/cgroup/${1#name=}"; fi; }
+mount_hierarchies() {
+  mount -t tmpfs none /sys/fs/cgroup
+  while read -r options _; do
+    mkdir -p "$(place_of "$options")"
+    if [ "$options" = - ]; then mount -t cgroup2 none /sys/fs/cgroup; else
+      mount -t cgroup -o "${options/#name=/none,name=}" cgroup "$(place_of "$options")"
+    fi
+  done <"$folder/cgroups"
+}
+
+if [ "$verb" = remove ]; then
+  [ -e "$folder/cgroups" ] || exit 0
+  mount_hierarchies
+  while read -r options path; do
+    own=$(place_of "$options")$path/$cgroup
+    [ ! -d "$own" ] || find "$own" -depth -type d -delete
+  done <"$folder/cgroups"
+  exec rm "$folder/cgroups"
+fi
+
+if [ "$verb" = run ]; then
+  # Moves into new cgroups, which then become the root of all that the node sees.
+  hierarchies >"$folder/cgroups"
+  mount_hierarchies
+  while read -r options path; do
+    parent=$(place_of "$options")$path
+    mkdir -p "$parent/$cgroup"
+    [ "$options" != cpuset ] || for file in cpus mems; do cat "$parent/cpuset.$file" >"$parent/$cgroup/cpuset.$file"; done
+    echo $$ >"$parent/$cgroup/cgroup.procs"
+  done <"$folder/cgroups"
+  while mountpoint -q /sys/fs/cgroup; do umount -R /sys/fs/cgroup; done
+  exec unshare --cgroup bash "$0" enter "$folder" "$cgroup"
+fi
+
+if [ "$verb" = enter ]; then
+  mount_hierarchies
+  if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+    # The kubelet passes controllers on from the root, which must therefore have no processes.
+    mkdir -p /sys/fs/cgroup/init
+    echo $$ >/sys/fs/cgroup/init/cgroup.procs
+  fi
+  exec unshare --pid --ipc --uts --mount --mount-proc --fork --kill-child bash "$0" boot "$folder" "$cgroup"
+fi
+
+[ $$ = 1 ] # all that follows is only for the node's own namespaces
+hostname "$name"
+for place in /run /var/lib /var/log; do mount -t tmpfs -o size=4g none $place; done
+mount --bind /dev/null /dev/kmsg
+mount -o remount,bind,ro /sys
+mount --bind /proc/sys /proc/sys
+mount --bind /proc/sys/net /proc/sys/net
+mount -o remount,bind,ro /proc/sys
+# The kubelet insists on these values. It reads them from plain files, and the kernel keeps its own.
+for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
+  kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
+  file=$(mktemp -p /run)
+  echo "${setting#*=}" >"$file"
+  mount --bind "$file" "/proc/sys/${setting%=*}"
+done
+mount --make-rshared /
+# Volumes of the Managers.
+mkdir -m 777 -p /var/lib/volumes/{0,1,2}
+
+containerd --config "$folder/containerd.toml" >"$folder/containerd.log" 2>&1 &
+until ctr version >/dev/null 2>&1; do sleep 0.2; done
+for image in "$folder"/../images/*.tar; do ctr --namespace k8s.io images import "$image"; done
+kubelet --config "$folder/kubelet.json" --kubeconfig "$folder/../kubeconfig" --node-ip "$(cat "$folder/addresses")" \
+  >"$folder/kubelet.log" 2>&1 &
+kube-proxy --config "$folder/kube-proxy.json" >"$folder/kube-proxy.log" 2>&1 &
+wait

@@ -1,0 +1,156 @@
+/** Pods and Services for the checks, and calls to them with curl and dig. */
+import { type RawService, readService, type Service } from "../../../kubernetes/translate/resources.js";
+import type { Check } from "../checks/check.js";
+import { CommandError, on, until } from "../site/commands.js";
+import { apply, kubectl, read } from "./cluster.js";
+import { WORKLOAD_IMAGE } from "./images.js";
+
+/** Time in s for a change to reach the kube-proxies and the probes, also on a busy machine. */
+const CHANGE_SECONDS = 60;
+
+export const HTTP = { name: "http", protocol: "TCP", port: 80, targetPort: "http" };
+export const DNS = { name: "dns", protocol: "UDP", port: 53, targetPort: "dns" };
+export const LOCAL = { externalTrafficPolicy: "Local" };
+
+/** A pod that answers HTTP and DNS with its name. It goes on serving for `preStopSeconds` when it is deleted. */
+export function podTemplate(app: string, preStopSeconds = 0) {
+  const dnsmasq = "dnsmasq -R -u root -g root -p 5353 --txt-record=who,$HOSTNAME";
+  const container = {
+    name: "main",
+    image: WORKLOAD_IMAGE,
+    command: ["sh", "-c", `${dnsmasq}; exec nginx -e stderr -c /etc/nginx.conf`],
+    ports: [
+      { name: "http", containerPort: 8_080 },
+      { name: "dns", containerPort: 5_353, protocol: "UDP" },
+    ],
+    ...(preStopSeconds === 0
+      ? {}
+      : {
+          lifecycle: { preStop: { exec: { command: ["sleep", String(preStopSeconds)] } } },
+          readinessProbe: { httpGet: { port: "http" }, periodSeconds: 1, timeoutSeconds: 5 },
+        }),
+  };
+  const spec = { containers: [container], automountServiceAccountToken: false };
+  return { metadata: { labels: { app } }, spec: { ...spec, terminationGracePeriodSeconds: preStopSeconds + 2 } };
+}
+
+/** Starts one pod for each name, unless it runs. "web-2a" has the label app=web, and runs on node2. */
+export async function pods(...names: readonly string[]): Promise<void> {
+  await apply(
+    ...names.map((name) => {
+      const [, app = "", node] = /^(.*)-(\d)[a-z]$/.exec(name) ?? [];
+      const { metadata, spec } = podTemplate(app);
+      return {
+        apiVersion: "v1",
+        kind: "Pod",
+        metadata: { ...metadata, name },
+        spec: { ...spec, nodeName: `node${node}` },
+      };
+    }),
+  );
+  await kubectl(`wait pod ${names.join(" ")} --for condition=Ready --timeout 120s`);
+}
+
+export const podAddress = (name: string): Promise<string> => kubectl(`get pod ${name} -o jsonpath={.status.podIP}`);
+
+export const change = (name: string, spec: object): Promise<string> =>
+  kubectl(`patch service ${name} --type merge -p '${JSON.stringify({ spec })}'`);
+
+export const serviceNamed = async (name: string): Promise<Service> =>
+  readService(await read<RawService>(`service ${name}`));
+
+/** Waits until the Service is in force, and returns its first address. */
+export async function addressOf(name: string): Promise<string> {
+  await kubectl(`wait service ${name} --for condition=ananta/Ready --timeout ${CHANGE_SECONDS}s`);
+  return (await serviceNamed(name)).ingress[0]?.ip ?? "";
+}
+
+/** Makes Services with one kind of DIPs. */
+export class Services {
+  readonly backends: "nodes" | "pods";
+
+  constructor(backends: Services["backends"]) {
+    this.backends = backends;
+  }
+
+  /** Creates a Service of the type LoadBalancer for the pods of `app`, unless `spec` says otherwise. */
+  create(name: string, app: string, spec: object = {}, annotations: object = {}): Promise<string> {
+    const metadata = { name, annotations: { "ananta/backends": this.backends, ...annotations } };
+    const usual = { type: "LoadBalancer", loadBalancerClass: "ananta", selector: { app }, ports: [HTTP] };
+    return apply({ apiVersion: "v1", kind: "Service", metadata, spec: { ...usual, ...spec } });
+  }
+
+  async expose(...service: Parameters<Services["create"]>): Promise<string> {
+    await this.create(...service);
+    return addressOf(service[0]);
+  }
+}
+
+export const viaNodes = new Services("nodes");
+export const ALL_SERVICES = [viaNodes];
+
+/** A check that runs with each kind of DIPs. */
+export interface ServiceCheck {
+  readonly title: string;
+  run(services: Services): Promise<string>;
+}
+
+export const checkWith = (services: Services, check: ServiceCheck): Check => ({
+  title: `${services.backends} as DIPs: ${check.title}`,
+  run: () => check.run(services),
+});
+
+/** Deletes what earlier checks have made. The pods that many of them use stay. */
+export async function clearUp(): Promise<void> {
+  await kubectl("delete service,deployment,daemonset --field-selector metadata.name!=kubernetes --timeout 120s");
+  await kubectl("delete pod -l 'app notin (web, caller)' --timeout 120s");
+}
+
+export interface Answer {
+  readonly pod: string;
+  /** The client's address, as the pod saw it. */
+  readonly caller: string;
+}
+
+const answersIn = (text: string): readonly Answer[] =>
+  [...text.matchAll(/^(\S+) (\S+)$/gm)].map(([, pod = "", caller = ""]) => ({ pod, caller }));
+
+/** Makes `count` connections from the client, one after the other. Throws at the first that fails. */
+export const calls = async (target: string, count = 1, options = ""): Promise<readonly Answer[]> =>
+  answersIn(
+    await on(
+      "client",
+      `curl -sSf --fail-early -m 2 -H 'Connection: close' ${options} 'http://${target}/[1-${count}]'`,
+      300,
+    ),
+  );
+
+export const callFromPod = async (pod: string, target: string): Promise<readonly Answer[]> =>
+  answersIn(await kubectl(`exec ${pod} -- busybox timeout 2 wget -qO- http://${target}/`));
+
+/** Returns the name of the pod that answers a DNS query to "address:port". */
+export async function query(target: string, options = ""): Promise<string> {
+  const [address, port = "53"] = target.split(":");
+  const text = await on("client", `dig +short +tries=1 +time=1 ${options} -p ${port} @${address} who TXT`);
+  return text.trim().replaceAll('"', "");
+}
+
+export const podsIn = (answers: readonly Answer[]): readonly string[] =>
+  [...new Set(answers.map(({ pod }) => pod))].sort();
+
+/** A single node that is not programmed yet would go unnoticed with one call. */
+export const reachesBoth = (address: string): Promise<unknown> =>
+  eventually(`both pods at ${address}`, async () => podsIn(await calls(address, 20)).length === 2);
+
+export const eventually = <T>(what: string, test: () => Promise<T | false>): Promise<T> =>
+  until(what, CHANGE_SECONDS, test);
+
+/** Waits until the call fails twice in a row. `how` matches what the command prints then. */
+export async function stopsWorking(what: string, call: () => Promise<unknown>, how = /./): Promise<void> {
+  const fails = (): Promise<boolean> =>
+    call().then(
+      () => false,
+      (caught: unknown) => caught instanceof CommandError && how.test(caught.output),
+    );
+  await eventually(`the end of ${what}`, async () => (await fails()) && fails());
+}
