@@ -219,8 +219,9 @@ export class SiteView {
     const isOwned = owns(this.#owner, object);
     const stored = { kind: kindOf(object), name, generation: metadata?.generation ?? 0, isOwned, sent };
     if (!spec || !isOwned) return { ...stored, vip: null };
+    const pools = [...(spec.rules ?? []).map(({ pool }) => pool ?? ""), ...(spec.outbound?.pools ?? [])];
     const uses = [
-      ...new Set((spec.rules ?? []).map(({ pool }) => keyOf("BackendPool", pool ?? ""))),
+      ...new Set(pools.map((pool) => keyOf("BackendPool", pool))),
       ...(spec.securityGroups ?? []).map((group) => keyOf("SecurityGroup", group)),
     ];
     const place = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };

@@ -24,12 +24,21 @@ export interface Backend {
 /** Decides which machines are the DIPs of a Service. */
 export type Backends = (service: Service, family: AddressFamily) => (port: ServicePort) => Backend;
 
+/** Machines that leave with the address of a frontend. */
+interface Outbound {
+  /** BackendPools. */
+  readonly pools: readonly ApiObject[];
+  readonly outbound: Omit<NonNullable<NonNullable<ApiObject["vip"]>["outbound"]>, "pools">;
+}
+
 export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   readonly owner: Owner;
   readonly family: AddressFamily;
   /** Services of one group that have this family. */
   readonly services: readonly Service[];
   readonly backends: Backends;
+  /** Gets the Services whose ports are in the Vip. Absent or null: it is for inbound flows only. */
+  readonly outbound?: (services: readonly Service[], family: AddressFamily) => Outbound | null;
 }
 
 /** Objects to apply together. */
@@ -152,12 +161,14 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(backendPort === null ? { floatingIp: true } : { backendPort }),
   }));
   const { name, address, addressPool } = vip;
+  const leaving = input.outbound?.([...new Set(listeners.map(({ service }) => service))], family) ?? null;
+  const outbound = leaving && { ...leaving.outbound, pools: leaving.pools.map(({ metadata }) => metadata?.name ?? "") };
   return [
-    ...new Set(byPort.map(({ pool }) => pool)),
+    ...new Set([...byPort.map(({ pool }) => pool), ...(leaving?.pools ?? [])]),
     ...(guards === null ? [] : [{ metadata: metadataOf(owner, groupName, labels), securityGroup: { rules: guards } }]),
     {
       metadata: metadataOf(owner, name, { ...labels, [GROUP_LABEL]: groupOf(owner, any) }),
-      vip: { address, addressPool, family, rules, securityGroups: guards === null ? [] : [groupName] },
+      vip: { address, addressPool, family, rules, outbound, securityGroups: guards === null ? [] : [groupName] },
     },
   ];
 }

@@ -9,6 +9,8 @@ export interface Pod {
   readonly uid: string;
   /** Identity by which its node's agent knows it. That is the UID, except for a static pod. */
   readonly identity: string;
+  /** Time in RFC 3339, which sorts as text. */
+  readonly createdAt: string;
   readonly node: string | null;
   readonly labels: Labels;
   readonly addresses: Readonly<Partial<Record<AddressFamily, string>>>;
@@ -56,6 +58,7 @@ export function readPod(raw: RawPod, gate: string): Pod | null {
     name,
     uid,
     identity: /^[0-9a-f]{32}$/.exec(annotations?.[MIRROR] ?? "")?.[0] ?? uid,
+    createdAt: metadata.creationTimestamp,
     node: spec.nodeName ?? null,
     labels,
     addresses,

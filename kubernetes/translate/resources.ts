@@ -10,6 +10,7 @@ export const ANNOTATIONS = {
   sharingKey: "ananta/sharing-key",
   ipMode: "ananta/ip-mode",
   backends: "ananta/backends",
+  egress: "ananta/egress",
 } as const;
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
@@ -73,6 +74,8 @@ export interface Service {
   readonly ipMode: string;
   /** As written; null: the controller's setting decides. */
   readonly backends: string | null;
+  /** As written; null: its pods do not leave with its address. */
+  readonly egress: string | null;
   readonly finalizers: readonly string[];
   readonly ingress: readonly Ingress[];
   readonly conditions: readonly Condition[];
@@ -134,6 +137,7 @@ export function readService({ metadata, spec, status }: RawService): Service {
     sharingKey: annotations[ANNOTATIONS.sharingKey] || null,
     ipMode: annotations[ANNOTATIONS.ipMode] ?? "VIP",
     backends: annotations[ANNOTATIONS.backends] || null,
+    egress: annotations[ANNOTATIONS.egress] || null,
     finalizers: metadata.finalizers ?? [],
     ingress: status?.loadBalancer?.ingress ?? [],
     conditions: status?.conditions ?? [],
