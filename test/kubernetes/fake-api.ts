@@ -30,6 +30,15 @@ function merged(target: unknown, patch: unknown): unknown {
   return Object.fromEntries(Object.entries(result).filter(([, value]) => value !== null));
 }
 
+type WithConditions = { readonly status?: { readonly conditions?: readonly { readonly type: string }[] } };
+
+/** Returns the merge patch that equals a strategic one. Of all lists, only conditions are merged here. */
+function strategic(target: WithConditions, patch: WithConditions): object {
+  const conditions = [...(target.status?.conditions ?? []), ...(patch.status?.conditions ?? [])];
+  const byType = new Map(conditions.map((condition) => [condition.type, condition]));
+  return { ...patch, status: { ...patch.status, conditions: [...byType.values()] } };
+}
+
 export class FakeApi {
   readonly #kinds = new Map<string, Map<string, Resource>>();
   readonly #watches = new Set<(change: Change | Error) => void>();
@@ -56,6 +65,7 @@ export class FakeApi {
     const before = this.#get(path);
     const after = merged(before, patch) as Resource;
     if (after.metadata.resourceVersion !== before.metadata.resourceVersion) throw new ApiError(409, "it has changed");
+    if (after.metadata.uid !== before.metadata.uid) throw new ApiError(409, "it is another one");
     return this.#store(parse(path).kind, after);
   }
 
@@ -83,11 +93,12 @@ export class FakeApi {
       if (this.#refuses(path)) throw new Error("connection refused");
     };
     return {
-      request: async (method, path, body) => {
+      request: async (method, path, body, type) => {
         await arrive(path);
         if (method === "GET") return parse(path).name === "" ? this.#page(path) : this.#get(path);
         if (method === "PATCH") this.patches++;
-        const resource = body as { metadata: object };
+        const plain = type === "strategic-merge" ? strategic(this.#get(path) as WithConditions, body ?? {}) : body;
+        const resource = plain as { metadata: object };
         return method === "POST" ? this.create(path, resource) : this.patch(path, resource);
       },
       watch: async (path, signal, listener) => {
