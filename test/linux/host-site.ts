@@ -113,6 +113,8 @@ export class HostSite {
   readonly #networks = new Map<string, Network>();
   readonly #cable: TapCable;
   readonly #closing: (() => void)[] = [];
+  /** Both ends of all TCP connections. */
+  readonly #sockets: Socket[] = [];
   /** Locators by VIP. */
   #machines: BpfMap | null = null;
 
@@ -181,7 +183,7 @@ export class HostSite {
    */
   async serve(where: Network, addresses: Readonly<Record<Family, IpAddress>>): Promise<void> {
     const server = createServer((socket) => {
-      socket.on("error", () => undefined);
+      this.#sockets.push(socket.on("error", () => undefined));
       // for a link-local address, Node looks up the interface's name
       const remote = where.run(() => socket.remoteAddress);
       socket.write(`${plain(remote)} ${socket.remotePort}\n`);
@@ -220,8 +222,21 @@ export class HostSite {
   async knock(where: Network, host: string, port: number): Promise<Socket> {
     const make = (): Socket => connect({ host, port });
     const socket = await where.open(make);
-    this.#closing.push(() => socket.destroy());
+    this.#sockets.push(socket);
     return socket;
+  }
+
+  /**
+   * Ends all TCP connections so that no kernel remembers them. A closed one would repeat its FIN to the next agent,
+   * which counts it as a flow, and an open one would refuse the SYN that gets its SNAT port.
+   */
+  async hangUp(): Promise<void> {
+    const open = this.#sockets.splice(0).filter((socket) => !socket.destroyed);
+    const closed = open.map((socket) => new Promise((resolve) => socket.once("close", resolve)));
+    for (const socket of open)
+      if (socket.connecting) socket.destroy();
+      else socket.resetAndDestroy();
+    await Promise.all(closed);
   }
 
   /** Sends a datagram until an answer comes, and returns that. */
@@ -241,6 +256,7 @@ export class HostSite {
   }
 
   close(): void {
+    for (const socket of this.#sockets) socket.destroy();
     for (const close of this.#closing.reverse()) close();
     this.#cable.close();
     for (const network of [this.host, this.outside, ...this.#networks.values()]) network.close();
@@ -309,7 +325,8 @@ export class Call {
     const sum = createHash("sha256");
     let left = bytes.length;
     this.socket.off("data", this.#take).write(bytes);
-    await new Promise<void>((resolve) => {
+    await new Promise<void>((resolve, reject) => {
+      this.socket.once("close", () => reject(new Error(`the connection ended ${left} bytes before its echo`)));
       const take = (chunk: Uint8Array): void => {
         sum.update(chunk);
         left -= chunk.length;

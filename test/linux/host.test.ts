@@ -44,7 +44,8 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     await site.serve(site.outside, CLIENT);
     for (const place of PLACES) await site.serve(site.networkOf(place), place.dips);
   });
-  afterEach(() => {
+  afterEach(async () => {
+    await site.hangUp();
     agent.kill();
     removeFromInterfaces();
   });
@@ -98,7 +99,6 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     agent.apply(items().map((item) => (isOfFirst(item) ? ({ ...item, ended: true } as HostItem) : item)));
     expect(await first!.echo("ended")).toBeUndefined();
     await expectAlive(others);
-    for (const { socket } of others) socket.destroy();
   });
 
   it("carries on connections to VIPs when known flows in the kernel are switched off", async () => {
@@ -114,7 +114,6 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     await expectAlive(calls);
     for (const call of calls) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
     expect(agent.gauge("known-flows")).toBe(0);
-    for (const { socket } of calls) socket.destroy();
   });
 
   it("passes an upload on at full speed when its VIP leads to another machine now", async () => {
