@@ -155,7 +155,7 @@ export class HostView {
       this.#keys.delete(rangeName(range));
     }
     this.#muxes.delete(key);
-    if (key.startsWith("dip/")) this.#dips.delete(Number(key.slice("dip/".length)) as DipId);
+    if (key.startsWith("dip/") && this.#dips.delete(Number(key.slice("dip/".length)) as DipId)) this.dipsVersion++;
     // The id of a VIP stays known: the address keeps it for ever, and only grants use it.
   }
 }

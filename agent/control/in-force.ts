@@ -9,10 +9,10 @@
  * (F3) A range that is being released is stopped in the data plane and is not in the record. An update that does not
  *      show the release yet does not put it back. If the view has passed the release and still shows the range, the DIP
  *      was granted it again, and uses it again.
- * (F4) A range leaves the record only when this host releases it or a welcome refuses it. If the view no longer shows a
- *      range, it is not used but still declared: a range keeps its owner when its VIP is deleted, and is back in the
- *      view when the VIP is created again. Declaring too many ranges is harmless, because the welcome refuses those of
- *      others.
+ * (F4) A range leaves the record only when this host releases it, a welcome refuses it, or its DIP leaves the view. If
+ *      the view no longer shows a range, it is not used but still declared: a range keeps its owner when its VIP is
+ *      deleted, and is back in the view when the VIP is created again. Declaring too many ranges is harmless, because
+ *      the welcome refuses those of others.
  */
 import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -59,7 +59,7 @@ export interface InForceEvents {
 
 export class InForce {
   readonly view = new HostView();
-  readonly #tables: Tables<HostItem, HostChange>;
+  readonly #tables: Pick<Tables<HostItem, HostChange>, "apply" | "digest">;
   readonly #stops: RangeStops;
   readonly #held: HeldRanges;
   readonly #log: Log;
@@ -75,7 +75,7 @@ export class InForce {
   #ended: Promise<void> = Promise.resolve();
 
   constructor(options: {
-    readonly tables: Tables<HostItem, HostChange>;
+    readonly tables: Pick<Tables<HostItem, HostChange>, "apply" | "digest">;
     readonly stops: RangeStops;
     readonly held: HeldRanges;
     readonly log: Log;
@@ -218,6 +218,7 @@ export class InForce {
   /** Returns the ranges to remove from the record (F4). */
   #putAllInForce(batch: readonly Work[]): readonly RangeName[] {
     const candidates: RangeName[] = [];
+    const dipsBefore = [...this.view.allDips()];
     let failed = false;
     for (const work of batch) {
       if (work.kind === "update") {
@@ -228,6 +229,9 @@ export class InForce {
       else this.#resumeReleased(work.ranges, candidates);
     }
     if (failed) this.#queue = this.#queue.filter((work) => work.kind !== "update"); // (F2)
+    const left = dipsBefore.filter(({ dipId }) => this.view.dip(dipId) === null);
+    if (left.length > 0)
+      for (const range of this.#held.ranges()) if (left.some((dip) => isHeldFor(range, dip))) candidates.push(range);
     return candidates.filter((range) => !this.view.hasRange(range));
   }
 

@@ -33,6 +33,8 @@ export interface HostDipItem {
   readonly address: IpAddress;
   readonly locator: IpAddress;
   readonly tenant: string;
+  /** Identity that the host has declared for the machine. Absent: none. */
+  readonly identity?: string;
   /** Keys of the security groups of its pools, "tenant/name". Absent: all packets are allowed. */
   readonly groups?: readonly string[];
   /**

@@ -3,10 +3,12 @@
  *
  *   hello(DIPs, held ranges) -> register-host committed -> welcome (standby)
  *   activate(index in force) -> whole view or deltas up to muxSafeIndex (active); acknowledgements come back
+ *   list of DIPs -> change-dips committed -> confirmation (declared-dips.ts)
  *   requests -> answers, once every live MUX has the grant in force (agent-requests.ts)
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { IDENTITY_LEVEL } from "../../lib/core/machine.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
@@ -17,6 +19,7 @@ import type { ReplicaView } from "../replica-view.js";
 import type { RegisterHostCommand } from "../state/commands/commands.js";
 import type { Acknowledgements } from "./acknowledgements.js";
 import { AgentRequests, type RegisteredHost } from "./agent-requests.js";
+import { DeclaredDips } from "./declared-dips.js";
 import { HostTraffics } from "./host-traffic.js";
 import { checkIdentity, ownIdentity } from "./identity.js";
 import { LeaderChanges } from "./leader-changes.js";
@@ -243,6 +246,7 @@ class AgentSession {
   readonly #questions: Questions<HostAnswer>;
   readonly #health: HealthReports;
   readonly #requests: AgentRequests;
+  readonly #dips: DeclaredDips;
   #registered: RegisteredHost | null = null;
 
   constructor(stream: AgentStream, options: AgentSessionOptions, closed: () => void) {
@@ -253,6 +257,9 @@ class AgentSession {
     this.#questions = new Questions(replica.env.clock, RESET_DEADLINE_MS);
     this.#health = new HealthReports(replica);
     this.#requests = new AgentRequests(stream, options);
+    this.#dips = new DeclaredDips(replica, (dips) => {
+      if (!this.#session.isOver) stream.send({ dips });
+    });
     this.#session = new ReceiverSession(stream, {
       replica,
       later,
@@ -331,6 +338,7 @@ class AgentSession {
     else if (message.activate) this.#activate(this.#registered.hostId, message.activate);
     else if (message.ack) this.#acknowledge(this.#registered.hostId, message.ack);
     else if (message.requests) this.#requests.take(this.#registered, message.requests);
+    else if (message.dips) this.#dips.take(this.#registered, message.dips);
     else if (message.health) this.#health.take(this.#registered, message.health);
     else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
     else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
@@ -348,7 +356,10 @@ class AgentSession {
     try {
       const identity = checkIdentity(hello.identity, replica);
       origin = checkOrigin(hello.origin);
-      command = registration(identity, hello.dips, hello.heldRanges);
+      const { featureLevel } = replica.state;
+      command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
+      if (featureLevel >= IDENTITY_LEVEL && hello.dipsRevision > 0)
+        command = { ...command, revision: hello.dipsRevision };
     } catch (caught) {
       this.end(AnantaError.from(caught));
       return;
@@ -380,6 +391,7 @@ class AgentSession {
         refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
         index: result.index,
         initialWindow: INITIAL_WINDOW,
+        takesDipLists: replica.state.featureLevel >= IDENTITY_LEVEL,
         reserves: [...replica.state.snatReserves(hostId)],
       },
     });

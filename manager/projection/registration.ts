@@ -1,7 +1,9 @@
 /** Checks all fields of a host's registration, which arrives on its agent's stream or in the unary call. */
 import { AnantaError } from "../../lib/core/errors.js";
+import { IDENTITY_LENGTH_MAX, IDENTITY_LEVEL, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../../lib/core/machine.js";
+import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { HeldRange, RegisterHostCommand } from "../state/commands/commands.js";
+import type { DeclaredDip, HeldRange, RegisterHostCommand } from "../state/commands/commands.js";
 import { checkAddress } from "./address-wire.js";
 import { isName } from "./identity.js";
 import { checkBlock } from "./range-wire.js";
@@ -19,18 +21,14 @@ export function registration(
   host: { readonly name: string; readonly bootId: string },
   dips: readonly ananta.v1.HostDip[],
   held: readonly ananta.v1.OwnedBlock[],
+  featureLevel: number,
 ): RegisterHostCommand {
-  checkCount(dips, DIPS_MAX, "dips");
   checkCount(held, HELD_BLOCKS_MAX, "held_ranges");
   return {
     kind: "register-host",
     name: host.name,
     bootId: host.bootId,
-    dips: dips.map((dip, position) => {
-      const address = checkAddress(dip.address, `dips[${position}].address`);
-      const locator = dip.locator === "" ? address : checkAddress(dip.locator, `dips[${position}].locator`);
-      return { tenant: tenantOf(dip.tenant, `dips[${position}].tenant`), address, locator };
-    }),
+    dips: checkDips(dips, featureLevel),
     heldRanges: held.map((owned, position): HeldRange => {
       const where = `held_ranges[${position}]`;
       return {
@@ -40,6 +38,25 @@ export function registration(
       };
     }),
   };
+}
+
+/** Leaves out identities and names below `IDENTITY_LEVEL`. Throws INVALID_ARGUMENT. */
+export function checkDips(dips: readonly ananta.v1.HostDip[], featureLevel: number): readonly DeclaredDip[] {
+  checkCount(dips, DIPS_MAX, "dips");
+  return dips.map((dip, position) => {
+    const where = `dips[${position}]`;
+    const address = checkAddress(dip.address, `${where}.address`);
+    const locator = dip.locator === "" ? address : checkAddress(dip.locator, `${where}.locator`);
+    const identity = machineText(dip.identity, IDENTITY_LENGTH_MAX, `${where}.identity`);
+    const name = machineText(dip.name, MACHINE_NAME_LENGTH_MAX, `${where}.name`);
+    const declared = { tenant: tenantOf(dip.tenant, `${where}.tenant`), address, locator };
+    return featureLevel < IDENTITY_LEVEL ? declared : { ...declared, ...given({ identity, name }) };
+  });
+}
+
+function machineText(text: string, lengthMax: number, where: string): string | undefined {
+  if (text.length <= lengthMax && MACHINE_TEXT.test(text)) return text || undefined;
+  throw new AnantaError("INVALID_ARGUMENT", `${where}: write at most ${lengthMax} ASCII characters without spaces`);
 }
 
 /**

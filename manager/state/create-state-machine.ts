@@ -11,6 +11,7 @@ import { type ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
 import { endDrains } from "./apply/drains.js";
 import { hasProbe } from "./apply/health.js";
+import { dipChanges } from "./apply/host-dips.js";
 import { checkHostEndpoints } from "./apply/host-endpoints.js";
 import { checkObjectCommand } from "./apply/objects.js";
 import { strandedRanges } from "./apply/orphans.js";
@@ -170,6 +171,7 @@ export function createStateMachine(): InspectableStateMachine {
     dip: (id) => state.dips.get(id),
     dipAt: (tenant, address) => state.dips.find(tenant, address),
     tenantsAt: (address) => state.dips.withAddress(address).flatMap((dip) => (dip.hostId === null ? [] : [dip.tenant])),
+    dipChanges: (host, wanted) => dipChanges(state, host, wanted),
     dipAtLocator: (locator) => state.dips.atLocator(locator),
     muxItemsOf: (ref, view) => {
       const object = state.objects.get(ref);
@@ -225,6 +227,7 @@ const COMMANDS_PER_STEP = 64;
 
 const isLong = ({ kind }: Command): boolean =>
   kind === "register-host" ||
+  kind === "change-dips" ||
   kind === "apply-objects" ||
   kind === "delete-objects" ||
   kind === "activate" ||

@@ -1,6 +1,7 @@
 /**
  * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a
  * host first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
+ * A machine with another identity *replaces* the DIP at its address, whose record can then be found only by its id.
  *
  * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it. All DIPs with one
  * locator have one host. A DIP is *in use* while it is hosted, a pool names it, or it owns port ranges.
@@ -8,6 +9,7 @@
 import { familyOf } from "../../lib/core/address.js";
 import { assert } from "../../lib/core/assert.js";
 import type { DipId, HostId, IpAddress, PoolId } from "../../lib/core/brands.js";
+import { given } from "../../lib/core/present.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
 import type { Dip } from "./objects.js";
@@ -21,6 +23,8 @@ export interface DipRecord extends Dip {
   locator: IpAddress | null;
   /** Pools that name it in their spec or their active configuration. */
   readonly pools: Set<PoolId>;
+  name?: string;
+  isReplaced?: true;
 }
 
 interface Member {
@@ -34,7 +38,7 @@ interface MemberRecords {
 
 export class DipTable {
   readonly #records = new IdTable<DipId, DipRecord>();
-  readonly #byIdentity = new Map<string, DipRecord>();
+  readonly #byKey = new Map<string, DipRecord>();
   readonly #byAddress = new Map<IpAddress, DipRecord[]>();
   readonly #byLocator = new Map<IpAddress, readonly DipRecord[]>();
   /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
@@ -69,17 +73,17 @@ export class DipTable {
   }
 
   find(tenant: string, address: IpAddress): DipRecord | null {
-    return this.#byIdentity.get(identity(tenant, address)) ?? null;
+    return this.#byKey.get(keyOf(tenant, address)) ?? null;
   }
 
-  /** Returns the record of (tenant, address), and creates it if necessary. */
-  getOrCreate(tenant: string, address: IpAddress): DipRecord {
-    const existing = this.#byIdentity.get(identity(tenant, address));
+  /** Returns the record of (tenant, address), and creates it with `identity` if necessary. */
+  getOrCreate(tenant: string, address: IpAddress, identity?: string): DipRecord {
+    const existing = this.#byKey.get(keyOf(tenant, address));
     if (existing !== undefined) return existing;
     const dipId = this.nextId;
-    const record: DipRecord = { dipId, tenant, address, hostId: null, locator: null, pools: new Set() };
+    const record: DipRecord = { dipId, tenant, address, hostId: null, locator: null, pools: new Set(), ...given({ identity }) };
     this.#records.put(dipId, record);
-    this.#byIdentity.set(identity(tenant, address), record);
+    this.#byKey.set(keyOf(tenant, address), record);
     const namesakes = this.#byAddress.get(address);
     if (namesakes === undefined) this.#byAddress.set(address, [record]);
     else namesakes.push(record);
@@ -99,7 +103,7 @@ export class DipTable {
   mustAll(tenant: string, members: readonly Member[]): readonly DipRecord[] {
     const known = this.#ofMembers.get(members);
     if (known?.tenant === tenant) return known.records;
-    const isKnown = members.every(({ dip }) => this.#byIdentity.has(identity(tenant, dip)));
+    const isKnown = members.every(({ dip }) => this.#byKey.has(keyOf(tenant, dip)));
     assert(isKnown, "members of a stored pool are known");
     return this.getOrCreateAll(tenant, members);
   }
@@ -139,11 +143,39 @@ export class DipTable {
     );
   }
 
+  rename(record: DipRecord, name: string | undefined): void {
+    if (record.name === name) return;
+    this.#images.keep(record, (before) => ({ ...before }));
+    if (name === undefined) delete record.name;
+    else record.name = name;
+  }
+
+  /** Returns a new record for the address of `former`, which no host may run. It takes over the pools. */
+  replace(former: DipRecord, identity: string | undefined): DipRecord {
+    assert(former.hostId === null, "a DIP that is replaced has no host");
+    this.markReplaced(former);
+    const record = this.getOrCreate(former.tenant, former.address, identity);
+    for (const pool of former.pools) record.pools.add(pool);
+    former.pools.clear();
+    return record;
+  }
+
+  /** Frees the address of the DIP for another record. */
+  markReplaced(record: DipRecord): void {
+    this.#images.keep(record, (before) => ({ ...before }));
+    this.#unlink(record);
+    record.isReplaced = true;
+  }
+
   /** Removes a DIP that nothing refers to. */
   remove(record: DipRecord): void {
-    const { dipId, tenant, address } = record;
-    this.#records.delete(dipId);
-    this.#byIdentity.delete(identity(tenant, address));
+    this.#records.delete(record.dipId);
+    if (record.isReplaced !== true) this.#unlink(record);
+  }
+
+  #unlink(record: DipRecord): void {
+    const { tenant, address } = record;
+    this.#byKey.delete(keyOf(tenant, address));
     const namesakes = this.withAddress(address).filter((other) => other !== record);
     if (namesakes.length === 0) this.#byAddress.delete(address);
     else this.#byAddress.set(address, namesakes);
@@ -161,5 +193,5 @@ export class DipTable {
   }
 }
 
-/** Tenant names have no "/", so that two identities never give the same text. */
-const identity = (tenant: string, address: IpAddress): string => `${tenant}/${address}`;
+/** Tenant names have no "/", so that two DIPs never give the same text. */
+const keyOf = (tenant: string, address: IpAddress): string => `${tenant}/${address}`;

@@ -10,6 +10,8 @@ export interface Host {
   /** Boot ids of at most 8 earlier processes, newest first. These processes cannot register any more. */
   readonly formerBootIds: readonly string[];
   readonly dips: readonly DipId[];
+  /** Newest list of DIPs of this process: its number, and the entry that took it. Absent: it numbers none. */
+  readonly declared?: { readonly revision: number; readonly index: LogIndex };
   /** True: the host answers neither MUXes nor Managers, so its DIPs get no new flows. */
   readonly isExpired: boolean;
   /**

@@ -6,7 +6,8 @@ import type { DipId, HostId, IpAddress, LogIndex, NodeId, PoolId, VipId } from "
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { UnsettledEpoch } from "./cluster-epoch.js";
-import type { Command, CommandBatch, Origin, SubmittedCommand } from "./commands/commands.js";
+import type { DipChanges } from "./apply/host-dips.js";
+import type { Command, CommandBatch, DeclaredDip, Origin, SubmittedCommand } from "./commands/commands.js";
 import type { Drain } from "./drain-table.js";
 import type { DownMember } from "./health-table.js";
 import type { Host, Mux } from "./hosts-and-muxes.js";
@@ -132,6 +133,8 @@ export interface StateMachine {
   /** Tenants for which a host runs a machine with this address. */
   tenantsAt(address: IpAddress): readonly string[];
   dipAtLocator(locator: IpAddress): PlacedDip | null;
+  /** Compares the DIPs of a registered host with those that it declares. */
+  dipChanges(host: HostId, wanted: readonly DeclaredDip[]): DipChanges;
   /** Rows of a Vip or BackendPool in the MUX view, without port ranges. Empty before its first activation. */
   muxItemsOf(ref: ObjectRef, view?: PoolView): readonly MuxItem[];
   /**

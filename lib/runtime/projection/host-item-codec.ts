@@ -82,6 +82,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       address: field.address(dip.address),
       locator: field.address(dip.locator),
       tenant: dip.tenant,
+      ...(dip.identity === "" ? {} : { identity: dip.identity }),
       ...given({ groups: unlessEmpty(dip.groups), fastpathKey: copiedUnlessEmpty(dip.fastpathKey) }),
     };
   if (endpoint)

@@ -79,4 +79,5 @@ export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: reado
     if (hostId !== null || pools.size > 0 || named.has(dipId) || snat.ownsRanges(dipId)) continue;
     if ([...tables.poolsOf(dipId), ...drains.poolsLeftBy(dipId)].length === 0) dips.remove(dip);
   }
+  state.outbound.objectsChanged(); // it has results for DIPs that are gone
 }

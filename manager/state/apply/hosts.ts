@@ -1,29 +1,28 @@
 /**
  * Registers a Host Agent that has started. The steps are:
  *
- *   1. Check the declared DIPs: one host each, unique locators, no VIP addresses.
- *   2. With the same boot id the hello is a repetition of the same process, which may only add DIPs. A new boot id
- *      begins a new incarnation, whose DIPs are exactly those it lists.
+ *   1. Check the declared DIPs (`host-dips`). A numbered list goes without those that fail; any other is refused.
+ *   2. With the same boot id the hello is a repetition of the same process, which may only add DIPs unless its list is
+ *      numbered. A new boot id begins a new incarnation, whose DIPs are exactly those it lists.
  *   3. Ranges that its DIPs own but that it does not declare are orphaned: they are unused, and their quarantine
- *      begins. This covers its previous and current DIPs. In a repetition it covers only added DIPs, because the
- *      running process may have got more ranges since it wrote its hello. In both cases the first hello after a restore
+ *      begins. This covers its previous and current DIPs. In a repetition it covers only added and removed DIPs,
+ *      because the running process may have got more ranges since it wrote its hello. The first hello after a restore
  *      covers all DIPs, and ranges that are unknown to the state are taken over (see `orphans`, `cluster-epoch`).
  *      From feature level 6 on, a DIP that the host no longer runs loses its ranges even if they are declared.
  *   4. DIPs without ports get their first ones (see `first-ports`).
  *   5. Declared ranges that its DIPs do not own are refused: the agent must stop using them at once.
  */
-import { familyOf } from "../../../lib/core/address.js";
-import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { given } from "../../../lib/core/present.js";
 import {
+  type DeclaredDip,
   FORGETTING_LEVEL,
   type HeldRange,
   type RangeBlock,
   type RegisterHostCommand,
-  SHARED_ADDRESS_LEVEL,
 } from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
-import type { DipRecord } from "../dip-table.js";
+import { type DipRecord, SHARED_LOCATOR_LEVEL } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import { END_RANGE, FIRST_RANGE, type SnatProtocol, isRangeBlock } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
@@ -31,41 +30,47 @@ import type { Host } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
 import { RESERVE_MIN } from "../snat/reserves.js";
 import { grantFirstPorts } from "./first-ports.js";
+import { dipProblem, isFresh, placeDips, placementOf, runningRecord } from "./host-dips.js";
 import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
 
-type DeclaredDip = RegisterHostCommand["dips"][number];
-
 export function registerHost(context: ApplyContext, command: RegisterHostCommand): CommandResult {
   const { state, index } = context;
   const before = state.hosts.named(command.name);
-  const problem = findProblem(context, command, before);
+  const sameProcess = before !== null && before.bootId === command.bootId;
+  const { revision } = command;
+  const earlier = sameProcess ? before.declared : undefined;
+  const isOutdated = (revision ?? 0) < (earlier?.revision ?? 0);
+  const wanted = isOutdated ? [] : command.dips;
+  const isPossible = (dip: DeclaredDip): boolean => dipProblem(state, before?.hostId ?? null, dip) === null;
+  const accepted = revision === undefined ? wanted : wanted.filter(isPossible);
+  const problem = findProblem(context, { ...command, dips: accepted }, before);
   if (problem !== null) return problem;
 
-  const sameProcess = before !== null && before.bootId === command.bootId;
   const hostId = before?.hostId ?? state.hosts.nextId;
-  const listed = command.dips.map(({ tenant, address, locator }) => ({
-    dip: state.dips.getOrCreate(tenant, address),
-    locator,
-  }));
+  // A machine whose new locator is refused stays as it is.
+  const stayingIds = new Set(wanted.flatMap((dip) => runningRecord(state, hostId, dip)?.dipId ?? []));
+  const listed = accepted.map((dip) => placementOf(context, dip));
   const listedIds = new Set(listed.map(({ dip }) => dip.dipId));
-  const hadIds = new Set(before?.dips ?? []);
-  const dropped = sameProcess ? [] : [...hadIds].filter((id) => !listedIds.has(id));
-  const dips = [...new Set([...(sameProcess ? hadIds : []), ...listedIds])].sort(byNumber);
+  const hadIds = new Set(before?.dips.filter((id) => state.dips.must(id).isReplaced !== true));
+  const isComplete = !sameProcess || (revision !== undefined && !isOutdated);
+  const dropped = new Set(isComplete ? [...hadIds].filter((id) => !stayingIds.has(id)) : []);
+  const dips = [...new Set([...hadIds, ...listedIds])].filter((id) => !dropped.has(id)).sort(byNumber);
   // All DIPs whose ranges this hello declares, including those that the host no longer runs.
   const declaring = [...new Set([...hadIds, ...listedIds])].sort(byNumber);
   // In an epoch that is not settled, the first hello declares the ranges of all DIPs, because the state is older than
   // the process.
   const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
-  const orphanable = sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id)) : declaring;
+  const orphanable = sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
 
   const keeping = new Set(state.featureLevel < FORGETTING_LEVEL ? declaring : dips);
   const held = heldByDip(state, command.heldRanges, keeping);
   // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
   let orphaned = 0;
   for (const id of orphanable) orphaned += orphan(context, state.dips.must(id), held);
-  const isMoved = placeDips(state, hostId, listed, dropped);
+  const isMoved = placeDips(state, hostId, listed, [...dropped]);
+  const declared = revision !== undefined && revision > (earlier?.revision ?? 0) ? { revision, index } : earlier;
   state.hosts.put({
     hostId,
     name: command.name,
@@ -74,7 +79,7 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
     formerBootIds: formerBootsAfter(before, command.bootId),
     dips,
     isExpired: false,
-    ...given({ drain: before?.drain }),
+    ...given({ drain: before?.drain, declared }),
     registeredIndex: sameProcess ? before.registeredIndex : index,
   });
   state.fences.delete(hostId);
@@ -107,59 +112,26 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
       host: command.name,
     });
   }
-  const identities = new Set<string>();
+  const names = new Set<string>();
   const locators = new Map<IpAddress, DeclaredDip>();
   for (const declared of command.dips) {
     const { tenant, address, locator } = declared;
     const name = `${tenant}/${address}`;
-    if (identities.has(name))
+    if (names.has(name))
       return refuse(context, "INVALID_ARGUMENT", `host ${command.name} lists DIP ${name} twice`, { dip: address });
-    identities.add(name);
+    names.add(name);
     const twin = locators.get(locator);
-    if (twin !== undefined) {
+    if (twin !== undefined && state.featureLevel < SHARED_LOCATOR_LEVEL) {
       const message = `host ${command.name} gives locator ${locator} to two DIPs: ${twin.tenant}/${twin.address} and ${name}`;
       return refuse(context, "INVALID_ARGUMENT", message, { locator });
     }
     locators.set(locator, declared);
-    const dip = state.dips.find(tenant, address);
-    if (dip !== null && dip.hostId !== null && dip.hostId !== before?.hostId) {
-      const host = state.hosts.must(dip.hostId).name;
-      return refuse(context, "FAILED_PRECONDITION", `DIP ${name} is registered by host ${host}`, {
-        dip: address,
-        host,
-      });
-    }
-    const short = familyOf(locator) === "ipv6" ? state.muxes.liveWithoutIpv6() : null;
-    if (short !== null) {
-      const message = `locator ${locator} of DIP ${name} is an IPv6 address, and the live MUX ${short.name} has none to reach it from`;
-      return refuse(context, "FAILED_PRECONDITION", message, { locator, mux: short.name });
-    }
-    const reached = state.dips.atLocator(locator);
-    if (reached !== null && !replacesLocator(command, before, reached)) {
-      const host = reached.hostId === null ? "" : state.hosts.must(reached.hostId).name;
-      const message = `locator ${locator} of DIP ${name} already reaches DIP ${reached.tenant}/${reached.address} of host ${host}`;
-      return refuse(context, "FAILED_PRECONDITION", message, { locator, host });
-    }
-    const mux = state.muxes.liveAt(locator);
-    if (mux !== null && state.featureLevel < SHARED_ADDRESS_LEVEL) {
-      const message = `locator ${locator} of DIP ${name} is the outer address of MUX ${mux.name}; that needs feature level ${SHARED_ADDRESS_LEVEL}`;
-      return refuse(context, "FAILED_PRECONDITION", message, { locator, mux: mux.name });
-    }
-    for (const text of [address, locator]) {
-      const vip = state.objects.vipAt(text);
-      if (vip === null) continue;
-      return refuse(
-        context,
-        "FAILED_PRECONDITION",
-        `${text} of DIP ${name} is the address of VIP ${vip.ref.tenant}/${vip.ref.name}`,
-        { dip: address },
-      );
-    }
+    const problem = dipProblem(state, before?.hostId ?? null, declared, (reached) =>
+      freesLocator(command, before, reached),
+    );
+    if (problem !== null) return refuse(context, "FAILED_PRECONDITION", problem.message, problem.facts);
   }
-  const fresh = command.dips.filter(({ tenant, address }) => {
-    const dip = state.dips.find(tenant, address);
-    return dip === null || (dip.hostId === null && dip.pools.size === 0);
-  });
+  const fresh = command.dips.filter((dip) => isFresh(state, dip));
   const tooMany = fresh.length > 0 ? tooManyDips(state, fresh.length) : null;
   if (tooMany !== null) {
     const message = `host ${command.name} brings ${fresh.length} new DIPs; a site holds at most ${DIPS_MAX}`;
@@ -173,34 +145,10 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
   return null;
 }
 
-/**
- * True when this hello also removes the locator from the DIP that has it now: the DIP keeps it, gets another, or is
- * removed.
- */
-function replacesLocator(command: RegisterHostCommand, before: Host | null, reached: DipRecord): boolean {
-  if (reached.hostId === null || reached.hostId !== before?.hostId) return false;
+/** True when the hello decides on the locator of this DIP of its host: the DIP keeps it, gets another, or is removed. */
+function freesLocator(command: RegisterHostCommand, before: Host | null, reached: DipRecord): boolean {
   const listed = command.dips.some((dip) => dip.tenant === reached.tenant && dip.address === reached.address);
-  return listed || before.bootId !== command.bootId;
-}
-
-interface Placement {
-  readonly dip: DipRecord;
-  readonly locator: IpAddress;
-}
-
-/** Places the DIPs. Returns true when any DIP was added, removed, or got another locator. */
-function placeDips(state: State, hostId: HostId, listed: readonly Placement[], dropped: readonly DipId[]): boolean {
-  const moving = listed.filter(({ dip, locator }) => dip.hostId !== hostId || dip.locator !== locator);
-  // Remove all locators first, because two DIPs may exchange theirs.
-  for (const dip of [...dropped.map((id) => state.dips.must(id)), ...moving.map((placement) => placement.dip)]) {
-    if (dip.hostId !== null) state.dips.place(dip, null);
-    state.projection.dipChanged(dip.dipId);
-  }
-  for (const { dip, locator } of moving) state.dips.place(dip, { hostId, locator });
-  // Health that was reported at another host, or by an ended agent, may not apply here.
-  for (const { dip } of moving)
-    for (const pool of [...dip.pools, ...state.drains.poolsLeftBy(dip.dipId)]) state.health.remove(pool, dip.dipId);
-  return moving.length + dropped.length > 0;
+  return listed || before?.bootId !== command.bootId;
 }
 
 /**

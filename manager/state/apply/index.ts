@@ -8,6 +8,7 @@ import { beginEpoch } from "./epoch.js";
 import { fenceHost } from "./fence.js";
 import { removeHost, removeMux } from "./forget.js";
 import { expireHosts, renewHosts, reportHealth } from "./health.js";
+import { changeDips } from "./host-dips.js";
 import { drainHost, undrainHost } from "./host-drain.js";
 import { registerHost } from "./hosts.js";
 import { drainMux, undrainMux } from "./mux-drain.js";
@@ -92,6 +93,8 @@ function applyCommand(context: ApplyContext, command: Command): CommandResult {
       return undrainHost(context, command);
     case "register-host":
       return refuseRemoved(context, command.name) ?? registerHost(context, command);
+    case "change-dips":
+      return changeDips(context, command);
     case "join-mux":
       return refuseRemoved(context, command.name) ?? joinMux(context, command);
     case "leave-mux":

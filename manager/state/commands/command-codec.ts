@@ -9,6 +9,7 @@ import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epo
 import { AnantaError } from "../../../lib/core/errors.js";
 import { DESTINATIONS_LEVEL } from "../../../lib/core/destinations.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../lib/core/feature-level.js";
+import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
 import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { utf8 } from "../../../lib/core/utf8.js";
 import { address, count, integer, label, list, malformed, protocol, text, tuple } from "./command-fields.js";
@@ -29,6 +30,7 @@ import {
   type ReclaimRangesCommand,
   type SubmittedCommand,
 } from "./commands.js";
+import { decodeDip, decodeDipChange, encodeDip, encodeDipChange } from "./dip-codec.js";
 import { decodeApplyObject, decodeRef, encodeApplyObject, encodeRef } from "./object-codec.js";
 import { decodeEndpointResult, encodeEndpointResult } from "../regions/endpoint-results.js";
 import { decodeServerChange, encodeServerChange } from "../servers/server-changes.js";
@@ -159,15 +161,15 @@ function encodeCommand(command: Command, level: number): Fields {
       if (level < PORT_RESERVE_LEVEL) needsLevel(kind, PORT_RESERVE_LEVEL, level);
       return [kind, command.vips.map(({ vip, hosts }) => [vip, hosts])];
     case "register-host": {
-      const dips = command.dips.map((dip) => [dip.tenant, dip.address, dip.locator]);
-      return [
-        kind,
-        command.name,
-        command.bootId,
-        dips,
-        command.heldRanges.map((held) => [...encodeBlock(held), held.dip, held.tenant]),
-      ];
+      const { name, bootId, revision } = command;
+      const dips = command.dips.map((dip) => encodeDip(dip, level));
+      const held = command.heldRanges.map((block) => [...encodeBlock(block), block.dip, block.tenant]);
+      if (revision === undefined) return [kind, name, bootId, dips, held];
+      if (level < IDENTITY_LEVEL) needsLevel("a numbered list of DIPs", IDENTITY_LEVEL, level);
+      return [kind, name, bootId, dips, held, revision];
     }
+    case "change-dips":
+      return encodeDipChange(command, level);
     case "join-mux":
       return [
         kind,
@@ -279,14 +281,17 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
       expect(1);
       return { kind, vips: list(a, "vips", decodeReclaimed) };
     case "register-host":
-      expect(4);
+      expect(length === 5 && level >= IDENTITY_LEVEL ? 5 : 4);
       return {
         kind,
         name: label(a, "name"),
         bootId: text(b, "bootId"),
-        dips: list(c, "dips", decodeDip),
+        dips: list(c, "dips", (dip) => decodeDip(dip, level)),
         heldRanges: list(d, "heldRanges", decodeHeld),
+        ...(length === 5 ? { revision: count(e, "revision") } : {}),
       };
+    case "change-dips":
+      return decodeDipChange(fields.slice(at + 1), level);
     case "join-mux": {
       expect(length === 6 ? 6 : 7);
       const capacity = {
@@ -418,15 +423,6 @@ function decodeBlock(value: unknown): RangeBlock {
 function decodeHeld(value: unknown): HeldRange {
   const [vip, ipProtocol, range, ranges, dip, tenant] = tuple(value, 6, "a held range");
   return { ...readBlock(vip, ipProtocol, range, ranges), dip: address(dip, "dip"), tenant: label(tenant, "tenant") };
-}
-
-function decodeDip(value: unknown): {
-  tenant: string;
-  address: ReturnType<typeof address>;
-  locator: ReturnType<typeof address>;
-} {
-  const [tenant, dip, locator] = tuple(value, 3, "a DIP");
-  return { tenant: label(tenant, "tenant"), address: address(dip, "address"), locator: address(locator, "locator") };
 }
 
 function decodeTransition(value: unknown): HealthTransition {

@@ -75,6 +75,7 @@ export type Command =
   | WithdrawVipCommand
   | RestoreVipCommand
   | RegisterHostCommand
+  | ChangeDipsCommand
   | FenceHostCommand
   | RemoveHostCommand
   | RemoveMuxCommand
@@ -255,9 +256,35 @@ export interface RegisterHostCommand {
   readonly name: string;
   /** Random id of the process, 32 hex digits. */
   readonly bootId: string;
-  readonly dips: readonly { readonly tenant: string; readonly address: IpAddress; readonly locator: IpAddress }[];
+  readonly dips: readonly DeclaredDip[];
   /** Ranges that the agent has on disk. Owned ranges that it does not declare are orphaned. */
   readonly heldRanges: readonly HeldRange[];
+  /**
+   * Number of this list of DIPs within the process, from `IDENTITY_LEVEL` on. A numbered list is complete, and a DIP
+   * that the host cannot have is left out instead of refusing the command.
+   */
+  readonly revision?: number;
+}
+
+/** A machine as its host declares it. Identity and name need `IDENTITY_LEVEL`. */
+export interface DeclaredDip {
+  readonly tenant: string;
+  readonly address: IpAddress;
+  readonly locator: IpAddress;
+  readonly identity?: string;
+  readonly name?: string;
+}
+
+/** Changes the DIPs of a running agent from its list `baseRevision` to its list `revision`. Needs `IDENTITY_LEVEL`. */
+export interface ChangeDipsCommand {
+  readonly kind: "change-dips";
+  readonly name: string;
+  readonly bootId: string;
+  readonly baseRevision: number;
+  readonly revision: number;
+  readonly removed: readonly DipId[];
+  /** DIPs that are new, or have another locator or name. */
+  readonly dips: readonly DeclaredDip[];
 }
 
 /**

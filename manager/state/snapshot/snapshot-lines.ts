@@ -25,7 +25,9 @@ export type ReplicaLine = ["replica", NodeId, number, string];
 /** From feature level 8 on. */
 export type ServerLine = ["server", Server] | ["token", Token];
 /** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
-export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?];
+export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, MachineTuple?];
+/** From feature level 8 on, for a DIP that has any of them. "": none. */
+type MachineTuple = readonly [identity: string, name: string, isReplaced: 0 | 1];
 /** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
 export type NextIdsLine = ["next-ids", DipId, HostId, MuxId];
 export type HostLine = [
@@ -44,6 +46,8 @@ export type HostLine = [
   number?,
   /** Drain by an operator; 0: none. */
   (readonly [reason: string, sinceMs: number] | 0)?,
+  /** From feature level 8 on, for a host that numbers its lists of DIPs. */
+  (readonly [revision: number, index: LogIndex])?,
 ];
 export type DownLine = ["down", PoolId, DipId, string, number, LogIndex];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */

@@ -98,18 +98,21 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       state.servers.putToken(line[1]);
       return;
     case "dip": {
-      const [, tenant, address, hostId, locator, dipId] = line;
+      const [, tenant, address, hostId, locator, dipId, [identity, name, replaced] = ["", "", 0] as const] = line;
       if (dipId !== undefined) state.dips.nextId = dipId;
-      const dip = state.dips.getOrCreate(tenant, address);
+      const dip = state.dips.getOrCreate(tenant, address, identity || undefined);
+      state.dips.rename(dip, name || undefined);
+      if (replaced === 1) state.dips.markReplaced(dip); // its successor has a higher id
       if (hostId !== 0 && locator !== 0) state.dips.place(dip, { hostId, locator });
       return;
     }
     case "host": {
       const [, hostId, name, incarnation, bootId, dips, registeredIndex, formerBootIds, expired, ...more] = line;
-      const [silentSinceMs = 0, drain = 0] = more;
+      const [silentSinceMs = 0, drain = 0, declared] = more;
       state.hosts.put({
         ...{ hostId, name, incarnation, bootId, formerBootIds, dips, registeredIndex },
         isExpired: expired === 1,
+        ...(declared === undefined ? {} : { declared: { revision: declared[0], index: declared[1] } }),
         ...(silentSinceMs === 0 ? {} : { silentSinceMs }),
         ...(drain === 0 ? {} : { drain: { reason: drain[0], sinceMs: drain[1] } }),
       });

@@ -138,15 +138,16 @@ function* headLines(state: State): Iterable<Line> {
 
 function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: number): Iterable<Line> {
   for (const dip of dips) {
-    const { tenant, address, hostId, locator } = reading.of(dip);
+    const { tenant, address, hostId, locator, identity = "", name = "", isReplaced = false } = reading.of(dip);
     const line = ["dip", tenant, address, hostId ?? 0, locator ?? 0] as const;
-    yield featureLevel < FORGETTING_LEVEL ? [...line] : [...line, dip.dipId];
+    if (identity !== "" || name !== "" || isReplaced) yield [...line, dip.dipId, [identity, name, isReplaced ? 1 : 0]];
+    else yield featureLevel < FORGETTING_LEVEL ? [...line] : [...line, dip.dipId];
   }
 }
 
 function* hostLines(hosts: readonly Host[], featureLevel: number): Iterable<Line> {
   for (const host of hosts) {
-    const { silentSinceMs, drain } = host;
+    const { silentSinceMs, drain, declared } = host;
     const line: HostLine = [
       "host",
       host.hostId,
@@ -162,6 +163,7 @@ function* hostLines(hosts: readonly Host[], featureLevel: number): Iterable<Line
       line.push(silentSinceMs ?? 0);
       line.push(drain === undefined ? 0 : [drain.reason, drain.sinceMs]);
     }
+    if (declared !== undefined) line.push([declared.revision, declared.index]);
     yield line;
   }
 }

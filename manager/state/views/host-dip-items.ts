@@ -83,6 +83,7 @@ export function hostDipItems(
     address,
     locator,
     tenant,
+    ...(dip.identity === undefined ? {} : { identity: dip.identity }),
     ...(groups.length === 0 ? {} : { groups }),
     ...(fastpathKey === null ? {} : { fastpathKey }),
   };
