@@ -185,8 +185,12 @@ function hostRows(hosts: readonly ananta.v1.HostStatus[], replicas: readonly Rep
   const expiries = certificateExpiries(replicas);
   const counters = hostCounters(replicas);
   const problems = new Map(reportedHosts(replicas).flatMap(({ name, problem }) => (problem ? [[name, problem]] : [])));
+  const warned = new Map(
+    reportedHosts(replicas).flatMap((host) => (host.warnings.length > 0 ? [[host.name, host]] : [])),
+  );
   return sortedByName(hosts).map((host) => ({
     host: withFields(host, {
+      warnings: warned.get(host.name)?.warnings ?? [],
       problem: problems.get(host.name) ?? "",
       portShortages: portShortagesOf(host, replicas),
       portWarnings: portWarningsOf(host, replicas),
@@ -231,7 +235,7 @@ function judge(
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";
   if (withheld !== "") mild.push(`no SNAT ports are granted: ${withheld}`);
   mild.push(...(leader?.answer?.nameConflicts ?? []));
-  mild.push(...portProblems(hosts));
+  mild.push(...machineProblems(hosts));
   mild.push(...tooOld(replicas));
   mild.push(...expiringCertificates({ replicas, muxes, hosts }, nowMs));
   severe.push(...divergence(replicas));
@@ -239,8 +243,8 @@ function judge(
   return { health, problems: [...severe, ...mild] };
 }
 
-/** Machines that cannot open connections to the outside, and those that soon cannot. */
-function portProblems(hosts: readonly HostRow[]): readonly string[] {
+/** Machines that cannot open connections to the outside, those that soon cannot, and the warnings of their agents. */
+function machineProblems(hosts: readonly HostRow[]): readonly string[] {
   const named = (textsOf: (host: HostRow["host"]) => readonly string[], othersDo: string): readonly string[] => {
     const all = hosts.flatMap(({ host }) => textsOf(host).map((text) => `host ${host.name}: ${text}`));
     const more = all.length - DIPS_NAMED_MAX;
@@ -249,6 +253,7 @@ function portProblems(hosts: readonly HostRow[]): readonly string[] {
   return [
     ...named(({ portShortages }) => portShortages.map(({ dip, text }) => `${dip} ${text}`), "get no SNAT port"),
     ...named(({ portWarnings }) => portWarnings, "run short of SNAT ports"),
+    ...named(({ warnings }) => warnings, "are not served as they should be"),
   ];
 }
 

@@ -11,7 +11,14 @@
  */
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
-import { digestOf, EMPTY_DIGEST, formatDigest, xorDigests, type Digest } from "../../lib/dataplane/digest.js";
+import {
+  digestOf,
+  EMPTY_DIGEST,
+  formatDigest,
+  parseDigest,
+  xorDigests,
+  type Digest,
+} from "../../lib/dataplane/digest.js";
 import {
   hostItemKey,
   type HostChange,
@@ -26,8 +33,6 @@ type RangeName = Pick<HeldRange, "vip" | "protocol" | "range">;
 
 export class HostView {
   readonly #dips = new Map<DipId, HostDipItem>();
-  /** Number of changes of the DIPs. */
-  dipsVersion = 0;
   /** Keys of the items of live MUXes. */
   readonly #muxes = new Set<string>();
   readonly #vipIds = new Map<IpAddress, VipId>();
@@ -130,16 +135,12 @@ export class HostView {
   viewDigest(tables: string): string {
     let digest: Digest = EMPTY_DIGEST;
     for (const [key, { item }] of this.#early) digest = xorDigests(digest, digestOf(key, item));
-    const ofTables = { high: parseInt(tables.slice(0, 8), 16), low: parseInt(tables.slice(8), 16) };
-    return formatDigest(xorDigests(ofTables, digest));
+    return formatDigest(xorDigests(parseDigest(tables), digest));
   }
 
   #put(item: HostItem): void {
-    if (item.kind === "dip") {
-      this.#dips.set(item.dipId, item);
-      this.dipsVersion++;
-    }
-    if (item.kind === "mux") this.#muxes.add(hostItemKey(item));
+    if (item.kind === "dip") this.#dips.set(item.dipId, item);
+    else if (item.kind === "mux") this.#muxes.add(hostItemKey(item));
     else if (item.kind === "outbound") this.#vipIds.set(item.vip, item.vipId);
     else if (item.kind === "range") {
       const key = hostItemKey(item);
@@ -155,7 +156,7 @@ export class HostView {
       this.#keys.delete(rangeName(range));
     }
     this.#muxes.delete(key);
-    if (key.startsWith("dip/") && this.#dips.delete(Number(key.slice("dip/".length)) as DipId)) this.dipsVersion++;
+    if (key.startsWith("dip/")) this.#dips.delete(Number(key.slice("dip/".length)) as DipId);
     // The id of a VIP stays known: the address keeps it for ever, and only grants use it.
   }
 }

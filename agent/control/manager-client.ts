@@ -3,6 +3,7 @@
  *
  *     hello (DIPs, ranges on disk) --> registered, welcome --> projection --> disk, tables --> ack
  *     demand of the data plane --> requests --> answers --> disk, tables                     (port-requests.ts)
+ *     machines come and go --> lists of DIPs --> confirmations                               (dip-lists.ts)
  *     heartbeats --> address of the leader --> one of the streams moves there, after a random delay
  *
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
@@ -11,9 +12,9 @@
 import type { DipId, LogIndex, VipId } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
-import type { FlowFilter, Tables, TrafficCounter } from "../../lib/dataplane/contract.js";
+import type { FlowFilter, TrafficCounter } from "../../lib/dataplane/contract.js";
 import { flowFilter } from "../../lib/dataplane/flow-filter.js";
-import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { Position } from "../../lib/dataplane/projection-receiver.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
@@ -22,20 +23,23 @@ import { methodOf } from "../../lib/runtime/method.js";
 import { Follower, type FollowerStatus } from "../../lib/runtime/projection/follower.js";
 import { HOST_ITEMS } from "../../lib/runtime/projection/host-item-codec.js";
 import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.js";
-import type { AgentConfig, DipConfig } from "../config.js";
+import type { AgentConfig } from "../config.js";
 import type { MemberHealth } from "../health/monitor.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { PortUse, RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
 import type { VipTraffic } from "../dataplane/records/vip-traffic.js";
+import { DipLists } from "./dip-lists.js";
 import { answerFlowQuery } from "./flow-answers.js";
 import type { HeldBlock } from "./held-range.js";
 import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js";
 import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
+import type { Machines } from "./machines.js";
 import { PortReports } from "./port-reports.js";
 import { PortRequests } from "./port-requests.js";
+import type { ServedTables } from "./served-tables.js";
 import { TrafficAnswers } from "./traffic-answers.js";
 import { TrafficReports } from "./traffic-reports.js";
 
@@ -47,7 +51,6 @@ const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.AgentService, 
 
 /** Functions of the agent's data plane that the control side uses. */
 export interface HostSnat extends RangeStops {
-  readonly tables: Tables<HostItem, HostChange>;
   snatDemand(nowMs: number): readonly SnatDemand[];
   releasableRanges(nowMs: number, idleMs: number): readonly RangeRef[];
   returnableRanges(): readonly RangeRef[];
@@ -59,16 +62,13 @@ export interface HostSnat extends RangeStops {
 export interface ManagerClientOptions {
   readonly env: Env;
   readonly config: AgentConfig;
-  /** Returns the current machines of this host. */
-  readonly dips: () => readonly DipConfig[];
-  /** Returns a random id of 32 hex digits. It changes at each start, and when machines leave the running host. */
+  readonly machines: Machines;
+  readonly tables: ServedTables;
+  /** Returns a random id of 32 hex digits. It changes at each start, and with `newBootId`. */
   readonly bootId: () => string;
+  readonly newBootId: () => void;
   readonly dataplane: HostSnat;
   readonly held: HeldRanges;
-  /** Called with the ids of this host's DIPs, when they become known or change. */
-  readonly dipsKnown: (
-    dips: readonly { readonly tenant: string; readonly address: string; readonly dipId: DipId }[],
-  ) => void;
   /** Called when an update is in force, because held packets may now be able to leave. */
   readonly tablesChanged: () => void;
   /** Called when the durable record cannot be written. The process must then end. */
@@ -105,12 +105,12 @@ export class ManagerClient {
   readonly #follower: Follower<ToManager, FromManager, HostItem>;
   readonly #inForce: InForce;
   readonly #requests: PortRequests;
+  readonly #dipLists: DipLists;
   readonly #portReports: PortReports;
   readonly #trafficReports: TrafficReports;
   readonly #trafficAnswers: TrafficAnswers;
   #hostId = 0;
   #incarnation = 0;
-  #dipsVersion = 0;
 
   constructor(options: ManagerClientOptions) {
     this.#options = options;
@@ -121,13 +121,14 @@ export class ManagerClient {
     this.#trafficReports = new TrafficReports(env, options.traffic);
     this.#trafficAnswers = new TrafficAnswers(env.clock, options.vipTraffic);
     this.#inForce = new InForce({
-      tables: dataplane.tables,
+      tables: options.tables,
       stops: dataplane,
       held,
       log: env.log,
       events: {
-        inForce: (position, isWholeView) => this.#nowInForce(position, isWholeView),
+        inForce: (position, isWholeView) => this.#follower.inForce(position, isWholeView),
         settled: () => {
+          this.#dipLists.viewAdvanced();
           options.tablesChanged();
           this.#requests.settled();
         },
@@ -165,6 +166,14 @@ export class ManagerClient {
       streams: this.#follower.streams,
       newSession: () => this.#newSession(),
     });
+    this.#dipLists = new DipLists({
+      env,
+      machines: options.machines,
+      streams: this.#follower.streams,
+      position: () => this.#inForce.position,
+      newBootId: options.newBootId,
+      settled: () => this.#refreshTables(),
+    });
   }
 
   start(): void {
@@ -174,6 +183,7 @@ export class ManagerClient {
 
   async stop(): Promise<void> {
     this.#requests.stop();
+    this.#dipLists.stop();
     this.#trafficAnswers.stop();
     this.#follower.stop();
     await this.#inForce.stop();
@@ -184,14 +194,18 @@ export class ManagerClient {
     this.#requests.reserveNow();
   }
 
-  /** Replaces both streams, because only a hello declares the machines of this host. The tables stay in force. */
-  dipsChanged(): void {
-    this.#follower.streams.replaceAll("the machines of this host have changed");
+  /** Call it after `Machines.set`. The tables follow before the Managers hear of the change. */
+  machinesChanged(hasLost: boolean): void {
+    this.#refreshTables();
+    this.#dipLists.changed(hasLost);
   }
 
-  /** Sets the reason why this host cannot forward packets, for `ananta status`; null: it can. */
-  reportProblem(problem: string | null): void {
-    this.#portReports.setProblem(problem, this.#follower.streams);
+  /**
+   * Sets what `ananta status` says about this host. `problem`: why it cannot forward packets; null: it can. `warnings`:
+   * what else an operator must mend.
+   */
+  reportProblems(problem: string | null, warnings: readonly string[]): void {
+    this.#portReports.setProblems(problem, [...warnings, ...this.#dipLists.refusals], this.#follower.streams);
   }
 
   /** Sends a health report if possible. A later whole report replaces one that could not be sent. */
@@ -221,6 +235,7 @@ export class ManagerClient {
 
   #receive(message: FromManager, stream: Stream): void {
     if (message.answers) this.#requests.answered(message.answers, stream);
+    else if (message.dips) this.#dipLists.confirmed(message.dips);
     else if (message.beat) {
       this.#portReports.beat(stream);
       this.#requests.reservesReceived(message.beat.reserves, stream);
@@ -260,13 +275,6 @@ export class ManagerClient {
     this.#requests.welcomed(stream, welcome.initialWindow);
     this.#hostId = welcome.hostId;
     this.#incarnation = welcome.incarnation;
-    this.#options.dipsKnown(
-      welcome.dips.map((dip) => ({
-        tenant: dip.tenant,
-        address: dip.address,
-        dipId: dip.dipId as DipId,
-      })),
-    );
     const refused = welcome.refusedRanges.flatMap(({ block }) => rangesOf(block) ?? []);
     if (refused.length > 0)
       this.#log.warn("the Managers refused ranges: their use has ended", {
@@ -274,21 +282,19 @@ export class ManagerClient {
         index: welcome.index,
       });
     const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfMachine(range))]; // (A2)
-    if (ended.length === 0) return;
     const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: welcome.index as LogIndex };
-    this.#inForce.refused(ended, position);
+    if (ended.length > 0) this.#inForce.refused(ended, position);
+    this.#dipLists.welcomed(welcome.takesDipLists);
   }
 
   #isOfMachine(held: Pick<HeldBlock, "tenant" | "dip">): boolean {
-    return this.#options.dips().some(({ tenant, address }) => tenant === held.tenant && address === held.dip);
+    return this.#options.machines.hasAddress({ tenant: held.tenant, address: held.dip });
   }
 
-  #nowInForce(position: Position, isWholeView: boolean): void {
-    const { view } = this.#inForce;
-    this.#follower.inForce(position, isWholeView);
-    if (view.dipsVersion === this.#dipsVersion) return;
-    this.#dipsVersion = view.dipsVersion;
-    this.#options.dipsKnown([...view.allDips()]);
+  #refreshTables(): void {
+    const result = this.#options.tables.refresh();
+    if (result === "in-force") this.#options.tablesChanged();
+    else this.#follower.expectView(`tables: ${result}`);
   }
 
   #newSession(): string {
@@ -296,11 +302,13 @@ export class ManagerClient {
   }
 
   #hello(): ToManager {
-    const { config, dips, bootId, held } = this.#options;
+    const { config, bootId, held } = this.#options;
+    const { revision, dips } = this.#dipLists.list();
     return {
       hello: {
         identity: this.#follower.identity({ node: config.name, incarnation: this.#incarnation, bootId: bootId() }),
-        dips: dips().map(({ tenant, address, locator }) => ({ tenant, address, locator })),
+        dips,
+        dipsRevision: revision,
         heldRanges: held
           .blocks()
           .filter((block) => this.#isOfMachine(block))

@@ -4,6 +4,7 @@
  * no repetition, because the next one is complete. The report also says whether the host can forward packets.
  */
 import type { VipId } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
@@ -33,6 +34,7 @@ export class PortReports {
   readonly #dataplane: ReportedPorts;
   readonly #sentAtMs = new WeakMap<Stream, number>();
   #problem = "";
+  #warnings: readonly string[] = [];
   #walked: { readonly atMs: number; readonly message: ananta.v1.PortsInUse.$Properties } | null = null;
 
   constructor(env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">, dataplane: ReportedPorts) {
@@ -50,13 +52,15 @@ export class PortReports {
     stream.send({ ports: this.#walked.message });
   }
 
-  /** Reports at once if the reason why the host cannot forward has changed. `problem` null: it can. */
-  setProblem(
+  /** Reports at once if either has changed. `problem`: reason why the host cannot forward; null: it can. */
+  setProblems(
     problem: string | null,
+    warnings: readonly string[],
     streams: { readonly active: Stream | null; readonly standby: Stream | null },
   ): void {
-    if ((problem ?? "") === this.#problem) return;
+    if ((problem ?? "") === this.#problem && isEqual(warnings, this.#warnings)) return;
     this.#problem = problem ?? "";
+    this.#warnings = warnings;
     this.#walked = null;
     for (const stream of [streams.active, streams.standby]) {
       if (stream === null) continue;
@@ -74,6 +78,7 @@ export class PortReports {
       ports: this.#dataplane.portsInUse().slice(0, LINES_MAX),
       withoutPorts,
       problem: this.#problem,
+      warnings: [...this.#warnings],
       certificateExpiresAtMs: this.#env.certificateExpiresAtMs(),
       certificateLifetimeMs: this.#env.certificateLifetimeMs(),
       otherRegion: this.#dataplane.otherRegionBytes().slice(0, LINES_MAX),

@@ -30,6 +30,11 @@ export const xorDigests = (a: Digest, b: Digest): Digest => ({
 export const formatDigest = (digest: Digest): string =>
   digest.high.toString(16).padStart(8, "0") + digest.low.toString(16).padStart(8, "0");
 
+export const parseDigest = (text: string): Digest => ({
+  high: parseInt(text.slice(0, 8), 16),
+  low: parseInt(text.slice(8), 16),
+});
+
 /** Matches texts whose JSON is the text itself in quotes: names, addresses, prefixes. */
 const PLAIN = /^[ !#-[\]-~]*$/;
 

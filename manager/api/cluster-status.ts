@@ -245,6 +245,7 @@ function* hostsNow(
       silent: silence(options, host),
       unreached: options.pipeline.hostWatch.unreachedText(host.hostId),
       problem: portReports.problem(host.hostId),
+      warnings: tenant === null ? [...portReports.warnings(host.hostId)] : [],
       ...given({
         drain: host.drain === undefined ? undefined : drainOf(host.drain, state),
         counters: hasTraffic ? hostCounters(options, host.hostId, shown, tenant) : null,

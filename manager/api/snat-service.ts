@@ -31,7 +31,7 @@ export async function register(
       "INVALID_ARGUMENT",
       `boot_id: "${bootId}" is not 32 hex digits; choose 128 random bits per start`,
     );
-  const command = registration({ name, bootId }, request.dips, request.heldRanges);
+  const command = registration({ name, bootId }, request.dips, request.heldRanges, replica.state.featureLevel);
   const result = committed(
     await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),
     "host-registered",

@@ -14,6 +14,7 @@ import { checkCount } from "./snat-requests.js";
 
 const LINES_MAX = 4_096;
 const PROBLEM_CHARACTERS_MAX = 400;
+const WARNINGS_MAX = 32;
 /** Age in ms at which a report expires. Hosts report every 9 s. */
 const FRESH_MS = 20_000;
 const PORTS_MAX = RANGES_PER_SPACE * PORTS_PER_RANGE;
@@ -55,6 +56,7 @@ interface Report {
   readonly withoutPorts: readonly DipWithoutPorts[];
   readonly certificateExpiresAtMs: number;
   readonly problem: string;
+  readonly warnings: readonly string[];
   readonly certificateLifetimeMs: number;
   readonly otherRegion: readonly { readonly vipId: VipId; readonly bytes: number }[];
 }
@@ -66,6 +68,8 @@ interface Place {
 }
 
 const keyOf = ({ vip, protocol, dipId }: Place): string => `${vip}/${protocol}/${dipId}`;
+
+const oneLine = (text: string): string => text.slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " ");
 
 function busiestOf({ busiestAddress, busiestPort, busiestInUse: ports }: ananta.v1.PortUse, where: string): Busiest {
   if (busiestAddress === "") return { destination: "", ports };
@@ -114,7 +118,8 @@ export class PortReports {
         return { dipId: dipId as DipId, connections, forMs };
       }),
       certificateExpiresAtMs,
-      problem: report.problem.slice(0, PROBLEM_CHARACTERS_MAX).replace(/\p{Cc}/gu, " "),
+      problem: oneLine(report.problem),
+      warnings: report.warnings.slice(0, WARNINGS_MAX).map(oneLine),
       certificateLifetimeMs: report.certificateLifetimeMs,
       otherRegion: otherRegion.map(({ vipId, bytes }) => ({ vipId: vipId as VipId, bytes })),
     });
@@ -141,6 +146,12 @@ export class PortReports {
   problem(host: HostId): string {
     const report = this.#reports.get(host);
     return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? "" : report.problem;
+  }
+
+  /** Returns the other faults that the host reports; empty if there is no recent report. */
+  warnings(host: HostId): readonly string[] {
+    const report = this.#reports.get(host);
+    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.warnings;
   }
 
   /** Returns the time in ms since 1970 when the certificate of the host's agent expires; 0: none, or no report. */

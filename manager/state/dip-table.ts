@@ -81,7 +81,15 @@ export class DipTable {
     const existing = this.#byKey.get(keyOf(tenant, address));
     if (existing !== undefined) return existing;
     const dipId = this.nextId;
-    const record: DipRecord = { dipId, tenant, address, hostId: null, locator: null, pools: new Set(), ...given({ identity }) };
+    const record: DipRecord = {
+      dipId,
+      tenant,
+      address,
+      hostId: null,
+      locator: null,
+      pools: new Set(),
+      ...given({ identity }),
+    };
     this.#records.put(dipId, record);
     this.#byKey.set(keyOf(tenant, address), record);
     const namesakes = this.#byAddress.get(address);

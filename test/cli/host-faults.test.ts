@@ -31,7 +31,7 @@ it("an agent reports at once when it cannot forward and when it can again, and n
     heard.push(manager.problem(1 as HostId));
   };
   const streams = { active: { isBlocked: false, send } as never, standby: null };
-  for (const problem of [null, "eth0 is\u001bdown", "eth0 is\u001bdown", null]) agent.setProblem(problem, streams);
+  for (const problem of [null, "eth0 is\u001bdown", "eth0 is\u001bdown", null]) agent.setProblems(problem, [], streams);
   expect(heard).toEqual(["eth0 is down", ""]);
 });
 

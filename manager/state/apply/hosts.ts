@@ -62,7 +62,8 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
   // In an epoch that is not settled, the first hello declares the ranges of all DIPs, because the state is older than
   // the process.
   const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
-  const orphanable = sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
+  const orphanable =
+    sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
 
   const keeping = new Set(state.featureLevel < FORGETTING_LEVEL ? declaring : dips);
   const held = heldByDip(state, command.heldRanges, keeping);

@@ -1,5 +1,6 @@
 /** Listings and sums of SNAT ranges for display. Not for the hot path. */
 import { assert } from "../../../lib/core/assert.js";
+import { given } from "../../../lib/core/present.js";
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
 import { RANGES_PER_SPACE, SNAT_PROTOCOLS } from "./port-ranges.js";
@@ -90,7 +91,7 @@ interface Run {
 }
 
 function describeBlock(state: State, space: PortSpace, run: Run): SnatBlock {
-  const { dipId, tenant, address, hostId } = state.dips.must(run.dip);
+  const { dipId, tenant, address, hostId, identity, name } = state.dips.must(run.dip);
   return {
     vip: space.vip,
     vipId: state.objects.vipAt(space.vip)?.vipId ?? null,
@@ -99,7 +100,7 @@ function describeBlock(state: State, space: PortSpace, run: Run): SnatBlock {
     count: run.count,
     state: run.freeAtMs === null ? "owned" : "quarantined",
     recalledSinceMs: state.snat.recalls.get(space, run.range)?.sinceMs ?? null,
-    dip: { dipId, tenant, address },
+    dip: { dipId, tenant, address, ...given({ identity, name }) },
     host: hostId === null ? null : state.hosts.must(hostId).name,
     grantedIndex: run.grantedIndex,
     freeAtMs: run.freeAtMs,

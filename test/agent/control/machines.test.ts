@@ -1,13 +1,11 @@
 // The settings of a running Host Agent change: machines are added and removed, and the Managers are informed.
 import { describe, expect, it } from "vitest";
 import { agentConfig } from "../../../agent/config.js";
-import type { IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
-import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 import { tcp } from "../../packet/packet-kit.js";
-import { dipItem } from "../dataplane/agent-kit.js";
 import { CLUSTER_ID } from "./fake-managers.js";
-import { hasReserve, makeAgent, startAgent } from "./agent-world.js";
+import { hasReserve, startAgent } from "./agent-world.js";
 
 const dips = (...addresses: readonly string[]) =>
   agentConfig({
@@ -59,11 +57,11 @@ describe("the machines of a running Host Agent", () => {
   });
 
   it("are served at another interface at once, also while no Manager answers", async () => {
-    const world = new VirtualWorld({ seed: testSeed("a machine's new interface") });
+    const setup = await startAgent("a machine's new interface");
+    const { world, replicas, agent } = setup;
+    await hasReserve(setup);
+    for (const { address } of replicas) world.cut("host-1", address.split(":")[0]!);
     const env = world.env("host-1");
-    const { agent } = makeAgent(env, "host-1");
-    await world.run(agent.start());
-    agent.dataplane.tables.apply({ kind: "snapshot", items: [dipItem(1, "10.1.1.1")] }, 1 as LogIndex);
     agent.setDips(dips("10.1.1.1").map((dip) => ({ ...dip, nic: "host-1:9002" })));
     const machine = await world.run(env.datagrams.bind("host-1:9002"));
     machine.send(new PacketFramer().frame(tcp("10.1.1.1:5000", "192.0.2.99:80", "S")), "host-1:5000");

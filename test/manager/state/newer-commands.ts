@@ -1,6 +1,6 @@
 /**
  * Random commands that need the newest feature level, for random logs: mirror sessions, global endpoints, host drains,
- * chosen addresses.
+ * chosen addresses, machines with identities.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
@@ -22,6 +22,7 @@ export function newerCommand(random: Random, machine: StateMachine): Command {
   const pick = <Item>(items: readonly Item[]): Item => items[random.below(items.length)] as Item;
   const tenant = "default";
   if (random.below(4) === 0) return addressCommand(pick);
+  if (random.below(4) === 0 && machine.hosts().length > 0) return dipChange(machine, pick);
   const ref: ObjectRef =
     random.below(3) > 0
       ? { kind: "MirrorSession", tenant, name: pick(SESSIONS) }
@@ -101,4 +102,18 @@ function globalEndpoint(pick: Pick): ObjectSpec {
     }),
   };
   return { kind: "GlobalEndpoint", spec };
+}
+
+/** Some machines of a host leave, and others take the addresses of its own or of other hosts' machines. */
+function dipChange(machine: StateMachine, pick: <Item>(items: readonly Item[]) => Item): Command {
+  const { hostId, name, bootId, declared } = pick(machine.hosts());
+  const known = [...new Set([hostId, pick(machine.hosts()).hostId])].flatMap((id) => machine.host(id)?.dips ?? []);
+  const wanted = known.flatMap((id) => {
+    const { tenant, address } = machine.dip(id)!; // a host lists it
+    const dip = { tenant, address, locator: machine.dipAt(tenant, address)?.locator ?? address };
+    return pick([[dip], [dip], [{ ...dip, identity: pick(["a", "b"]) }], [{ ...dip, identity: "a", name: "n" }], []]);
+  });
+  const { removed, dips } = machine.dipChanges(hostId, wanted);
+  const baseRevision = declared?.revision ?? 0;
+  return { kind: "change-dips", name, bootId, baseRevision, revision: baseRevision + 1, removed, dips };
 }

@@ -172,6 +172,7 @@ export class NaiveSite extends NaiveHosts {
       case "record-action":
       case "raise-level": // the model stays at level 1
       case "reclaim-ranges":
+      case "change-dips":
       case "drain-host":
       case "undrain-host":
       case "remove-host":

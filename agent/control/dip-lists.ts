@@ -1,0 +1,133 @@
+/**
+ * Tells the Managers which machines this host runs.
+ *
+ *     change --same turn--> whole list, numbered, on a running stream --> confirmation --> view has it --> settled
+ *                               ^--- again while there is no confirmation, or a DIP is refused
+ *
+ * Below feature level 8 only a hello declares machines. Both streams are then replaced, and because the hello of a
+ * running process may list fewer machines than it has, a removal needs a new boot id.
+ */
+import type { LogIndex } from "../../lib/core/brands.js";
+import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
+import type { DualStream } from "../../lib/runtime/dual-stream.js";
+import type { Env, Timer } from "../../lib/runtime/env.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import type { Machines } from "./machines.js";
+
+/** Time in ms after which a list is sent again. A DIP that another host has given up is taken this late at most. */
+const REPEAT_MS = 500;
+
+export interface DipListsOptions {
+  readonly env: Pick<Env, "clock" | "log">;
+  readonly machines: Machines;
+  readonly streams: Pick<
+    DualStream<ananta.v1.AgentToManager.$Properties, unknown>,
+    "active" | "standby" | "preferred" | "replaceAll"
+  >;
+  /** Returns the position of the view in force. */
+  readonly position: () => Position;
+  readonly newBootId: () => void;
+  /** Called when a machine that has returned may be served again. */
+  readonly settled: () => void;
+}
+
+export class DipLists {
+  /** Sentences about the DIPs that the Managers have left out. */
+  refusals: readonly string[] = [];
+  readonly #options: DipListsOptions;
+  /** As the latest welcome has said; null: there was none. */
+  #takesLists: boolean | null = null;
+  /** Newest revision that was confirmed, and the newest that needs no further hello. */
+  #confirmed = 0;
+  #greeted = 1;
+  #hasLost = false;
+  /** Confirmations that the view has not reached. */
+  #awaited: { readonly revision: number; readonly position: Position }[] = [];
+  #soon: Timer | null = null;
+  #repeat: Timer | null = null;
+  #isStopped = false;
+
+  constructor(options: DipListsOptions) {
+    this.#options = options;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#soon?.cancel();
+    this.#repeat?.cancel();
+  }
+
+  /** The present list for a message. */
+  list(): { readonly revision: number; readonly dips: ananta.v1.HostDip.$Properties[] } {
+    const { revision, declared } = this.#options.machines;
+    const dips = declared.map(({ tenant, address, locator, identity = "", name = "" }) => {
+      return { tenant, address, locator, identity, name };
+    });
+    return { revision, dips };
+  }
+
+  changed(hasLost: boolean): void {
+    this.#hasLost ||= hasLost;
+    this.#declare();
+  }
+
+  welcomed(takesLists: boolean): void {
+    this.#takesLists = takesLists;
+    this.#confirmed = 0; // the hello may have left out DIPs, and only a confirmation says so
+    if (!takesLists) this.refusals = [];
+    this.#declare();
+  }
+
+  confirmed({ revision, clusterEpoch, index, refusals }: ananta.v1.DipsConfirmed): void {
+    if (revision < this.#confirmed) return;
+    this.#confirmed = revision;
+    for (const reason of refusals)
+      if (!this.refusals.includes(reason)) this.#options.env.log.warn("a machine is not served yet", { reason });
+    this.refusals = refusals;
+    if (revision === this.#options.machines.revision) {
+      this.#greeted = revision;
+      this.#hasLost = false;
+    }
+    if (this.#awaited.at(-1)?.revision !== revision)
+      this.#awaited.push({ revision, position: { clusterEpoch, index: index as LogIndex } });
+    this.viewAdvanced();
+  }
+
+  viewAdvanced(): void {
+    const position = this.#options.position();
+    const reached = this.#awaited.findLast((awaited) => comparePositions(awaited.position, position) <= 0);
+    if (reached === undefined) return;
+    this.#awaited = this.#awaited.filter(({ revision }) => revision > reached.revision);
+    this.#settle(reached.revision);
+  }
+
+  #settle(revision: number): void {
+    if (this.#options.machines.settle(revision)) this.#options.settled();
+  }
+
+  #declare(): void {
+    const { env, machines, streams, newBootId } = this.#options;
+    if (this.#isStopped) return;
+    if (this.#takesLists === true) this.#soon ??= env.clock.nextTurn(() => this.#send(false));
+    else if (this.#takesLists === false && this.#greeted < machines.revision) {
+      if (this.#hasLost) newBootId();
+      this.#greeted = machines.revision;
+      this.#hasLost = false;
+      this.#settle(machines.revision);
+      streams.replaceAll("the machines of this host have changed");
+    }
+  }
+
+  /** A list without an answer is repeated on both streams, because one replica may be paused. */
+  #send(isRepeated: boolean): void {
+    const { env, machines, streams } = this.#options;
+    for (const timer of [this.#soon, this.#repeat]) timer?.cancel();
+    this.#soon = null;
+    const isConfirmed = this.#confirmed === machines.revision;
+    if (this.#takesLists !== true || (isConfirmed && this.refusals.length === 0)) return;
+    const { active, standby, preferred } = streams;
+    for (const stream of isRepeated && !isConfirmed ? [active, standby] : [preferred ?? active])
+      if (stream !== null && !stream.isBlocked) stream.send({ dips: this.list() });
+    this.#repeat = env.clock.setTimer(REPEAT_MS, () => this.#send(true));
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * [pure] The machines of this host, and which DIP of a view stands for which of them.
+ *
+ * (N1) A DIP of the view stands for a machine only if their identities agree. The view may be old: the Managers may be
+ *      away while a new pod gets the address of a deleted one.
+ * (N2) A machine that left and has returned is not served until the view is as new as a list from after it left. The
+ *      Managers may have taken its ports in between, and an older view would still show them.
+ */
+import type { HostDipItem } from "../../lib/dataplane/host-items.js";
+import type { DipConfig } from "../config.js";
+
+type Machine = Pick<DipConfig, "tenant" | "address" | "identity">;
+
+const addressKey = ({ tenant, address }: Machine): string => `${tenant}/${address}`;
+const machineKey = (machine: Machine): string => `${addressKey(machine)}/${machine.identity ?? ""}`;
+
+/** True if packets reach both in the same way. */
+const isSameWay = (a: DipConfig, b: DipConfig): boolean =>
+  a.identity === b.identity && a.locator === b.locator && a.nic === b.nic && a.routed === b.routed && a.mac === b.mac;
+
+export class Machines {
+  /** Number of the present list, from 1. */
+  revision = 1;
+  /** The list as it was given, for the Managers. */
+  declared: readonly DipConfig[];
+  /** A machine keeps its object while only its name changes, because the io knows machines by their objects. */
+  #byAddress: ReadonlyMap<string, DipConfig>;
+  /** Revision of the first list without the machine (N2). */
+  readonly #left = new Map<string, number>();
+
+  constructor(dips: readonly DipConfig[]) {
+    this.declared = dips;
+    this.#byAddress = new Map(dips.map((dip) => [addressKey(dip), dip]));
+  }
+
+  all(): readonly DipConfig[] {
+    return [...this.#byAddress.values()];
+  }
+
+  hasAddress(machine: Machine): boolean {
+    return this.#byAddress.has(addressKey(machine));
+  }
+
+  /** Replaces the list. Returns null if it is the same. `hasLost`: a machine has left, or is reached in another way. */
+  set(dips: readonly DipConfig[]): { readonly hasLost: boolean } | null {
+    const before = new Map(this.declared.map((dip) => [addressKey(dip), dip]));
+    const isKnown = (dip: DipConfig): boolean => {
+      const known = before.get(addressKey(dip));
+      return known !== undefined && isSameWay(known, dip) && known.name === dip.name;
+    };
+    if (dips.length === this.declared.length && dips.every(isKnown)) return null;
+    this.revision++;
+    const now = new Map<string, DipConfig>();
+    for (const dip of dips) {
+      const known = this.#byAddress.get(addressKey(dip));
+      now.set(addressKey(dip), known !== undefined && isSameWay(known, dip) ? known : dip);
+    }
+    const lost = this.all().filter((dip) => now.get(addressKey(dip)) !== dip);
+    for (const dip of lost) {
+      const next = now.get(addressKey(dip));
+      if (next === undefined || next.identity !== dip.identity) this.#left.set(machineKey(dip), this.revision);
+    }
+    this.declared = dips;
+    this.#byAddress = now;
+    return { hasLost: lost.length > 0 };
+  }
+
+  /** Machine that the DIP stands for, or null. Below feature level 8 no DIP has an identity. */
+  machineOf(dip: HostDipItem): DipConfig | null {
+    const machine = this.#byAddress.get(addressKey(dip));
+    if (machine === undefined || this.#left.has(machineKey(dip))) return null; // (N2)
+    return dip.identity === undefined || dip.identity === machine.identity ? machine : null; // (N1)
+  }
+
+  /** Notes that the view is as new as the list `revision`. Returns true if `machineOf` may now answer otherwise. */
+  settle(revision: number): boolean {
+    const count = this.#left.size;
+    for (const [key, leftAt] of this.#left) if (leftAt <= revision) this.#left.delete(key);
+    return this.#left.size < count;
+  }
+}

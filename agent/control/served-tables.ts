@@ -1,0 +1,99 @@
+/**
+ * [pure] Puts a view into the data plane's tables, without the items of DIPs that stand for no machine of this host
+ * (`machines.ts`). A machine that leaves thus loses its flows, endpoints and ports at once, whether or not a Manager
+ * can be reached. Its items are kept aside until the view drops them, so that the digest is that of the whole view.
+ */
+import type { DipId, LogIndex } from "../../lib/core/brands.js";
+import type { ApplyResult, TableDelta, Tables } from "../../lib/dataplane/contract.js";
+import { digestOf, formatDigest, parseDigest, xorDigests } from "../../lib/dataplane/digest.js";
+import { type HostChange, type HostDipItem, type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
+import type { DipConfig } from "../config.js";
+
+export interface ServedTablesOptions {
+  readonly tables: Tables<HostItem, HostChange>;
+  readonly machineOf: (dip: HostDipItem) => DipConfig | null;
+  /** Called when a DIP in the tables stands for a machine that it did not stand for before. */
+  readonly connect: (machine: DipConfig, dipId: DipId) => void;
+}
+
+export class ServedTables {
+  readonly #options: ServedTablesOptions;
+  /** All DIPs of the view by the key of their item, and the machines of those in the tables. */
+  #dips: ReadonlyMap<string, HostDipItem> = new Map();
+  #machines: ReadonlyMap<DipId, DipConfig> = new Map();
+  /** Items of the view that are not in the tables, by key. */
+  #aside: ReadonlyMap<string, HostItem> = new Map();
+
+  constructor(options: ServedTablesOptions) {
+    this.#options = options;
+  }
+
+  machine(dipId: DipId): DipConfig | null {
+    return this.#machines.get(dipId) ?? null;
+  }
+
+  apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
+    if (delta.kind === "changes" && this.#aside.size === 0 && !delta.changes.some(isAboutDip))
+      return this.#options.tables.apply(delta, index); // the usual case: ports and pools
+    return this.#apply(delta, index);
+  }
+
+  /** Call it when `machineOf` may answer otherwise. */
+  refresh(): ApplyResult {
+    return this.#apply({ kind: "changes", changes: [] }, this.#options.tables.index());
+  }
+
+  digest(): string {
+    let digest = parseDigest(this.#options.tables.digest());
+    for (const [key, item] of this.#aside) digest = xorDigests(digest, digestOf(key, item));
+    return formatDigest(digest);
+  }
+
+  #apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
+    const { tables, machineOf, connect } = this.#options;
+    const isWhole = delta.kind === "snapshot";
+    // Null removes. Of one key the last counts.
+    const wanted = new Map<string, HostItem | null>(isWhole ? [] : this.#aside);
+    if (isWhole) for (const item of delta.items) wanted.set(hostItemKey(item), item);
+    else
+      for (const change of delta.changes)
+        if (change.op === "remove") wanted.set(change.key, null);
+        else wanted.set(hostItemKey(change.item), change.item);
+
+    const dips = new Map(isWhole ? [] : this.#dips);
+    for (const [key, item] of wanted) {
+      if (item === null) dips.delete(key);
+      else if (item.kind === "dip") dips.set(key, item);
+    }
+    const machines = new Map<DipId, DipConfig>();
+    const unserved = new Set<DipId>();
+    for (const dip of dips.values()) {
+      const machine = machineOf(dip);
+      if (machine === null) unserved.add(dip.dipId);
+      else machines.set(dip.dipId, machine);
+    }
+    const isUnserved = (item: HostItem): boolean => "dipId" in item && unserved.has(item.dipId);
+    if (!isWhole && [...unserved].some((dipId) => this.#machines.has(dipId)))
+      for (const item of tables.items())
+        if (isUnserved(item) && !wanted.has(hostItemKey(item))) wanted.set(hostItemKey(item), item);
+
+    const aside = new Map<string, HostItem>();
+    const changes = [...wanted].map(([key, item]): HostChange => {
+      if (item !== null && !isUnserved(item)) return { op: "upsert", item };
+      if (item !== null) aside.set(key, item);
+      return { op: "remove", key };
+    });
+    const items = (): HostItem[] => changes.flatMap((change) => (change.op === "upsert" ? [change.item] : []));
+    const result = tables.apply(isWhole ? { kind: "snapshot", items: items() } : { kind: "changes", changes }, index);
+    if (result !== "in-force") return result;
+    const before = this.#machines;
+    this.#dips = dips;
+    this.#machines = machines;
+    this.#aside = aside;
+    for (const [dipId, machine] of machines) if (before.get(dipId) !== machine) connect(machine, dipId);
+    return result;
+  }
+}
+
+const isAboutDip = (change: HostChange): boolean =>
+  change.op === "upsert" ? change.item.kind === "dip" : change.key.startsWith("dip/");
