@@ -1,6 +1,6 @@
 /**
- * The controller for Services of the type LoadBalancer. Any number of replicas run, and the one that holds the Lease
- * works. It is not on the path of packets: while no replica works, the site serves what it has.
+ * The controller for Services of the type LoadBalancer, and for EgressAddresses. Of any number of replicas, the one with
+ * the Lease works. It is not on the path of packets: while no replica works, the site serves what it has.
  *
  *     API server --> reconcile/cluster-view --> translate/ --> reconcile/site-view --> Managers
  *         ^                                                            |
@@ -18,7 +18,15 @@ import type { ControllerSettings } from "./settings.js";
 
 export interface ControllerOptions extends Pick<
   ControllerSettings,
-  "tenant" | "cluster" | "loadBalancerClass" | "defaultClass" | "backends" | "nodeHealthPort" | "leaseNamespace"
+  | "tenant"
+  | "cluster"
+  | "loadBalancerClass"
+  | "defaultClass"
+  | "backends"
+  | "podNetworks"
+  | "internalNetworks"
+  | "nodeHealthPort"
+  | "leaseNamespace"
 > {
   readonly api: KubernetesApi;
   readonly client: ObjectClient;
@@ -66,12 +74,12 @@ export class Controller {
   }
 
   async #work(signal: AbortSignal): Promise<void> {
-    const { tenant, loadBalancerClass, defaultClass: isDefaultClass } = this.#options;
+    const { tenant, loadBalancerClass } = this.#options;
     setMaxListeners(0, signal); // every watch and every writer that pauses listens to it
     const cluster = this.#options.cluster ?? (await this.#clusterIdentity(signal));
     if (cluster === null) return;
     const owner = { tenant, cluster, loadBalancerClass };
-    this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner, isDefaultClass }, signal);
+    this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner }, signal);
     await this.#reconciler.run();
     this.#reconciler = null;
   }

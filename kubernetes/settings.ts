@@ -1,9 +1,12 @@
 /** Settings of the controller. docs/kubernetes.md explains them. */
 import { z } from "zod";
+import { isPrefix } from "../lib/core/prefix.js";
 import { managerAddresses, processFields, processName } from "../lib/runtime/setting-parts.js";
 import { BACKEND_KINDS } from "./translate/backends.js";
 
 const LABEL = "[a-z0-9]([a-z0-9-]*[a-z0-9])?";
+
+const prefixes = z.array(z.string().refine(isPrefix, "is not a prefix such as 10.244.0.0/16")).default([]);
 
 export const controllerSettings = z.object({
   managers: managerAddresses,
@@ -21,6 +24,10 @@ export const controllerSettings = z.object({
   defaultClass: z.boolean().default(false),
   /** DIPs of the Services that do not choose. "pods" needs agents with `discovery`. */
   backends: z.enum(BACKEND_KINDS).default("nodes"),
+  /** Networks of the pods, besides the nodes' `spec.podCIDRs`. */
+  podNetworks: prefixes,
+  /** Destinations that pods never reach with an egress address, besides pods, Services and nodes. */
+  internalNetworks: prefixes,
   /** Identity of the cluster in the labels of its objects. Null: the UID of the namespace kube-system. */
   cluster: processName.nullable().default(null),
   leaseNamespace: processName.default("ananta"),

@@ -47,6 +47,19 @@ const WATCH_MIN_MS = 1_000;
 export const keyOf = ({ namespace, name }: Pick<Metadata, "namespace" | "name">): string =>
   namespace === undefined ? name : `${namespace}/${name}`;
 
+interface Follower {
+  run(signal: AbortSignal, listed: () => void): Promise<void>;
+}
+
+/** Runs reflectors, or groups of them, until the signal ends them. Calls `complete` as soon as all have a list. */
+export async function runAll(all: readonly Follower[], signal: AbortSignal, complete: () => void): Promise<void> {
+  const missing = new Set(all);
+  const listed = (follower: Follower): void => {
+    if (missing.delete(follower) && missing.size === 0) complete();
+  };
+  await Promise.all(all.map((follower) => follower.run(signal, () => listed(follower))));
+}
+
 export class Reflector<Raw extends Resource, Item> {
   readonly #env: ControllerEnv;
   readonly #api: KubernetesApi;

@@ -2,13 +2,13 @@
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { KubernetesApi } from "../api/api.js";
-import { Reflector } from "../api/reflector.js";
+import { Reflector, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
 import type { Cluster } from "../translate/backends.js";
 import { groupOf, type Owner } from "../translate/owner.js";
 import { gateType, type Pod, selects } from "../translate/pod.js";
 import type { Endpoint, Node, RawNode, RawService, RawSlice, Service, Slice } from "../translate/resources.js";
-import { readNode, readService, readSlice, SERVICE_NAME } from "../translate/resources.js";
+import { isServed, readNode, readService, readSlice, SERVICE_NAME } from "../translate/resources.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { MultiIndex } from "./multi-index.js";
 import { PodView } from "./pod-view.js";
@@ -92,19 +92,12 @@ export class ClusterView implements Cluster {
   }
 
   /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds. */
-  async run(signal: AbortSignal, complete: () => void): Promise<void> {
-    const reflectors = [this.#services, this.#slices, this.#nodes, this.pods];
-    const missing = new Set(reflectors);
-    const listed = (reflector: (typeof reflectors)[number]): void => {
-      if (missing.delete(reflector) && missing.size === 0) complete();
-    };
-    await Promise.all(reflectors.map((reflector) => reflector.run(signal, () => listed(reflector))));
+  run(signal: AbortSignal, complete: () => void): Promise<void> {
+    return runAll([this.#services, this.#slices, this.#nodes, this.pods], signal, complete);
   }
 
-  serves({ wantsLoadBalancer, loadBalancerClass }: Service): boolean {
-    const { owner, isDefaultClass } = this.#options;
-    if (!wantsLoadBalancer) return false;
-    return loadBalancerClass === null ? isDefaultClass : loadBalancerClass === owner.loadBalancerClass;
+  serves(service: Service): boolean {
+    return isServed(service, this.#options.owner.loadBalancerClass, this.#options.isDefaultClass);
   }
 
   get services(): Iterable<Service> {

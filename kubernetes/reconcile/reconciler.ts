@@ -9,6 +9,11 @@
  */
 import type { ObjectClient } from "../../lib/client/index.js";
 import { type KubernetesApi, messageOf } from "../api/api.js";
+import { runAll } from "../api/reflector.js";
+import { EGRESS_GROUP, Memberships } from "../egress/memberships.js";
+import { type PlanInput, planEgress } from "../egress/plan.js";
+import { EgressStatusWriter } from "../egress/status-writer.js";
+import { type EgressSettings, EgressView } from "../egress/view.js";
 import { backOff, type ControllerEnv, pause } from "../pause.js";
 import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner } from "../translate/owner.js";
@@ -20,11 +25,10 @@ import { ReadinessGates } from "./readiness-gates.js";
 import { SiteView } from "./site-view.js";
 import { StatusWriter } from "./status-writer.js";
 
-export interface ReconcilerOptions {
+export interface ReconcilerOptions extends EgressSettings {
   readonly api: KubernetesApi;
   readonly client: ObjectClient;
   readonly owner: Owner;
-  readonly isDefaultClass: boolean;
   readonly backends: BackendKind;
   readonly nodeHealthPort: number | null;
 }
@@ -53,6 +57,8 @@ export class Reconciler {
   readonly #conditionType: string;
   readonly #statuses: StatusWriter;
   readonly #gates: ReadinessGates;
+  readonly #egress: PlanInput;
+  readonly #egressStatuses: EgressStatusWriter;
   readonly #marked = new Set<string>();
   readonly #unsettled = new Set<string>();
   /** Ends the wait for marked groups. */
@@ -63,7 +69,7 @@ export class Reconciler {
   #failedPasses = 0;
 
   constructor(env: ControllerEnv, options: ReconcilerOptions, signal: AbortSignal) {
-    const { api, client, owner, isDefaultClass, backends, nodeHealthPort } = options;
+    const { api, client, owner, defaultClass: isDefaultClass, backends, nodeHealthPort } = options;
     this.#env = env;
     this.#signal = signal;
     const cluster = new ClusterView(env, api, {
@@ -74,6 +80,10 @@ export class Reconciler {
     });
     const site = new SiteView(client, owner, env.log, signal);
     const pools = new PoolStatuses(env, client, owner, (group) => this.#mark([group]));
+    const view: EgressView = new EgressView(env, api, options, () => this.#mark(memberships.outdate()));
+    const memberships = new Memberships(owner, view, cluster.pods, (group) => this.#mark([group]));
+    this.#egress = { owner, view, memberships, site };
+    this.#egressStatuses = new EgressStatusWriter(env, api, view, pools);
     this.#input = {
       owner,
       cluster,
@@ -81,6 +91,7 @@ export class Reconciler {
       pools,
       nodeHealthPort,
       choiceOf: (service) => chooseBackends(cluster, service, backends),
+      outboundOf: (keys, family) => memberships.outboundOf(keys, family),
     };
     this.#gates = new ReadinessGates(env, api, this.#input, signal);
     this.#conditionType = conditionType(owner.loadBalancerClass);
@@ -91,9 +102,10 @@ export class Reconciler {
   async run(): Promise<void> {
     this.#signal.addEventListener("abort", () => this.#wake?.(), { once: true });
     let working: Promise<unknown> = Promise.resolve();
-    await this.#input.cluster.run(this.#signal, () => {
+    await runAll([this.#input.cluster, this.#egress.view], this.#signal, () => {
       this.#gates.start();
-      working = Promise.all([this.#runPasses(), this.#runResyncs(), this.#input.pools.run(this.#signal)]); // (R1)
+      const beside = [this.#input.pools, this.#egressStatuses].map((part) => part.run(this.#signal));
+      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...beside]); // (R1)
     });
     await working;
   }
@@ -143,14 +155,31 @@ export class Reconciler {
   }
 
   async #pass(groups: readonly string[]): Promise<void> {
-    for (const [group, { reports, isSettled }] of await reconcile(this.#input, groups)) {
+    const isInPool = await this.#input.site.addressPools();
+    const ofServices = groups.filter((group) => group !== EGRESS_GROUP);
+    const egress = ofServices.length < groups.length ? planEgress(this.#egress, isInPool) : null;
+    for (const [group, { reports, isSettled }] of await reconcile(
+      this.#input,
+      ofServices,
+      isInPool,
+      egress?.trials ?? [],
+    )) {
       for (const [service, report] of reports) this.#statuses.write(service, report);
-      if (!isSettled && !this.#unsettled.has(group)) this.#resyncMs = RESYNC.minMs;
-      if (isSettled) this.#unsettled.delete(group);
-      else this.#unsettled.add(group);
+      this.#settle(group, isSettled);
     }
-    this.#gates.review(groups);
+    if (egress !== null) {
+      const { reports, isSettled } = egress.result();
+      this.#egressStatuses.report(reports);
+      this.#settle(EGRESS_GROUP, isSettled);
+    }
+    this.#gates.review(ofServices);
     this.#passes++;
+  }
+
+  #settle(group: string, isSettled: boolean): void {
+    if (!isSettled && !this.#unsettled.has(group)) this.#resyncMs = RESYNC.minMs;
+    if (isSettled) this.#unsettled.delete(group);
+    else this.#unsettled.add(group);
   }
 
   /** A new Service is told why it gets no address. The others keep their status, because their traffic goes on. */
@@ -160,6 +189,7 @@ export class Reconciler {
     this.#problem = error;
     this.#env.log.warn("cannot change the site", { error });
     if (failures === 1) return; // an election is no reason to write to thousands of Services
+    this.#egressStatuses.failed({ reason: "SiteError", message: error });
     for (const service of [...this.#marked].flatMap((group) => cluster.servicesOf(group))) {
       if (!cluster.serves(service) || conditionOf(service, this.#conditionType) !== null) continue;
       const condition = { status: "False", reason: "SiteError", message: error } as const;

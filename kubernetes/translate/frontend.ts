@@ -25,10 +25,10 @@ export interface Backend {
 export type Backends = (service: Service, family: AddressFamily) => (port: ServicePort) => Backend;
 
 /** Machines that leave with the address of a frontend. */
-interface Outbound {
+export interface Outbound {
   /** BackendPools. */
   readonly pools: readonly ApiObject[];
-  readonly outbound: Omit<NonNullable<NonNullable<ApiObject["vip"]>["outbound"]>, "pools">;
+  readonly outbound: NonNullable<NonNullable<ApiObject["vip"]>["outbound"]>;
 }
 
 export interface FrontendInput extends Omit<Addresses, "nameFor"> {
@@ -37,8 +37,8 @@ export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   /** Services of one group that have this family. */
   readonly services: readonly Service[];
   readonly backends: Backends;
-  /** Gets the Services whose ports are in the Vip. Absent or null: it is for inbound flows only. */
-  readonly outbound?: (services: readonly Service[], family: AddressFamily) => Outbound | null;
+  /** Gets the keys of the Services whose ports are in the Vip. Null: it is for inbound flows only. */
+  readonly outboundOf: (keys: readonly string[], family: AddressFamily) => Outbound | null;
 }
 
 /** Objects to apply together. */
@@ -161,10 +161,10 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(backendPort === null ? { floatingIp: true } : { backendPort }),
   }));
   const { name, address, addressPool } = vip;
-  const leaving = input.outbound?.([...new Set(listeners.map(({ service }) => service))], family) ?? null;
-  const outbound = leaving && { ...leaving.outbound, pools: leaving.pools.map(({ metadata }) => metadata?.name ?? "") };
+  const keys = listeners.map(({ service }) => service.key);
+  const { pools = [], outbound = null } = input.outboundOf(keys, family) ?? {};
   return [
-    ...new Set([...byPort.map(({ pool }) => pool), ...(leaving?.pools ?? [])]),
+    ...new Set([...byPort.map(({ pool }) => pool), ...pools]),
     ...(guards === null ? [] : [{ metadata: metadataOf(owner, groupName, labels), securityGroup: { rules: guards } }]),
     {
       metadata: metadataOf(owner, name, { ...labels, [GROUP_LABEL]: groupOf(owner, any) }),

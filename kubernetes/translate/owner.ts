@@ -30,11 +30,13 @@ export function nameOf({ cluster, loadBalancerClass }: Owner, text: string, ...d
   return `${readable.slice(0, TEXT_MAX).replace(/-$/, "")}-${hash.slice(0, HASH_DIGITS)}`;
 }
 
+type Grouped = Pick<Service, "namespace" | "name" | "sharingKey">;
+
 /** Readable name of a Service's group. Only Services of one namespace can share an address. */
-export const titleOf = ({ namespace, name, sharingKey }: Service): string =>
+export const titleOf = ({ namespace, name, sharingKey }: Grouped): string =>
   sharingKey === null ? `${namespace}/${name}` : `${namespace}/ ${sharingKey}`;
 
-export const groupOf = (owner: Owner, service: Service): string => nameOf(owner, titleOf(service));
+export const groupOf = (owner: Owner, service: Grouped): string => nameOf(owner, titleOf(service));
 
 const ownerLabels = ({ cluster, loadBalancerClass }: Owner): Labels => ({
   "app.kubernetes.io/managed-by": "ananta-kubernetes",

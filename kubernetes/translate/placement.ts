@@ -17,6 +17,14 @@ export interface Problem {
   readonly message: string;
 }
 
+/** A Service, or another resource that gets its addresses in the same way. */
+export interface Requester extends Pick<Service, "addresses" | "addressPool" | "families" | "ingress"> {
+  /** Names of its fields, for messages. Default: the annotations of a Service. */
+  readonly fields?: { readonly addresses: string; readonly addressPool: string };
+}
+
+const fieldsOf = ({ fields = ANNOTATIONS }: Requester) => fields;
+
 /** An address and an AddressPool; "": any. */
 export interface Request {
   readonly address: string;
@@ -46,12 +54,12 @@ export interface Placement {
   readonly problem: Problem | null;
 }
 
-export function requestOf(service: Service, family: AddressFamily): Request | Problem {
+export function requestOf(service: Requester, family: AddressFamily): Request | Problem {
   const invalid = (message: string): Problem => ({ reason: "InvalidAddress", message });
   let address = "";
   for (const text of service.addresses) {
     const parsed = parseIpAddress(text);
-    if (parsed === null) return invalid(`"${text}" is not an IP address; correct ${ANNOTATIONS.addresses}`);
+    if (parsed === null) return invalid(`"${text}" is not an IP address; correct ${fieldsOf(service).addresses}`);
     if (!service.families.includes(familyOf(parsed))) return invalid(`spec.ipFamilies lacks the family of ${text}`);
     if (familyOf(parsed) !== family) continue;
     if (address !== "") return invalid(`${address} and ${text} are of one family; request one address of each`);
@@ -64,7 +72,7 @@ export const fulfils = (vip: Place, { address, addressPool }: Request, addresses
   (address === "" || address === vip.address) &&
   (addressPool === "" || addressPool === vip.addressPool || addresses.isInPool(vip.address, addressPool));
 
-export function place(service: Service, family: AddressFamily, addresses: Addresses): Placement {
+export function place(service: Requester, family: AddressFamily, addresses: Addresses): Placement {
   const present = addresses.stored.find(({ address }) => hasAddress(service, address));
   const stored = present === undefined ? addresses.stored : [present, ...addresses.stored];
   const fallback = stored[0] ?? null;
@@ -76,7 +84,7 @@ export function place(service: Service, family: AddressFamily, addresses: Addres
   // (P1) The Managers check an address against the pool that its Vip names.
   const isAllowed = (ip: string): boolean => addressPool !== "" || addresses.isInPool(ip, "");
   if (address !== "" && !isAllowed(address)) {
-    const message = `${address} is in no AddressPool that the controller sees; name its pool in ${ANNOTATIONS.addressPool}`;
+    const message = `${address} is in no AddressPool that the controller sees; name its pool in ${fieldsOf(service).addressPool}`;
     return { wanted: [], fallback, problem: { reason: "AddressNotInPool", message } };
   }
   const fresh = { ...request, name: addresses.nameFor(request) };
@@ -86,4 +94,5 @@ export function place(service: Service, family: AddressFamily, addresses: Addres
   return { wanted: [...former.map((ip) => ({ ...fresh, address: ip })), fresh], fallback, problem: null }; // (P3)
 }
 
-export const hasAddress = ({ ingress }: Service, address: string): boolean => ingress.some(({ ip }) => ip === address);
+export const hasAddress = ({ ingress }: Requester, address: string): boolean =>
+  ingress.some(({ ip }) => ip === address);

@@ -11,6 +11,7 @@ export interface Pod {
   readonly identity: string;
   /** Time in RFC 3339, which sorts as text. */
   readonly createdAt: string;
+  readonly isTerminating: boolean;
   readonly node: string | null;
   readonly labels: Labels;
   readonly addresses: Readonly<Partial<Record<AddressFamily, string>>>;
@@ -59,6 +60,7 @@ export function readPod(raw: RawPod, gate: string): Pod | null {
     uid,
     identity: /^[0-9a-f]{32}$/.exec(annotations?.[MIRROR] ?? "")?.[0] ?? uid,
     createdAt: metadata.creationTimestamp,
+    isTerminating: metadata.deletionTimestamp !== undefined,
     node: spec.nodeName ?? null,
     labels,
     addresses,

@@ -104,7 +104,7 @@ export interface RawService extends Resource {
   };
 }
 
-const familyNamed = (name: string): AddressFamily => (name === "IPv6" ? "ipv6" : "ipv4");
+export const familyNamed = (name: string): AddressFamily => (name === "IPv6" ? "ipv6" : "ipv4");
 const listIn = (text = ""): readonly string[] => text.split(",").flatMap((item) => item.trim() || []);
 
 export function readService({ metadata, spec, status }: RawService): Service {
@@ -143,6 +143,14 @@ export function readService({ metadata, spec, status }: RawService): Service {
     conditions: status?.conditions ?? [],
   };
 }
+
+/** True if a controller with these settings serves the Service. */
+export function isServed({ wantsLoadBalancer, loadBalancerClass }: Service, own: string, isDefault: boolean): boolean {
+  return wantsLoadBalancer && (loadBalancerClass === null ? isDefault : loadBalancerClass === own);
+}
+
+/** True if the pods that the Service selects are to leave with its address. */
+export const wantsEgress = ({ egress, selector }: Service): boolean => egress === "true" && selector !== null;
 
 export interface Endpoint {
   readonly address: string;

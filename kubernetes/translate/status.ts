@@ -41,7 +41,13 @@ export function reportOf(service: Service, choice: Choice, outcomes: readonly Ou
     protocol: each.protocol,
     ...(isSupported(each) ? {} : { error: "UnsupportedProtocol" }),
   }));
-  const problems = [...outcomes.map(({ problem }) => problem), protocolProblem(service), modeProblem, choice.problem];
+  const problems = [
+    ...outcomes.map(({ problem }) => problem),
+    protocolProblem(service),
+    modeProblem,
+    choice.problem,
+    egressProblem(service),
+  ];
   const problem = problems.find(Boolean);
   const way = choice.kind === "pods" ? "to its pods" : "through the nodes";
   const message = `all MUXes send ${addresses.join(" and ")} ${way}${choice.because ? `, because ${choice.because}` : ""}`;
@@ -61,6 +67,12 @@ function protocolProblem({ ports }: Service): Problem | null {
   const numbers = ports.filter((port) => !isSupported(port)).map(({ port }) => port);
   const message = `SCTP port ${numbers.join(", ")} is not served; Ananta balances TCP and UDP`;
   return numbers.length === 0 ? null : { reason: "UnsupportedProtocol", message };
+}
+
+function egressProblem({ egress, selector }: Service): Problem | null {
+  const invalid = (why: string): Problem => ({ reason: "InvalidEgress", message: `${ANNOTATIONS.egress} ${why}` });
+  if (egress === "true") return selector === null ? invalid("needs a selector") : null;
+  return egress === null || egress === "false" ? null : invalid(`is true or false, not "${egress}"`);
 }
 
 function ipModeProblem({ ipMode, ports }: Service): Problem | null {

@@ -17,7 +17,7 @@ const PAGE_SIZE = 3;
 /** "services" and the rest of a path. Names are unique in the whole cluster. */
 function parse(path: string): { kind: string; name: string; query: URLSearchParams } {
   const url = new URL(path, "https://api");
-  const [, kind = "", name = ""] = /v1(?:\/namespaces\/[^/]+)?\/([a-z]+)(?:\/([^/]+))?(?:\/status)?$/.exec(
+  const [, kind = "", name = ""] = /v1(?:alpha1)?(?:\/namespaces\/[^/]+)?\/([a-z]+)(?:\/([^/]+))?(?:\/status)?$/.exec(
     url.pathname,
   )!;
   return { kind, name, query: url.searchParams };
@@ -39,6 +39,12 @@ function strategic(target: WithConditions, patch: WithConditions): object {
   return { ...patch, status: { ...patch.status, conditions: [...byType.values()] } };
 }
 
+/** Of the field selectors, only that of a pod's node counts. */
+function isSelected(query: URLSearchParams, resource: unknown): boolean {
+  const [, node] = /^spec\.nodeName=(.*)$/.exec(query.get("fieldSelector") ?? "") ?? [];
+  return node === undefined || (resource as { spec: { nodeName?: string } }).spec.nodeName === node;
+}
+
 export class FakeApi {
   readonly #kinds = new Map<string, Map<string, Resource>>();
   readonly #watches = new Set<(change: Change | Error) => void>();
@@ -46,6 +52,8 @@ export class FakeApi {
   #version = 1;
   #forgottenVersion = 0;
   #refuses: (path: string) => boolean = () => false;
+  /** Kinds whose definition is not installed, as in a path: "egressaddresses". */
+  readonly missingKinds = new Set<string>();
   /** Number of PATCH requests of controllers. */
   patches = 0;
 
@@ -91,6 +99,7 @@ export class FakeApi {
     const arrive = async (path: string): Promise<void> => {
       await new Promise<void>((resolve) => clock.setTimer(1, resolve));
       if (this.#refuses(path)) throw new Error("connection refused");
+      if (this.missingKinds.has(parse(path).kind)) throw new ApiError(404, "no such kind");
     };
     return {
       request: async (method, path, body, type) => {
@@ -112,7 +121,8 @@ export class FakeApi {
             if (change instanceof Error) {
               this.#watches.delete(watch);
               reject(change);
-            } else if (change.kind === kind) clock.setTimer(1, () => listener(change));
+            } else if (change.kind === kind && isSelected(query, change.object))
+              clock.setTimer(1, () => listener(change));
           };
           for (const change of this.#changes) if (change.version > from) watch(change);
           this.#watches.add(watch);
@@ -132,7 +142,7 @@ export class FakeApi {
   #page(path: string): object {
     const [from = 0, version = this.#version] = (parse(path).query.get("continue") || "0").split(" ").map(Number);
     if (version !== this.#version) throw new ApiError(410, "the list has changed");
-    const all = this.all(path);
+    const all = this.all(path).filter((resource) => isSelected(parse(path).query, resource));
     const next = from + PAGE_SIZE < all.length ? `${from + PAGE_SIZE} ${version}` : "";
     return { metadata: { resourceVersion: String(version), continue: next }, items: all.slice(from, from + PAGE_SIZE) };
   }

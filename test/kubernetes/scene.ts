@@ -52,7 +52,7 @@ export class Scene {
     const env = this.site.world.env(name);
     const controller = new Controller(env, {
       ...{ tenant: "default", cluster: null, loadBalancerClass: "ananta", defaultClass: false, nodeHealthPort: null },
-      backends: "nodes",
+      ...{ backends: "nodes", podNetworks: [], internalNetworks: [] },
       ...{ leaseNamespace: "ananta", holder: name, api: api.client(env.clock), client: this.#connect(name) },
       ...options,
     });

@@ -1,0 +1,30 @@
+/** A kind whose definition may not be installed. It then has no resources, and is looked for again from time to time. */
+import { type ControllerEnv, pause } from "../pause.js";
+import { ApiError, GONE, hasStatus, type KubernetesApi, NOT_FOUND } from "./api.js";
+
+/** Time in ms between two lists of a kind that is missing. */
+const AGAIN_MS = 5_000;
+
+/** Returns the API for the `Reflector` of one such kind. */
+export function emptyIfMissing({ clock }: ControllerEnv, api: KubernetesApi): KubernetesApi {
+  let isMissing = false;
+  return {
+    request: (method, path) => {
+      isMissing = false;
+      return api.request(method, path).catch((caught: unknown) => {
+        if (!hasStatus(caught, NOT_FOUND)) throw caught;
+        isMissing = true;
+        return { metadata: { resourceVersion: "" }, items: [] };
+      });
+    },
+    watch: async (path, signal, listener) => {
+      try {
+        if (isMissing) await pause(clock, AGAIN_MS, signal);
+        else return await api.watch(path, signal, listener);
+      } catch (caught) {
+        if (!hasStatus(caught, NOT_FOUND)) throw caught;
+      }
+      throw new ApiError(GONE, "the kind is not installed");
+    },
+  };
+}

@@ -1,0 +1,118 @@
+/** The part of a pass that serves EgressAddresses: a Vip and a pool for each of their rules. */
+import type { AddressFamily } from "../../lib/core/address.js";
+import type { SiteView, StoredVip } from "../reconcile/site-view.js";
+import { obsoleteOf, problemOf, type Trial } from "../reconcile/trials.js";
+import { metadataOf, nameOf, type Owner } from "../translate/owner.js";
+import { type Addresses, place, type Problem, type Requester } from "../translate/placement.js";
+import { EGRESS_GROUP, labelsOf, type Memberships, poolNameOf } from "./memberships.js";
+import { FAMILIES, type Rule } from "./policy.js";
+import type { EgressAddress } from "./resources.js";
+import type { EgressReport } from "./status-writer.js";
+import type { EgressView } from "./view.js";
+
+export interface PlanInput {
+  readonly owner: Owner;
+  readonly view: EgressView;
+  readonly memberships: Memberships;
+  readonly site: SiteView;
+}
+
+export interface EgressPlan {
+  readonly trials: readonly Trial[];
+  /** Call this after the trials. The reports are by UID. */
+  result(): { readonly reports: ReadonlyMap<string, EgressReport>; readonly isSettled: boolean };
+}
+
+interface RuleTrial extends Trial {
+  /** Reason why the requested address cannot be tried. */
+  readonly problem: Problem | null;
+}
+
+const FIELDS = { addresses: "spec.addresses", addressPool: "spec.addressPool" };
+const NO_FAMILY: Problem = { reason: "NoDestination", message: "spec.destinations has no prefix of spec.ipFamilies" };
+
+/** A Vip belongs to the rule whose pool it names. */
+const isOf = (vip: StoredVip, pool: string): boolean => vip.uses.includes(`BackendPool/${pool}`);
+
+export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): EgressPlan {
+  const { owner, view, memberships, site } = input;
+  const plans = view.addresses.map((address) => {
+    const rules = view.policy.rules.filter(({ key }) => key === address.spec.name);
+    const families = rules.map(({ family }) => family);
+    return {
+      address,
+      pools: rules.map(({ key, family }) => poolNameOf(owner, key, family)),
+      members: rules.map((rule) => memberships.of(rule)),
+      trials: rules.map((rule) => trialOf(input, rule, requesterOf(address, families), isInPool)),
+    };
+  });
+  const wanted = plans.flatMap(({ pools }) => pools);
+  const leftOver = () => site.vipsOf(EGRESS_GROUP).filter((vip) => !wanted.some((pool) => isOf(vip, pool)));
+  const trials = [
+    ...plans.flatMap((plan) => plan.trials),
+    { attempts: [], stored: leftOver, accepted: null, refusal: null },
+  ];
+  return {
+    trials,
+    result: () => {
+      let isSettled = trials.every((trial) => obsoleteOf(trial).length === 0);
+      const reports = plans.map(({ address: { uid, spec }, pools, members, trials: own }): [string, EgressReport] => {
+        // After a refusal the stored Vip serves as before.
+        const vips = own.map(({ accepted, stored }) =>
+          stored().find(({ name }) => name === (accepted?.vipName ?? name)),
+        );
+        const problems = own.flatMap((trial, at) => trial.problem ?? problemOf(trial, vips[at]) ?? []);
+        isSettled &&= problems.length === 0;
+        const [stray] = members.flatMap((membership) => membership.stray ?? []);
+        const strayProblem = stray && {
+          reason: "UnknownPodNetwork",
+          message: `pod ${stray.namespace}/${stray.name} is in no node's podCIDRs, so its first packets are not held; set podNetworks`,
+        };
+        const hasVips = leftOver().some((vip) => FAMILIES.some((f) => isOf(vip, poolNameOf(owner, spec.name, f))));
+        const report = {
+          generation: spec.generation,
+          isReleased: spec.isDeleting && !hasVips,
+          addresses: vips.flatMap((vip) => vip?.address ?? []),
+          pools,
+          pods: new Set(members.flatMap(({ pods }) => pods)).size,
+          problem: problems[0] ?? strayProblem ?? (own.length === 0 ? NO_FAMILY : null),
+        };
+        return [uid, report];
+      });
+      return { reports: new Map(reports), isSettled };
+    },
+  };
+}
+
+const requesterOf = ({ spec, status }: EgressAddress, families: readonly AddressFamily[]): Requester => ({
+  addresses: spec.addresses,
+  addressPool: spec.addressPool,
+  families,
+  ingress: status.addresses.map((ip) => ({ ip })),
+  fields: FIELDS,
+});
+
+function trialOf(
+  { owner, memberships, site }: PlanInput,
+  { key, family }: Rule,
+  requester: Requester,
+  isInPool: Addresses["isInPool"],
+): RuleTrial {
+  const pool = poolNameOf(owner, key, family);
+  const stored = () => site.vipsOf(EGRESS_GROUP).filter((vip) => isOf(vip, pool));
+  const { wanted, fallback, problem } = place(requester, family, {
+    stored: stored(),
+    isInPool,
+    nameFor: ({ address, addressPool }) => nameOf(owner, `egress/${key}`, family, address, addressPool),
+  });
+  const { pools = [], outbound = null } = memberships.outboundOf([key], family) ?? {};
+  const attempts = [...wanted, ...(fallback === null ? [] : [fallback])].map(({ name, address, addressPool }, at) => ({
+    vipName: name,
+    objects: [
+      ...pools,
+      { metadata: metadataOf(owner, name, labelsOf(key)), vip: { address, addressPool, family, outbound } },
+    ],
+    isFallback: at === wanted.length,
+  }));
+  return { attempts, stored, problem, accepted: null, refusal: null };
+}

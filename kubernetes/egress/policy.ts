@@ -1,0 +1,131 @@
+/**
+ * [pure] Decides which pods leave with which address. The controller makes pools of the result, and each node a roster.
+ * Both use this one function, so that a node holds exactly those connections for which a Vip will come.
+ *
+ * A *rule* is an EgressAddress, or a Service that asks for egress, in one family. Among the rules of a pod, hosts take
+ * the one with the longest prefix for a destination. Then Services come before EgressAddresses, and older before newer.
+ *
+ * Calls of a Service's cluster address need no exception: the node's kernel keeps what kube-proxy has translated.
+ */
+import type { AddressFamily } from "../../lib/core/address.js";
+import { PRIORITY_MAX } from "../../lib/core/destinations.js";
+import type { Labels } from "../../lib/objects/label-selector.js";
+import type { Pod } from "../translate/pod.js";
+import type { Service } from "../translate/resources.js";
+import { containedIn, EVERYTHING, familyOfPrefix, merged, overlapping, sorted } from "./prefixes.js";
+import type { EgressSpec, NodeNetworks, Selector } from "./resources.js";
+
+export type EgressService = Pick<Service, "key" | "namespace" | "createdAt" | "families" | "selector">;
+
+export interface PolicyInput {
+  readonly addresses: readonly EgressSpec[];
+  readonly services: readonly EgressService[];
+  /** Labels by name. */
+  readonly namespaces: ReadonlyMap<string, Labels>;
+  readonly nodes: readonly NodeNetworks[];
+  /** Pod networks that the nodes do not name. */
+  readonly podNetworks: readonly string[];
+  /** Further destinations that pods reach as if there were no rules. */
+  readonly internalNetworks: readonly string[];
+}
+
+export interface Rule {
+  /** Name of the EgressAddress, or "namespace/name" of the Service. */
+  readonly key: string;
+  readonly family: AddressFamily;
+  /** Prefixes of the family; at least one. */
+  readonly destinations: readonly string[];
+  /** With those of the cluster. */
+  readonly except: readonly string[];
+  readonly priority: number;
+}
+
+interface Selecting extends Rule {
+  readonly podSelector: Selector;
+  /** Equal for rules with equal destinations and exceptions. */
+  readonly scope: string;
+  selectsNamespace(name: string, labels: Labels): boolean;
+}
+
+export interface Policy {
+  readonly rules: readonly Rule[];
+  /** Prefixes that no rule covers: the cluster's own. */
+  readonly internal: readonly string[];
+  isInPodNetwork(address: string): boolean;
+  /**
+   * Rules of the pod, without those that an earlier one with the same destinations overrides. Null: its namespace is
+   * not known yet.
+   */
+  rulesOf(pod: Pick<Pod, "namespace" | "labels" | "isHostNetwork">): readonly Rule[] | null;
+}
+
+export const FAMILIES = ["ipv4", "ipv6"] as const;
+
+function matches({ matchLabels = {}, matchExpressions = [] }: Selector, labels: Labels): boolean {
+  return (
+    Object.entries(matchLabels).every(([key, value]) => labels[key] === value) &&
+    matchExpressions.every(({ key, operator, values = [] }) => {
+      const isFound =
+        operator === "In" || operator === "NotIn"
+          ? values.some((value) => labels[key] === value)
+          : Object.hasOwn(labels, key);
+      return isFound === (operator === "In" || operator === "Exists");
+    })
+  );
+}
+
+const oldestFirst = <Item>(items: readonly Item[], rankOf: (item: Item) => string): readonly Item[] =>
+  [...items].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+
+export function policyOf(input: PolicyInput): Policy {
+  const podNetworks = merged([...input.podNetworks, ...input.nodes.flatMap((node) => node.podNetworks)]);
+  const internal = merged([...podNetworks, ...input.internalNetworks, ...input.nodes.flatMap((n) => n.addresses)]);
+  const scopeOf = (family: AddressFamily, destinations: readonly string[], own: readonly string[]) => {
+    const except = overlapping(merged([...internal, ...own]), destinations);
+    return { family, destinations, except, scope: `${destinations.join()} ${except.join()}` };
+  };
+  const ofServices = oldestFirst(input.services, ({ createdAt, key }) => `${createdAt} ${key}`).flatMap((service) =>
+    service.families.map((family): Selecting => ({
+      ...scopeOf(family, [EVERYTHING[family]], []),
+      key: service.key,
+      priority: PRIORITY_MAX, // all Services have one scope, so a pod has the rule of only one
+      podSelector: { matchLabels: service.selector ?? {} },
+      selectsNamespace: (name) => name === service.namespace,
+    })),
+  );
+  const present = input.addresses.filter(({ isDeleting }) => !isDeleting);
+  const ofAddresses = oldestFirst(present, ({ createdAt, name }) => `${createdAt} ${name}`).flatMap((spec, rank) =>
+    [...destinationsOf(spec, podNetworks)].map(([family, destinations]): Selecting => ({
+      ...scopeOf(family, destinations, spec.except),
+      key: spec.name,
+      priority: PRIORITY_MAX - 1 - rank,
+      podSelector: spec.podSelector,
+      selectsNamespace: (_, labels) => matches(spec.namespaceSelector, labels),
+    })),
+  );
+  const rules = [...ofServices, ...ofAddresses];
+  const byNamespace = new Map(
+    [...input.namespaces].map(([name, labels]) => [name, rules.filter((rule) => rule.selectsNamespace(name, labels))]),
+  );
+  return {
+    rules,
+    internal,
+    isInPodNetwork: containedIn(podNetworks),
+    rulesOf: ({ namespace, labels, isHostNetwork }) => {
+      if (isHostNetwork) return [];
+      const selecting = byNamespace.get(namespace)?.filter(({ podSelector }) => matches(podSelector, labels));
+      return selecting?.filter((rule) => selecting.find(({ scope }) => scope === rule.scope) === rule) ?? null;
+    },
+  };
+}
+
+/** Families of an EgressAddress, each with its destinations. */
+function destinationsOf(spec: EgressSpec, podNetworks: readonly string[]): Map<AddressFamily, readonly string[]> {
+  const isOpen = spec.destinations.length === 0;
+  const all = isOpen ? Object.values(EVERYTHING) : sorted(spec.destinations);
+  const families = spec.families ?? (isOpen ? podNetworks : all).map(familyOfPrefix);
+  // While no pod network is known, the resource still gets an address, and its status says what is missing.
+  const wanted = FAMILIES.filter((family) => (families.length === 0 ? family === "ipv4" : families.includes(family)));
+  const lists = wanted.map((family) => [family, all.filter((prefix) => familyOfPrefix(prefix) === family)] as const);
+  return new Map(lists.filter(([, prefixes]) => prefixes.length > 0));
+}

@@ -1,0 +1,130 @@
+/**
+ * Writes the finalizer and the status of EgressAddresses, and an Event for each change of their condition. It compares
+ * them with the last reports in rounds. Every node watches these resources, so a change of each pod must not be a write.
+ */
+import { isEqual } from "../../lib/core/equal.js";
+import { listed } from "../../lib/core/listed.js";
+import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND } from "../api/api.js";
+import { postEvent } from "../api/events.js";
+import { type ControllerEnv, pause, timestampOf } from "../pause.js";
+import type { PoolStatuses } from "../reconcile/pool-statuses.js";
+import type { Problem } from "../translate/placement.js";
+import { API_VERSION, EGRESS_ADDRESSES, type EgressAddress, type EgressStatus } from "./resources.js";
+import type { EgressView } from "./view.js";
+
+export interface EgressReport {
+  /** Generation of the spec that it is about. */
+  readonly generation: number;
+  /** True if the resource is being deleted, and its Vips are gone. */
+  readonly isReleased: boolean;
+  readonly addresses: readonly string[];
+  /** Names of its BackendPools. */
+  readonly pools: readonly string[];
+  readonly pods: number;
+  readonly problem: Problem | null;
+}
+
+const FINALIZER = "ananta.dev/cleanup";
+const ROUND_MS = 500;
+/** Time in ms for which a member may have no host. Agents learn before the controller that a pod has gone. */
+const MISSING_MS = 15_000;
+
+export class EgressStatusWriter {
+  readonly #env: ControllerEnv;
+  readonly #api: KubernetesApi;
+  readonly #view: EgressView;
+  readonly #pools: PoolStatuses;
+  #reports: ReadonlyMap<string, EgressReport> = new Map();
+  #failure: Problem | null = null;
+  /** Times since which no agent has the members, by address. */
+  #missingSinceMs: ReadonlyMap<string, number> = new Map();
+
+  constructor(env: ControllerEnv, api: KubernetesApi, view: EgressView, pools: PoolStatuses) {
+    this.#env = env;
+    this.#api = api;
+    this.#view = view;
+    this.#pools = pools;
+  }
+
+  /** Takes the reports of all EgressAddresses, by UID. */
+  report(reports: ReadonlyMap<string, EgressReport>): void {
+    this.#reports = reports;
+    this.#failure = null;
+  }
+
+  /** Tells resources without a status why they get none. The others keep theirs, because their traffic goes on. */
+  failed(problem: Problem): void {
+    this.#failure = problem;
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      const nowMs = this.#env.clock.nowMs();
+      const missing = [...this.#reports.values()].flatMap((report) => this.#missingIn(report));
+      this.#missingSinceMs = new Map(missing.map((dip) => [dip, this.#missingSinceMs.get(dip) ?? nowMs]));
+      for (const address of this.#view.addresses) {
+        if (signal.aborted) return;
+        await this.#write(address).catch((caught: unknown) => {
+          if (hasStatus(caught, CONFLICT, NOT_FOUND)) return; // the next round has the newer version
+          const fields = { resource: address.spec.name, error: messageOf(caught) };
+          this.#env.log.warn("cannot write the status of an EgressAddress", fields);
+        });
+      }
+      await pause(this.#env.clock, ROUND_MS, signal);
+    }
+  }
+
+  async #write(address: EgressAddress): Promise<void> {
+    const { uid, spec, finalizers } = address;
+    const path = `${EGRESS_ADDRESSES}/${spec.name}`;
+    const report = this.#reports.get(uid);
+    let { resourceVersion } = address;
+    const needsFinalizer = report?.isReleased !== true;
+    // The API server takes no new finalizer for a resource that is being deleted.
+    if (needsFinalizer ? !finalizers.includes(FINALIZER) && !spec.isDeleting : finalizers.includes(FINALIZER)) {
+      const all = needsFinalizer ? [...finalizers, FINALIZER] : finalizers.filter((name) => name !== FINALIZER);
+      const answer = await this.#api.request("PATCH", path, { metadata: { resourceVersion, finalizers: all } });
+      ({ resourceVersion } = (answer as { metadata: { resourceVersion: string } }).metadata);
+    }
+    const status = spec.isDeleting ? null : this.#statusOf(address, report);
+    if (status === null || isEqual(status, address.status)) return;
+    await this.#api.request("PATCH", `${path}/status`, { metadata: { resourceVersion }, status });
+    const [before, after] = [address.status.conditions[0], status.conditions[0]];
+    if (after === undefined || after.message === before?.message) return;
+    const { reason, message } = after;
+    if (after.status === "False")
+      this.#env.log.warn("an EgressAddress is not ready", { resource: spec.name, reason, message });
+    await postEvent(
+      this.#env,
+      this.#api,
+      { apiVersion: API_VERSION, kind: "EgressAddress", name: spec.name, uid },
+      after,
+    );
+  }
+
+  /** Returns null if there is nothing to say. */
+  #statusOf({ spec, status }: EgressAddress, report: EgressReport | undefined): EgressStatus | null {
+    const [before] = status.conditions;
+    if (report === undefined && (before !== undefined || this.#failure === null)) return null;
+    const { addresses = [], pods = 0, generation = spec.generation } = report ?? {};
+    const problem = report === undefined ? this.#failure : (report.problem ?? this.#searchProblem(report));
+    const state = problem
+      ? { status: "False", ...problem }
+      : { status: "True", reason: "InForce", message: `the selected pods leave with ${addresses.join(" and ")}` };
+    const lastTransitionTime =
+      before?.status === state.status ? before.lastTransitionTime : timestampOf(this.#env.clock);
+    const condition = { type: "Ready", ...state, observedGeneration: generation, lastTransitionTime };
+    return { addresses, pods, conditions: [condition] };
+  }
+
+  #missingIn({ pools }: EgressReport): readonly string[] {
+    return pools.flatMap((pool) => this.#pools.missingIn(pool) ?? []);
+  }
+
+  #searchProblem(report: EgressReport): Problem | null {
+    const beforeMs = this.#env.clock.nowMs() - MISSING_MS;
+    const missing = this.#missingIn(report).filter((dip) => (this.#missingSinceMs.get(dip) ?? Infinity) <= beforeMs);
+    const message = `no agent has found the pods at ${listed(missing)}; the agent of each node needs discovery and the roster`;
+    return missing.length === 0 ? null : { reason: "PodsNotFound", message };
+  }
+}

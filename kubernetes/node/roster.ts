@@ -1,0 +1,30 @@
+/** [pure] The roster of a node: its pods, and the destinations that each of them reaches only through a VIP. */
+import type { Policy } from "../egress/policy.js";
+import { merged, overlapping } from "../egress/prefixes.js";
+import type { Pod } from "../translate/pod.js";
+
+interface Hold {
+  readonly destinations: readonly string[];
+  readonly except: readonly string[];
+}
+
+/** The form that the agent reads (`agent/discovery/roster.ts`). */
+export interface Roster {
+  readonly hold: Hold & { readonly sources: readonly string[] };
+  readonly machines: Readonly<Record<string, { readonly name: string; readonly hold: readonly Hold[] }>>;
+}
+
+/** A pod that is not listed might have any rule, so it is held for the destinations of all. */
+export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: readonly string[]): Roster {
+  const destinations = merged(policy.rules.flatMap((rule) => rule.destinations));
+  const machines = [...pods].flatMap((pod) => {
+    const rules = pod.isHostNetwork ? null : policy.rulesOf(pod);
+    if (rules === null) return [];
+    const hold = rules.map((rule) => ({ destinations: rule.destinations, except: rule.except }));
+    return [[pod.identity, { name: `${pod.namespace}/${pod.name}`, hold }] as const];
+  });
+  return {
+    hold: { sources: merged(podNetworks), destinations, except: overlapping(policy.internal, destinations) },
+    machines: Object.fromEntries(machines.sort(([a], [b]) => (a < b ? -1 : 1))),
+  };
+}

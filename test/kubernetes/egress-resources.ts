@@ -1,0 +1,28 @@
+/** Resources for the tests of egress, as users and kubelets write them. */
+export const NAMESPACES = "/api/v1/namespaces";
+export const POD_NETWORK = "10.0.0.0/16";
+
+export const namespace = (name: string, labels: object = {}) => ({ metadata: { name, labels: { name, ...labels } } });
+
+/** `inNamespace` is the value of the namespaces' label `name`. */
+export const egressAddress = (name: string, inNamespace: string, spec: object = {}) => ({
+  metadata: { name },
+  spec: { namespaceSelector: { matchLabels: { name: inNamespace } }, ...spec },
+});
+
+interface PodPlan {
+  readonly node?: string;
+  readonly addresses?: readonly string[];
+  readonly labels?: object;
+  readonly hostNetwork?: boolean;
+}
+
+/** `key` is "namespace/name". The name is also its UID. */
+export function pod(key: string, { node = "node1", addresses = [], labels = {}, hostNetwork = false }: PodPlan = {}) {
+  const [inNamespace, name] = key.split("/");
+  return {
+    metadata: { namespace: inNamespace, name, uid: name, labels },
+    spec: { nodeName: node, hostNetwork },
+    status: { podIPs: addresses.map((ip) => ({ ip })) },
+  };
+}
