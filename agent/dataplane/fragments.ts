@@ -86,7 +86,7 @@ export class HostFragments {
   /** Notes how the first fragment left: by the packet's NAT entry, or untranslated if it has none. */
   note(packet: HostPacket, nowMs: number): void {
     const value = packet.entry === NOT_FOUND ? UNTRANSLATED : packet.entry;
-    this.#table.put(this.#hash, scopeOf(packet), this.#id, this.#source, value, nowMs);
+    this.#table.put(this.#hash, this.#scopeOf(packet), this.#id, this.#source, value, nowMs);
     if (packet.entry !== NOT_FOUND) this.#parts.nat.history.fragmented(packet.entry);
     this.#isNoted = true;
   }
@@ -96,7 +96,7 @@ export class HostFragments {
     const { batch, inner, slot, isFromMachine } = packet;
     if (inner.protocol === PROTOCOL_TCP && (inner.fragment & FRAGMENT_OFFSET_MASK) * 8 < TCP_HEADER_BYTES)
       return FAULT.bad_transport_header; // (G2)
-    const scope = scopeOf(packet);
+    const scope = this.#scopeOf(packet);
     const value = this.#table.find(this.#hash, scope, this.#id, this.#source);
     if (value !== NOT_FOUND) return this.#send(packet, value, out);
     const queue = isFromMachine ? this.#queueOf(packet) : REORDERED;
@@ -105,6 +105,11 @@ export class HostFragments {
     if (index === NOT_FOUND) return DROP.fragment_table_full;
     writeEcn(this.#table.store.view, this.#table.heldOffset(index), packet.ecn); // the outer header is not kept
     return HELD;
+  }
+
+  /** Part of the key that separates both directions. Later fragments from the wire show only their locator. */
+  #scopeOf({ isFromMachine, slot }: HostPacket): number {
+    return isFromMachine ? ~slot : this.#parts.tables.locators.sharers(slot)[0]!; // `slot` is among them
   }
 
   /** Queue by the time that the first fragment may wait for a port, which the machine's VIP sets. */
@@ -118,7 +123,7 @@ export class HostFragments {
     if (!this.#isNoted) return;
     const { addresses, counters } = this.#parts;
     const table = this.#table;
-    const scope = scopeOf(packet);
+    const scope = this.#scopeOf(packet);
     const value = table.find(this.#hash, scope, this.#id, this.#source);
     packet.batch = table.store;
     for (;;) {
@@ -145,10 +150,15 @@ export class HostFragments {
   /** Sends a fragment. `value`: the note about its first fragment. */
   #send(packet: HostPacket, value: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
-    const { source, destination, slot, dipId, isFromMachine } = packet;
-    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromMachine ? WIRE_LINK : dipId, out);
-    if (!nat.isLive(value) || nat.dipSlot(value) !== slot || nat.protocol(value) !== packet.inner.protocol)
-      return DROP.fragment_unmatched; // (G1)
+    const { source, destination, isFromMachine } = packet;
+    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromMachine ? WIRE_LINK : packet.dipId, out);
+    if (!nat.isLive(value) || nat.protocol(value) !== packet.inner.protocol) return DROP.fragment_unmatched; // (G1)
+    const slot = nat.dipSlot(value);
+    if (isFromMachine ? slot !== packet.slot : !tables.locators.isSame(slot, packet.slot))
+      return DROP.fragment_unmatched;
+    const dipId = tables.dipId(slot);
+    packet.slot = slot;
+    packet.dipId = dipId;
     const isHairpin = reserved.isHairpin(nat.remote(value));
     const counter = nat.counter[value] ?? NO_COUNTER;
     nat.history.countFragment(value, isFromMachine ? MACHINE : REMOTE);
@@ -162,6 +172,3 @@ export class HostFragments {
     return this.#sender.fragment(packet, dipId, isHairpin ? remote : NO_ADDRESS, nat.dip(value), counter, out);
   }
 }
-
-/** Part of the key that separates the fragments of both directions of a machine. */
-const scopeOf = ({ isFromMachine, slot }: HostPacket): number => (isFromMachine ? ~slot : slot);

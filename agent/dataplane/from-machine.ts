@@ -25,6 +25,7 @@ import { isIpv6Number } from "./tables/addresses.js";
 import { answerUnreachable } from "./answers.js";
 import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { NO_COUNTER, OF_CLIENTS } from "./counters.js";
+import type { DipChoice } from "./dip-choice.js";
 import type { HostFastpath } from "./fastpath.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import type { HostFragments } from "./fragments.js";
@@ -41,6 +42,7 @@ import type { PacketSender } from "./packet-sender.js";
 export interface FromMachineStages {
   readonly sender: PacketSender;
   readonly life: FlowLife;
+  readonly choice: DipChoice;
   readonly icmp: IcmpErrors;
   readonly outbound: Outbound;
   readonly fastpath: HostFastpath;
@@ -289,7 +291,7 @@ export class FromMachine {
    */
   #replyOfEndpoint(packet: HostPacket, isInternal: boolean, nowMs: number, out: PacketBatch): Verdict {
     const { tables, nat, counters } = this.#parts;
-    const { life, sender } = this.#stages;
+    const { life, choice, sender } = this.#stages;
     const { inner, source, destination, slot, dipId, flow } = packet;
     const { sourcePort, destinationPort, protocol } = inner;
     const { endpoints } = tables;
@@ -302,9 +304,8 @@ export class FromMachine {
     if (isIpv6Number(vip) !== isIpv6Number(source)) return CONTINUE;
     if (isInternal && !tables.isInternal(vip, slot)) return CONTINUE;
     const vipPort = endpoints.portFor(endpoint, sourcePort);
-    // The outside tuple may still belong to a flow to a former port of the DIP (N2).
-    if (nat.findOutside(destination, vip, destinationPort, vipPort, protocol, slot) !== NOT_FOUND)
-      return DROP.flow_conflict;
+    // The outside tuple may still belong to a flow to a former port of the DIP (N2), or to another DIP.
+    if (!choice.claims(packet, vip, vipPort, nowMs)) return DROP.flow_conflict;
     const counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
     flow.setInside(source, sourcePort);
     flow.setRemote(destination, destinationPort);

@@ -38,6 +38,9 @@ const FAREWELLS = 2;
  */
 const MEMBERS_MS = 800;
 const MEMBERS_MAX = 64;
+/** Time in ms for which such a report counts: longer than the pauses between probes. */
+const REPORTED_MS = 3_000;
+const NO_MEMBERS: readonly PoolMember[] = [];
 
 interface Prober {
   readonly probe: HostProbeMessage;
@@ -59,6 +62,9 @@ export class HostAnswers {
   #format: TunnelFormat = IP_IN_IP;
   /** Time in ms at which a MUX last asked for IP-in-IP between hosts. */
   #ipInIpAtMs = -Infinity;
+  /** Members that were last reported as down, and the time in ms of that. */
+  #reported = NO_MEMBERS;
+  #reportedAtMs = -Infinity;
 
   readonly #downMembers: () => readonly PoolMember[];
 
@@ -85,6 +91,11 @@ export class HostAnswers {
     return this.#format;
   }
 
+  /** Members that MUXes without Managers avoid on this host's word. */
+  reportedDown(nowMs: number): readonly PoolMember[] {
+    return nowMs - this.#reportedAtMs < REPORTED_MS ? this.#reported : NO_MEMBERS;
+  }
+
   /** Handles a decapsulated packet to `HOST_PROBE_ADDRESS`. */
   answer({ batch, outer, inner, origin }: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     if (origin !== FROM_MUX) return DROP.unknown_encapsulator;
@@ -107,8 +118,10 @@ export class HostAnswers {
     const isSent = appendHostProbe(out, { ...probe, kind: HOST_ANSWER, agentMark: this.agentMark }, own, mux, format);
     if (!isSent) return DROP.output_full;
     this.#answered++;
-    for (const member of tells ? this.#downMembers().slice(0, MEMBERS_MAX) : [])
-      appendHostProbe(out, memberDownMessage(probe, member), own, mux, format);
+    if (!tells) return DONE;
+    this.#reported = this.#downMembers().slice(0, MEMBERS_MAX);
+    this.#reportedAtMs = nowMs;
+    for (const member of this.#reported) appendHostProbe(out, memberDownMessage(probe, member), own, mux, format);
     return DONE;
   }
 

@@ -43,8 +43,8 @@ export class HostPacket {
   /** Slot and id of the DIP whose machine sends or receives the packet. */
   slot = NOT_FOUND;
   dipId = 0;
-  /** DIP whose host forwarded the packet, with `FROM_OWNER`. */
-  forwarder = 0;
+  /** Locator from which an owner has forwarded the packet, with `FROM_OWNER`. */
+  forwarder = NO_ADDRESS;
   /** ECN field that the packet leaves with. After decapsulation it is combined by RFC 6040. */
   ecn = 0;
   /** NAT entry of the packet's flow, or `NOT_FOUND`. */
@@ -59,6 +59,8 @@ export class HostPacket {
   wasSent = false;
   /** Table and SNAT port by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
   ticket = NO_TICKET;
+  /** Id of the DIP to which the kernel has sent it by an endpoint, or 0. */
+  deliveredTo = 0;
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 

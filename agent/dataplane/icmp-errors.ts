@@ -37,6 +37,7 @@ import { parseQuoted } from "../../lib/packet/quoted.js";
 import { TCP_CHECKSUM } from "../../lib/packet/tcp.js";
 import { translateAddress, translateAddressIpv6 } from "../../lib/packet/translate.js";
 import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
+import type { DipChoice } from "./dip-choice.js";
 import type { DisownedFlows } from "./flows/disowned-flows.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HostPacket } from "./host-packet.js";
@@ -51,6 +52,7 @@ import type { PacketSender } from "./packet-sender.js";
 interface IcmpStages {
   readonly sender: PacketSender;
   readonly life: FlowLife;
+  readonly choice: DipChoice;
   readonly chance: SecondChance;
   readonly disowned: DisownedFlows;
 }
@@ -59,13 +61,15 @@ export class IcmpErrors {
   readonly #parts: HostParts;
   readonly #sender: PacketSender;
   readonly #life: FlowLife;
+  readonly #choice: DipChoice;
   readonly #chance: SecondChance;
   readonly #disowned: DisownedFlows;
   /** The packet that the error quotes. */
   readonly #quoted = new HostPacket();
 
-  constructor(parts: HostParts, { sender, life, chance, disowned }: IcmpStages) {
+  constructor(parts: HostParts, { sender, life, choice, chance, disowned }: IcmpStages) {
     this.#life = life;
+    this.#choice = choice;
     this.#parts = parts;
     this.#chance = chance;
     this.#disowned = disowned;
@@ -123,6 +127,7 @@ export class IcmpErrors {
     const { nat } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     if (source !== packet.destination) return DROP.icmp_unmatched; // the receiver did not send the quoted packet
+    this.#choice.forError(packet, this.#quoted);
     const { sourcePort, destinationPort, protocol } = inner;
     const entry = nat.findOutside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
     const forwarded = this.#chance.error(packet, this.#quoted, entry, nowMs, out);

@@ -23,7 +23,7 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfTicket, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -32,6 +32,7 @@ import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
+import { DipChoice } from "./dip-choice.js";
 import { HostFastpath } from "./fastpath.js";
 import { DisownedFlows } from "./flows/disowned-flows.js";
 import { FlowLife } from "./flows/flow-life.js";
@@ -89,10 +90,11 @@ export class HostPipeline {
     this.#inherited = new InheritedFlows(parts);
     const sender = new PacketSender(parts);
     const life = new FlowLife(parts);
+    const choice = new DipChoice(parts, life);
     this.chance = new SecondChance(parts, sender, life);
     this.disowned = new DisownedFlows(parts, sender, life);
     this.strays = new StrayFlows(parts, this.chance, this.disowned, sender);
-    const icmp = new IcmpErrors(parts, { sender, life, chance: this.chance, disowned: this.disowned });
+    const icmp = new IcmpErrors(parts, { sender, life, choice, chance: this.chance, disowned: this.disowned });
     const outbound = new Outbound(parts, sender, life);
     this.fastpath = new HostFastpath(parts, sender);
     const fragments = new HostFragments(parts, sender, layout, hashKey, holdMs);
@@ -100,7 +102,7 @@ export class HostPipeline {
     this.#sender = sender;
     this.#life = life;
     this.#outbound = outbound;
-    const stages = { sender, life, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
+    const stages = { sender, life, choice, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
     this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned });
     this.#fromMachine = new FromMachine(parts, { ...stages, outbound });
   }
@@ -125,6 +127,7 @@ export class HostPipeline {
     this.#processAll(batch, -1, nowMs, this.#sent);
     this.#packet.wasSent = false;
     this.#packet.ticket = NO_TICKET;
+    this.#packet.deliveredTo = 0;
     this.#sent.clear();
   }
 
@@ -143,6 +146,7 @@ export class HostPipeline {
       packet.entry = NOT_FOUND;
       packet.dipId = link < 0 ? batch.links[i]! : link;
       packet.ticket = packet.wasSent && lent.knows(batch.sources[i]!) ? batch.sources[i]! : NO_TICKET;
+      if (packet.wasSent) packet.deliveredTo = dipOfTicket(batch.sources[i]!);
       const verdict =
         packet.dipId === WIRE_LINK
           ? this.#fromWire.process(packet, offset, length, nowMs, out)
@@ -177,6 +181,7 @@ export class HostPipeline {
     const { nat, held, tables, known } = this.#parts;
     known.nowMs = nowMs;
     if (this.#generation !== tables.generation()) this.#tablesChanged(nowMs);
+    this.#avoidDownMembers(nowMs);
     known.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
@@ -200,6 +205,14 @@ export class HostPipeline {
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
     this.#parts.lent.tick(nowMs, this.#circumstances(nowMs));
+  }
+
+  /** MUXes without Managers avoid the members that this host reports as down. Its own choice must do the same. */
+  #avoidDownMembers(nowMs: number): void {
+    const { tables, answers, known } = this.#parts;
+    if (!tables.owners.avoid(answers.reportedDown(nowMs))) return;
+    tables.selectionVersion++;
+    known.tablesChanged();
   }
 
   #circumstances(nowMs: number): Circumstances {

@@ -33,7 +33,7 @@ export class TunnelErrors {
     if (!isTooBig(inner)) return DROP.icmp_unmatched;
     const fault = paths.read(view, inner, quoted);
     if (fault !== NO_FAULT) return fault;
-    const isForUs = tables.findLocator(addresses.findDestination(inner)) !== NOT_FOUND;
+    const isForUs = tables.locators.find(addresses.findDestination(inner)) !== NOT_FOUND;
     return isForUs ? paths.learn(view, inner, quoted, nowMs) : DROP.path_mtu_unmatched;
   }
 }

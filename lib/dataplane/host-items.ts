@@ -200,8 +200,8 @@ export interface HostInternalItem {
 
 /**
  * Assigns TCP flows to VIP:port to the Maglev tables of a pool. Sent for pools in which a DIP of the host owns slots,
- * or has owned some. Port 0: all ports without a rule of their own. Key: poolId, vipId, port; a VIP's port has one pool
- * at a time.
+ * or has owned some. Port 0: all ports without a rule of their own. Key: poolId, vipId, port, udp; a VIP's port has one
+ * pool at a time.
  */
 export interface HostRuleItem {
   readonly kind: "rule";
@@ -211,6 +211,8 @@ export interface HostRuleItem {
   readonly port: number;
   /** Absent: five-tuple. */
   readonly distribution?: Exclude<Distribution, 0>;
+  /** It assigns the UDP flows instead. Only in pools whose members share a locator, and never with port 0. */
+  readonly udp?: true;
 }
 
 /**
@@ -241,6 +243,8 @@ export interface HostOwnerItem {
   readonly poolId: PoolId;
   readonly dipId: DipId;
   readonly locator: IpAddress;
+  /** The member is down, so its flows of datagrams leave it. Only in pools whose members share a locator. */
+  readonly down?: true;
 }
 
 /** The host copies all packets of this DIP's machine, and sends the copies to another machine of the tenant. */
@@ -303,7 +307,7 @@ export function hostItemKey(item: HostItem): string {
     case "internal":
       return item.tenant === undefined ? `internal/${item.prefix}` : `internal/${item.prefix}/${item.tenant}`;
     case "rule":
-      return `rule/${item.poolId}/${item.vipId}/${item.port}`;
+      return `rule/${item.poolId}/${item.vipId}/${item.port}${item.udp === true ? "/udp" : ""}`;
     case "table":
       return `table/${item.poolId}/${item.revision}`;
     case "owner":

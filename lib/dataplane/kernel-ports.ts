@@ -3,7 +3,8 @@
  * pipeline lends the kernel SNAT ports for a few destinations, in one table of shared memory each.
  *
  * The kernel logs every packet that it translates by a table, with a *ticket*: the table's index times 65,536, plus the
- * VIP's port. Other packets have the ticket 0.
+ * VIP's port. A packet from the wire that it translates by an endpoint has 2^31 plus the id of the DIP. Other packets
+ * have the ticket 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import { HOST_BPF } from "./kernel-layouts.js";
@@ -14,6 +15,10 @@ export const PORT_TABLES: number = HOST_BPF.maps.port_tables.entries;
 export const NO_TICKET = 0;
 export const tableOfTicket = (ticket: number): number => ticket >>> 16;
 export const portOfTicket = (ticket: number): number => ticket & 0xffff;
+const OF_DIP = 0x8000_0000;
+export const ticketOfDip = (dipId: number): number => OF_DIP + dipId;
+/** 0: the ticket names no DIP. */
+export const dipOfTicket = (ticket: number): number => Math.max(0, ticket - OF_DIP);
 
 /** Everything that the flows of a machine to one destination have in common. */
 export interface KernelDestination {

@@ -24,10 +24,10 @@
  * Invariants
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
- * (T2) A report of stray flows only adds missing entries. It does not change an entry that a MUX has, so an old message
- * cannot harm a newer flow.
- * (T3) A disowned flow loses its entry only if it is no TCP flow, and if the entry leads to this DIP, which takes no
- * new flows of the rule.
+ * (T2) A report of stray flows adds missing entries, and corrects those that name another DIP of the same locator. It
+ * changes the way of no flow that a MUX knows, so an old message cannot harm a newer flow.
+ * (T3) A disowned flow loses its entry only if it is no TCP flow, and if the entry leads to this DIP's locator, and to
+ * a member that takes no new flows of the rule.
  */
 import { isEqualTag, SIP_TAG_BYTES, sipHash128 } from "./sip-hash.js";
 

@@ -54,6 +54,22 @@ export class WordIndex {
     }
   }
 
+  /**
+   * Returns a record with the first three words of a key, or `NOT_FOUND`. `hash` must depend only on these. `after`:
+   * the result of the last call, to get the next record; `NOT_FOUND`: the first.
+   */
+  findNext(hash: number, a: number, b: number, c: number, after: number): number {
+    const keys = this.keys;
+    let isBehind = after === NOT_FOUND;
+    for (let bucket = hash & this.#mask; ; bucket = (bucket + 1) & this.#mask) {
+      const record = this.#buckets[bucket]! - 1; // masked
+      if (record === NOT_FOUND) return NOT_FOUND;
+      const at = record * 4;
+      if (isBehind && keys[at] === (a | 0) && keys[at + 1] === (b | 0) && keys[at + 2] === (c | 0)) return record;
+      isBehind ||= record === after;
+    }
+  }
+
   /** Adds `record` with a key that is not in the index. */
   insert(record: number, hash: number, a: number, b: number, c: number, d: number): void {
     const at = record * 4;

@@ -56,6 +56,13 @@ export class DipTable {
     return this.#slots.keyWord(slot, 0) as DipId;
   }
 
+  /** True if the DIPs in both slots have one locator. */
+  haveSameLocator(slot: number, other: number): boolean {
+    for (let word = 0; word < 4; word++)
+      if (this.locators[slot * 4 + word] !== this.locators[other * 4 + word]) return false;
+    return true;
+  }
+
   /** Stores a DIP, and returns its slot. A DIP that moves to another host keeps its slot, so its flows follow it. */
   put(dipId: number, locator: Int32Array, hostId = 0, tenantTag = 0): number {
     const isNew = this.#slots.find(dipId) === NOT_FOUND;

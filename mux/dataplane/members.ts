@@ -60,6 +60,10 @@ export class MemberTable {
     return this.#slots.find(poolId, dipId);
   }
 
+  poolId(slot: number): number {
+    return this.#slots.keyWord(slot, 0);
+  }
+
   dipId(slot: number): number {
     return this.#slots.keyWord(slot, 1);
   }
@@ -112,7 +116,7 @@ export class MemberTable {
   /** Makes the DIP's flows stale, except those of TCP, in each pool for which `takesFlows` is false. */
   releaseResting(dipId: number, takesFlows: (poolId: number, slot: number) => boolean): void {
     for (const slot of this.#ofDip.get(dipId) ?? [])
-      if (!takesFlows(this.#slots.keyWord(slot, 0), slot)) this.#raise(slot, false, true);
+      if (!takesFlows(this.poolId(slot), slot)) this.#raise(slot, false, true);
   }
 
   /** Updates the members of a DIP that has a new slot or another locator. */

@@ -144,8 +144,7 @@ export class PinnedFlows {
     const bytes = batch.arena.subarray(inner.payloadOffset, offset + totalBytes);
     const isDisowning = disownsFlows(bytes);
     if (!(isDisowning ? this.#disowningChecks : this.#checks).take(now)) return DROP.peer_limit;
-    const dipId = dipOfStrayFlows(bytes);
-    const dipSlot = dips.find(dipId);
+    const dipSlot = dips.find(dipOfStrayFlows(bytes));
     const key = dipSlot === NOT_FOUND ? null : this.#fastpath.hostKey(dips.hostIds[dipSlot]!);
     if (key === null) return DROP.peer_early;
     const named = readStrayFlows(bytes, key);
@@ -154,7 +153,7 @@ export class PinnedFlows {
     for (const flow of named) {
       const found = this.#find(flow);
       if (found === null) continue;
-      if (isDisowning) this.#release(found, dipId);
+      if (isDisowning) this.#release(found, dipSlot);
       else if (!this.#learn(found, dipSlot, now)) verdict = DROP.peer_forged;
     }
     return verdict;
@@ -183,16 +182,36 @@ export class PinnedFlows {
     const entry =
       known === NOT_FOUND
         ? this.#pin(hash, this.#flow, vips.vipId(vipSlot), ports, dips.dipId(dipSlot), 0, now)
-        : known;
+        : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
     return true;
   }
 
+  /**
+   * Gives a valid entry to the DIP in `dipSlot`, if its host has chosen that one among the DIPs of a locator (T2). The
+   * flow then ends with that member, and not with the one that this MUX had chosen. `NOT_FOUND`: the quota was full.
+   */
+  #correct(entry: number, dipSlot: number, now: number): number {
+    const { members, dips } = this.#tables;
+    const flows = this.#flows;
+    const noted = flows.member(entry);
+    const notedSlot = members.dipSlot[noted]!; // the entry is valid
+    if (notedSlot === dipSlot || !dips.haveSameLocator(notedSlot, dipSlot)) return entry;
+    const ofPool = members.find(members.poolId(noted), dips.dipId(dipSlot));
+    const member = ofPool === NOT_FOUND ? members.pin(dips.dipId(dipSlot), dipSlot) : ofPool;
+    if (member === NOT_FOUND) return entry;
+    flows.restart(entry, member, members.generation(member, flows.protocol(entry)), now);
+    return flows.isLive(entry) ? entry : NOT_FOUND;
+  }
+
   /** Removes the entry of a disowned flow, so that its next packet selects a member again (T3). */
-  #release({ vipSlot, ports, entry }: Reported, dipId: number): void {
-    const { vips, rules, members } = this.#tables;
+  #release({ vipSlot, ports, entry }: Reported, dipSlot: number): void {
+    const { vips, rules, members, dips } = this.#tables;
     const { protocol } = this.#flow;
-    if (entry === NOT_FOUND || protocol === PROTOCOL_TCP || members.dipId(this.#flows.member(entry)) !== dipId) return;
+    if (entry === NOT_FOUND || protocol === PROTOCOL_TCP) return;
+    const member = this.#flows.member(entry);
+    if (!dips.haveSameLocator(members.dipSlot[member]!, dipSlot)) return; // the entry is valid
+    const dipId = members.dipId(member);
     const vipId = vips.vipId(vipSlot);
     const exact = rules.find(vipId, protocol, ports & 0xffff);
     const rule = exact === NOT_FOUND ? rules.findAllPorts(vipId, protocol) : exact;

@@ -307,6 +307,7 @@ export class HostProbes {
       if (locators.length === 0) found.set(hostId, locators);
       if (locators.length === LOCATORS_MAX) return;
       const locator = tables.dips.locators.slice(slot * 4, slot * 4 + 4);
+      if (locators.some((known) => known.every((word, at) => word === locator[at]))) return; // DIPs may share one
       if (from.ipv6 !== null || isIpv4Words(locator[0]!, locator[1]!, locator[2]!)) locators.push(locator);
     });
     this.#isPlanStale ||=

@@ -20,7 +20,7 @@ import { Fabric } from "../../cli/start/fabric.js";
 import { FlowGenerator, type FlowPlan } from "../../cli/start/flow-generator.js";
 import type { RouterEvent, RouterPort } from "../../cli/start/router-model.js";
 import { planSite, type SitePlan } from "../../cli/start/site.js";
-import { OPERATOR_DELETE } from "../../manager/api/methods.js";
+import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_DELETE } from "../../manager/api/methods.js";
 import { muxConfig, type MuxConfig } from "../../mux/config.js";
 import { createMux, type Mux } from "../../mux/mux.js";
 import type { DatagramSocket } from "../../lib/runtime/env.js";
@@ -59,6 +59,8 @@ export interface WholeSiteOptions {
   readonly keepsMuxViews?: boolean;
   /** Number of Manager replicas. Default 3. */
   readonly managers?: number;
+  /** Feature level that the site has before its MUXes and hosts start. Default: that of a new site. */
+  readonly featureLevel?: number;
   /** Number of hosts that are started at once. Default: all. */
   readonly hostsAtStart?: number;
   /** True gives every process a certificate, as with `tls: required`. Default: connections are in plain text. */
@@ -163,6 +165,10 @@ export class WholeSite {
     site.#fabric = await world.run(Fabric.start(world.env("fabric"), plan, { ecmp: "plain" }));
     site.#tapRouter();
     await site.managers.startAll();
+    for (let featureLevel = 2; featureLevel <= (options.featureLevel ?? 1); featureLevel++) {
+      const limits = { deadlineMs: 10_000, hedgeMs: 3_000 };
+      await world.run(site.#api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
+    }
     for (const n of plan.muxes.keys()) await site.#startMux(n);
     for (let host = 1; host <= (options.hostsAtStart ?? plan.hosts.length); host++) await site.startHost(host);
     await world.runUntil(

@@ -5,6 +5,7 @@
  *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
  *     the machine answers "port unreachable"       its service has stopped
  *     a former member fails its probes             `StrayFlows` walks over its entries
+ *     a member at a shared locator is down         the same
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
  */
@@ -60,12 +61,33 @@ export class DisownedFlows {
     this.endIfLeft(entry, nowMs);
   }
 
-  /** Ends a disowned flow if its machine has left the pool. It would else be reported as a stray flow, and return. */
-  endIfLeft(entry: number, nowMs: number): void {
+  /** True if the flow leaves a member that is down. MUXes see to that, unless its next DIP has the same locator. */
+  isAtDownMember(entry: number): boolean {
     const { nat, tables } = this.#parts;
+    const rule = this.#sharedRule(entry);
+    return rule !== NOT_FOUND && tables.owners.isDown(tables.owners.poolId(rule), tables.dipId(nat.dipSlot(entry)));
+  }
+
+  /**
+   * Ends a disowned flow if its machine has left the pool: it would else be reported as a stray flow, and return. At a
+   * shared locator the entry itself keeps the flow at its machine, so it ends if that takes no new flows.
+   */
+  endIfLeft(entry: number, nowMs: number): void {
+    const { nat, tables, known } = this.#parts;
     const dipId = tables.dipId(nat.dipSlot(entry));
-    if (tables.endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId) === NOT_FOUND)
-      this.#life.end(entry, END_DRAINED, nowMs);
+    const rule = this.#sharedRule(entry);
+    const isResting = rule !== NOT_FOUND && !tables.owners.serves(rule, dipId);
+    const endpoint = tables.endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId);
+    if (isResting) known.takeBack(entry);
+    if (isResting || endpoint === NOT_FOUND) this.#life.end(entry, END_DRAINED, nowMs);
+  }
+
+  /** Rule of the entry's flow if its DIP shares its locator, else `NOT_FOUND`. */
+  #sharedRule(entry: number): number {
+    const { nat, tables } = this.#parts;
+    const slot = nat.dipSlot(entry);
+    if (!tables.locators.isShared(slot)) return NOT_FOUND;
+    return tables.ruleOf(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), tables.dipId(slot));
   }
 
   /** Returns the age in ms of the oldest flow that may be disowned, by DIP. Examines all entries. */

@@ -85,13 +85,13 @@ export class InheritedFlows {
 
   /** Creates the entry of a flow that the kernel translates. False: there is none yet. */
   #adoptKnown(flow: InheritedFlow, nowMs: number): boolean {
-    const { tables, addresses, known } = this.#parts;
+    const { addresses, known } = this.#parts;
     const numbers = [flow.locator ?? flow.dip, flow.dip, flow.remote, flow.vip].map((words) => {
       const [a = 0, b = 0, c = 0, d = 0] = words;
       return addresses.takeWords(a, b, c, d);
     });
     const [locator, dip, remote, vip] = numbers as [number, number, number, number];
-    this.#setFlow(tables.findLocator(locator), flow.protocol);
+    this.#setFlow(this.#slotOf(locator, dip, vip, flow), flow.protocol);
     this.#flow.setInside(dip, flow.dipPort);
     this.#flow.setRemote(remote, flow.remotePort);
     this.#flow.setVip(vip, flow.vipPort);
@@ -102,6 +102,20 @@ export class InheritedFlows {
     known.adopt(entry, flow);
     this.#complete(entry, flow.locator === null, sinceMs, nowMs);
     return true;
+  }
+
+  /** Slot of the DIP of a known flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it. */
+  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort }: InheritedFlow): number {
+    const { tables } = this.#parts;
+    const first = tables.locators.find(locator);
+    if (first === NOT_FOUND) return NOT_FOUND;
+    const slots = tables.locators.sharers(first).filter((slot) => tables.address[slot] === dip);
+    if (slots.length === 0 && dip === vip && !tables.locators.isShared(first)) return first;
+    if (slots.length < 2) return slots[0] ?? NOT_FOUND;
+    // Tenants may have equal addresses.
+    const usesVip = (dipId: number): boolean =>
+      tables.leavesBy(dipId, vip) || tables.endpoints.find(vip, protocol, vipPort, dipId) !== NOT_FOUND;
+    return slots.find((slot) => usesVip(tables.dipId(slot))) ?? NOT_FOUND;
   }
 
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */

@@ -28,6 +28,7 @@ import { IDLE_CLASSES_MAX, IdleClasses } from "../../../lib/dataplane/idle-class
 import type { NatTimeouts } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
+import type { LocatorTable } from "../tables/locator-table.js";
 import { FlowHistory } from "../records/flow-history.js";
 import type { NatFlow } from "./nat-flow.js";
 import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
@@ -204,6 +205,24 @@ export class NatState {
     const ports = (remotePort << 16) | vipPort;
     const hash = this.#hasher.ipv4(remote, vip, ports, protocol, 0);
     return this.#outside.find(hash, remote, vip, ports, (protocol << 24) | slot);
+  }
+
+  /** As `findOutside`, among all DIPs that have the locator of the one in `slot`. */
+  findAtLocator(
+    remote: number,
+    vip: number,
+    remotePort: number,
+    vipPort: number,
+    protocol: number,
+    slot: number,
+    locators: LocatorTable,
+  ): number {
+    const ports = (remotePort << 16) | vipPort;
+    const hash = this.#hasher.ipv4(remote, vip, ports, protocol, 0);
+    let entry = NOT_FOUND;
+    do entry = this.#outside.findNext(hash, remote, vip, ports, entry);
+    while (entry !== NOT_FOUND && (this.protocol(entry) !== protocol || !locators.isSame(slot, this.dipSlot(entry))));
+    return entry;
   }
 
   /**

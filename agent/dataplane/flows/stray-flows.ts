@@ -86,8 +86,9 @@ export class StrayFlows {
     for (; entry < end; entry++) {
       if (!nat.isLive(entry) || nat.direction[entry] !== INBOUND) continue;
       const dipId = tables.dipId(nat.dipSlot(entry));
-      const isDisowned = this.#failed.has(dipId) && this.#disowned.mayDisown(entry);
-      if (!isDisowned && !this.#isStray(entry)) continue;
+      const isDisowned =
+        this.#disowned.mayDisown(entry) && (this.#failed.has(dipId) || this.#disowned.isAtDownMember(entry));
+      if (!isDisowned && !this.#isStray(entry, nowMs)) continue;
       const reports = isDisowned ? disowned : strays;
       if (strays.messages + disowned.messages >= messagesMax && !reports.hasRoomFor(dipId)) break;
       reports.addEntry(entry);
@@ -110,12 +111,12 @@ export class StrayFlows {
     this.#dueMs = Math.min(this.#dueMs, nowMs + pauseMs);
   }
 
-  #isStray(entry: number): boolean {
+  #isStray(entry: number, nowMs: number): boolean {
     const { nat, reserved, tables } = this.#parts;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
     if (nat.queues.queueOf[entry] === HALF_OPEN || nat.isClosed(entry)) return false;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from machine to machine
-    return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry);
+    return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }
 }

@@ -15,6 +15,11 @@ export class MirrorTable {
     return [...this.#mirrored.values()];
   }
 
+  /** True if a machine of this host gets copies from another host. */
+  get hasTargets(): boolean {
+    return this.#sources.size > 0;
+  }
+
   put(item: HostMirrorItem | HostMirrorSourceItem): void {
     if (item.kind === "mirror") {
       this.#mirrored.set(item.dipId, item);
@@ -39,7 +44,6 @@ export class MirrorTable {
 
   /** True if the machine gets copies from the source of this outer header. */
   isSource(dipId: number, { source0, source1, source2, source3 }: PacketHeader): boolean {
-    if (this.#sources.size === 0) return false;
     for (const words of this.#sources.get(dipId as DipId) ?? [])
       if (words[3] === source3 && words[2] === source2 && words[1] === source1 && words[0] === source0) return true;
     return false;

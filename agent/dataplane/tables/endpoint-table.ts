@@ -12,6 +12,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { hasPorts } from "../../../lib/packet/parse.js";
 
 const NO_GROUPS: readonly string[] = [];
+const NO_DIPS: readonly number[] = [];
 
 export class EndpointTable {
   readonly #addresses: Addresses;
@@ -23,6 +24,8 @@ export class EndpointTable {
   readonly #floating = new Map<number, number>();
   /** Records by (DIP, protocol, DIP port) as one number. Most ports have one. */
   readonly #byDipPort = new Map<number, readonly number[]>();
+  /** Ids of DIPs by (VIP, protocol, port) as one number. */
+  readonly #byVipPort = new Map<number, number[]>();
 
   constructor(capacity: number, addresses: Addresses) {
     this.#addresses = addresses;
@@ -52,6 +55,11 @@ export class EndpointTable {
     return this.#records.find(vip, dipId, (protocol << 16) | port) !== NOT_FOUND;
   }
 
+  /** Ids of the DIPs that have an endpoint for exactly this port. 0: for all ports. */
+  dipsAt(vip: number, protocol: number, port: number): readonly number[] {
+    return this.#byVipPort.get(portKey(vip, protocol, port)) ?? NO_DIPS;
+  }
+
   /** The only endpoint that leads to (DIP, protocol, DIP port). `NOT_FOUND`: there is none, or more than one. */
   findOnlyByDipPort(dipId: number, protocol: number, dipPort: number): number {
     const records = this.#leadingTo(dipId, protocol, dipPort);
@@ -65,7 +73,7 @@ export class EndpointTable {
 
   #leadingTo(dipId: number, protocol: number, dipPort: number): readonly number[] | undefined {
     const known = hasPorts(protocol) ? protocol : PROTOCOL_UDP; // as `#findEveryProtocol` does
-    return this.#byDipPort.get(reverseKey(dipId, known, dipPort)) ?? this.#byDipPort.get(reverseKey(dipId, known, 0));
+    return this.#byDipPort.get(portKey(dipId, known, dipPort)) ?? this.#byDipPort.get(portKey(dipId, known, 0));
   }
 
   vip(endpoint: number): number {
@@ -134,8 +142,10 @@ export class EndpointTable {
     this.#vipId[record] = item.vipId;
     this.#items[record] = item;
     if (item.floating === true) this.#countFloating(vip, item.dipId, 1);
-    const key = reverseKey(item.dipId, item.protocol, item.dipPort);
+    const key = portKey(item.dipId, item.protocol, item.dipPort);
     this.#byDipPort.set(key, [...(this.#byDipPort.get(key) ?? []), record]);
+    const vipKey = portKey(vip, item.protocol, item.port);
+    if (this.#byVipPort.get(vipKey)?.push(item.dipId) === undefined) this.#byVipPort.set(vipKey, [item.dipId]);
   }
 
   remove(item: HostEndpointItem): void {
@@ -145,10 +155,14 @@ export class EndpointTable {
     this.#items[record] = undefined;
     if (item.floating === true) this.#countFloating(vip, item.dipId, -1);
     this.#records.remove(record);
-    const key = reverseKey(item.dipId, item.protocol, item.dipPort);
+    const key = portKey(item.dipId, item.protocol, item.dipPort);
     const rest = (this.#byDipPort.get(key) ?? []).filter((other) => other !== record);
     if (rest.length === 0) this.#byDipPort.delete(key);
     else this.#byDipPort.set(key, rest);
+    const vipKey = portKey(vip, item.protocol, item.port);
+    const dipIds = this.#byVipPort.get(vipKey)!; // `put` has added the DIP
+    dipIds.splice(dipIds.indexOf(item.dipId), 1);
+    if (dipIds.length === 0) this.#byVipPort.delete(vipKey);
     this.#addresses.release(vip);
   }
 
@@ -163,6 +177,5 @@ export class EndpointTable {
 /** Exact in a double: ids are far below 2^21. */
 const floatingKey = (vip: number, dipId: number): number => dipId * 0x1_0000_0000 + (vip >>> 0);
 
-/** Exact in a double: 32 + 5 + 16 bits. */
-const reverseKey = (dipId: number, protocol: number, dipPort: number): number =>
-  (dipId * 32 + protocol) * 65_536 + dipPort;
+/** Key of a port of a DIP or VIP. Exact in a double: 32 + 5 + 16 bits. */
+const portKey = (of: number, protocol: number, port: number): number => (of * 32 + protocol) * 65_536 + port;

@@ -12,13 +12,15 @@
  *
  * Tables are built between packets, a few per tick. If a packet needs a table earlier, it is built at once.
  */
-import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import type { PoolId } from "../../../lib/core/brands.js";
 import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../lib/dataplane/host-items.js";
+import type { PoolMember } from "../../../lib/dataplane/host-probe.js";
 import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { buildMaglevTable, maglevMember, maglevSize, type MaglevTable } from "../../../lib/dataplane/maglev.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
 import { StandIns } from "./stand-ins.js";
 
@@ -34,8 +36,16 @@ const PASSES_PER_SECOND = 50_000;
 /** Maximum number of slots built in one tick, which takes about 3 ms. */
 const SLOTS_PER_TICK = 262_144;
 
+/** Longest usual time in ms between the arrival of a table at this host and at a MUX, in either order. */
+const SKEW_MS = 3_000;
+
+/** Stands for all pools in the key of a locator. Pool ids begin with 1. */
+const ANY_POOL = 0;
+
 interface KnownTable {
   readonly item: HostTableItem;
+  /** Time in ms at which it came. */
+  readonly sinceMs: number;
   /** Null: not built yet. */
   built: MaglevTable | null;
   /** Null: not needed yet. */
@@ -64,10 +74,15 @@ export class SlotOwners {
   /** Records by pool and DIP. */
   readonly #places: RecordTable;
   readonly #locator: Int32Array;
-  /** Records by locator, with its DIP and the number of pools that it belongs to. */
+  readonly #isDown: Uint8Array;
+  /** Records by locator and pool, with the number of their owners. */
   readonly #locators: RecordTable;
-  readonly #dipAt: Uint32Array;
   readonly #uses: Uint32Array;
+  /** Members that MUXes avoid on this host's word, because they have no Manager. */
+  #avoided: readonly PoolMember[] = [];
+  /** Arguments of the current `choose`. */
+  #choosing = ANY_POOL;
+  #accepts: (dipId: number) => boolean = () => false;
   #slots = 0;
   #hasUnbuilt = false;
 
@@ -78,16 +93,16 @@ export class SlotOwners {
     this.#distribution = new Uint8Array(layout.rules);
     this.#places = new RecordTable(layout.owners);
     this.#locator = new Int32Array(layout.owners);
-    this.#locators = new RecordTable(layout.owners);
-    this.#dipAt = new Uint32Array(layout.owners);
-    this.#uses = new Uint32Array(layout.owners);
+    this.#isDown = new Uint8Array(layout.owners);
+    this.#locators = new RecordTable(2 * layout.owners);
+    this.#uses = new Uint32Array(2 * layout.owners);
   }
 
   // ---- look-ups for packets ----
 
   /** Rule for exactly this port, or the all-port rule if `port` is 0; else `NOT_FOUND`. */
-  findRule(vip: number, port: number): number {
-    return this.#rules.find(vip, port);
+  findRule(vip: number, port: number, protocol: number): number {
+    return this.#rules.find(vip, port, protocol === PROTOCOL_UDP && port !== 0 ? 1 : 0);
   }
 
   distribution(rule: number): number {
@@ -120,9 +135,59 @@ export class SlotOwners {
   /** Adds the stand-ins of the hash's slot behind its `count` owners, and returns the number of both. */
   addStandIns(poolId: PoolId, hash: number, count: number): number {
     const newest = this.#pools.get(poolId)?.tables[0];
-    if (newest === undefined) return count;
-    newest.standIns ??= new StandIns(maglevSize(newest.item.maxMembers), newest.item.members, OWNERS_MAX);
-    return newest.standIns.append(hash, this.owners, count);
+    return newest === undefined ? count : standInsOf(newest).append(hash, this.owners, count);
+  }
+
+  /** Newest Maglev table of the rule's pool, or null. */
+  newestTable(rule: number): MaglevTable | null {
+    const pool = this.#pools.get(this.poolId(rule));
+    return pool === undefined ? null : this.#built(pool, pool.tables[0]!); // a pool has a table
+  }
+
+  /**
+   * Returns the member for a new flow of the rule, among those that `accepts`: the owner of its slot, or else the first
+   * stand-in. If none of them takes new flows, the MUX has an older table: then the newest former owner, or 0.
+   */
+  choose(rule: number, hash: number, accepts: (dipId: number) => boolean): number {
+    const poolId = this.poolId(rule);
+    const pool = this.#pools.get(poolId);
+    if (pool === undefined) return 0;
+    const newest = pool.tables[0]!; // a pool has a table
+    this.#choosing = poolId;
+    this.#accepts = accepts;
+    const owner = maglevMember(this.#built(pool, newest), hash);
+    if (this.#mayChoose(owner)) return owner;
+    const standIn = standInsOf(newest).first(hash, this.#mayChoose);
+    if (standIn !== 0) return standIn;
+    const count = this.lookUp(poolId, hash);
+    for (let at = 0; at < count; at++) if (accepts(this.owners[at]!)) return this.owners[at]!; // at < count
+    return 0;
+  }
+
+  readonly #mayChoose = (dipId: number): boolean => this.#accepts(dipId) && !this.isAvoided(this.#choosing, dipId);
+
+  /** True if the DIP takes new flows of the rule. */
+  serves(rule: number, dipId: number): boolean {
+    return this.newestTable(rule)?.dipIds.includes(dipId) === true && !this.isAvoided(this.poolId(rule), dipId);
+  }
+
+  isAvoided(poolId: number, dipId: number): boolean {
+    for (let at = 0; at < this.#avoided.length; at++) {
+      const member = this.#avoided[at]!; // at < length
+      if (member.dipId === dipId && member.poolId === poolId) return true;
+    }
+    return false;
+  }
+
+  /** True if MUXes move the member's flows of datagrams to others. Known only where members share a locator. */
+  isDown(poolId: PoolId, dipId: number): boolean {
+    const record = this.#places.find(poolId, dipId);
+    return (record !== NOT_FOUND && this.#isDown[record] === 1) || this.isAvoided(poolId, dipId);
+  }
+
+  /** True if MUXes may have had another table of the pool than this host at that time. */
+  wasChanging(poolId: PoolId, atMs: number): boolean {
+    return this.#pools.get(poolId)?.tables.some(({ sinceMs }) => Math.abs(atMs - sinceMs) < SKEW_MS) === true;
   }
 
   /** True if several DIPs may have flows of the pool. */
@@ -145,23 +210,37 @@ export class SlotOwners {
     return -1;
   }
 
+  /** Index of the first DIP with this locator among the first `count` of `owners`, or -1. */
+  placeOfLocator(poolId: PoolId, locator: number, count: number): number {
+    for (let at = 0; at < count; at++) if (this.locatorOf(poolId, this.owners[at]!) === locator) return at;
+    return -1;
+  }
+
   /** Locator of the DIP; `NO_ADDRESS` if it owns no slot of this pool, or if no host runs it. */
   locatorOf(poolId: PoolId, dipId: number): number {
     const record = this.#places.find(poolId, dipId);
     return record === NOT_FOUND ? NO_ADDRESS : this.#locator[record]!;
   }
 
-  /** DIP with this locator; 0 if it belongs to no owner. */
-  dipAt(locator: number): DipId {
-    const record = this.#locators.find(locator);
-    return (record === NOT_FOUND ? 0 : this.#dipAt[record]!) as DipId;
+  /** True if an owner of the pool has this locator. Without a pool: an owner of any. */
+  hasOwnerAt(locator: number, poolId: number = ANY_POOL): boolean {
+    return this.#locators.find(locator, poolId) !== NOT_FOUND;
   }
 
   // ---- changes of the tables ----
 
+  /** Sets the members that MUXes avoid. Returns true if they are others than before. */
+  avoid(members: readonly PoolMember[]): boolean {
+    if (members === this.#avoided) return false;
+    const isSame =
+      members.length === this.#avoided.length && members.every(({ poolId, dipId }) => this.isAvoided(poolId, dipId));
+    this.#avoided = members;
+    return !isSame;
+  }
+
   putRule(item: HostRuleItem): void {
     const vip = this.#addresses.take(item.vip);
-    const record = vip === NO_ADDRESS ? NOT_FOUND : this.#rules.upsert(vip, item.port);
+    const record = vip === NO_ADDRESS ? NOT_FOUND : this.#rules.upsert(vip, item.port, item.udp === true ? 1 : 0);
     if (record === NOT_FOUND) {
       if (vip !== NO_ADDRESS) this.#addresses.release(vip);
       this.forgotten++;
@@ -174,14 +253,14 @@ export class SlotOwners {
 
   removeRule(item: HostRuleItem): void {
     const vip = this.#addresses.find(item.vip);
-    const record = vip === NO_ADDRESS ? NOT_FOUND : this.#rules.find(vip, item.port);
+    const record = vip === NO_ADDRESS ? NOT_FOUND : this.#rules.find(vip, item.port, item.udp === true ? 1 : 0);
     if (record === NOT_FOUND || this.#ruleItems[record]?.poolId !== item.poolId) return;
     this.#ruleItems[record] = undefined;
     this.#rules.remove(record);
     this.#addresses.release(vip);
   }
 
-  putTable(item: HostTableItem): void {
+  putTable(item: HostTableItem, nowMs: number): void {
     let pool = this.#pools.get(item.poolId);
     if (pool === undefined) {
       const passes = new TokenBucket(PASSES_PER_SECOND, PASSES_PER_SECOND);
@@ -189,7 +268,7 @@ export class SlotOwners {
     }
     const { tables } = pool;
     const at = tables.findIndex((other) => other.item.revision < item.revision);
-    tables.splice(at < 0 ? tables.length : at, 0, { item, built: null, standIns: null });
+    tables.splice(at < 0 ? tables.length : at, 0, { item, sinceMs: nowMs, built: null, standIns: null });
     this.#hasUnbuilt = true;
   }
 
@@ -201,28 +280,28 @@ export class SlotOwners {
     if (pool.tables.length === 0) this.#pools.delete(poolId);
   }
 
-  putOwner({ poolId, dipId, locator }: HostOwnerItem): void {
+  putOwner({ poolId, dipId, locator, down }: HostOwnerItem): void {
     const address = this.#addresses.take(locator);
     if (address === NO_ADDRESS) return;
     const record = this.#places.upsert(poolId, dipId);
-    const reached = record === NOT_FOUND ? NOT_FOUND : this.#locators.upsert(address);
-    if (reached === NOT_FOUND) {
-      if (record !== NOT_FOUND) this.#places.remove(record);
+    if (record === NOT_FOUND) {
       this.#addresses.release(address);
       this.forgotten++;
       return;
     }
     this.#locator[record] = address;
-    this.#dipAt[reached] = dipId;
-    this.#uses[reached]!++;
+    this.#isDown[record] = down === true ? 1 : 0;
+    for (const pool of [poolId, ANY_POOL]) this.#uses[this.#locators.upsert(address, pool)]!++; // room for two each
   }
 
   removeOwner({ poolId, dipId }: HostOwnerItem): void {
     const record = this.#places.find(poolId, dipId);
     if (record === NOT_FOUND) return;
     const address = this.#locator[record]!;
-    const reached = this.#locators.find(address);
-    if (--this.#uses[reached]! === 0) this.#locators.remove(reached);
+    for (const pool of [poolId, ANY_POOL]) {
+      const reached = this.#locators.find(address, pool);
+      if (--this.#uses[reached]! === 0) this.#locators.remove(reached);
+    }
     this.#places.remove(record);
     this.#addresses.release(address);
   }
@@ -275,3 +354,6 @@ export class SlotOwners {
     this.#slots -= gone?.built?.slots.length ?? 0;
   }
 }
+
+const standInsOf = (table: KnownTable): StandIns =>
+  (table.standIns ??= new StandIns(maglevSize(table.item.maxMembers), table.item.members, OWNERS_MAX));

@@ -35,13 +35,12 @@ export class StandIns {
    * order. Returns the new count. The time grows with the number of members.
    */
   append(hash: number, list: Int32Array, count: number): number {
-    const size = this.#size;
     const times = this.#times;
-    const slot = (hash >>> 0) % size;
+    const slot = (hash >>> 0) % this.#size;
     let end = count;
     for (let i = 0; i < this.#members.length; i++) {
-      const { dipId, weight } = this.#members[i]!; // all indexes are below their lengths
-      const time = (((slot + size - this.#offsets[i]!) * this.#inverses[i]!) % size) / weight;
+      const { dipId } = this.#members[i]!; // all indexes are below their lengths
+      const time = this.#arrival(i, slot);
       let at = end;
       while (at > count && times[at - 1]! > time) at--;
       if (at === list.length || isAmong(dipId, list, count)) continue;
@@ -52,6 +51,27 @@ export class StandIns {
       times[at] = time;
     }
     return end;
+  }
+
+  /** Returns the member that arrives first at the hash's slot, among those that `accepts`; 0: there is none. */
+  first(hash: number, accepts: (dipId: number) => boolean): number {
+    const slot = (hash >>> 0) % this.#size;
+    let first = 0;
+    let firstTime = Infinity;
+    for (let i = 0; i < this.#members.length; i++) {
+      const { dipId } = this.#members[i]!; // i < length
+      const time = this.#arrival(i, slot);
+      if (time >= firstTime || !accepts(dipId)) continue;
+      first = dipId;
+      firstTime = time;
+    }
+    return first;
+  }
+
+  /** Time of arrival of the member with the index `i`. */
+  #arrival(i: number, slot: number): number {
+    const size = this.#size;
+    return (((slot + size - this.#offsets[i]!) * this.#inverses[i]!) % size) / this.#members[i]!.weight;
   }
 }
 

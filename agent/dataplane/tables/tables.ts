@@ -10,7 +10,7 @@ import { assertNever } from "../../../lib/core/assert.js";
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import type { ApplyResult, TableDelta, Tables } from "../../../lib/dataplane/contract.js";
-import { FlowHasher, mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
 import {
   hostItemKey,
   type HostChange,
@@ -22,9 +22,10 @@ import {
 } from "../../../lib/dataplane/host-items.js";
 import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { ProjectionStore, type PlanStep } from "../../../lib/dataplane/projection-store.js";
-import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
+import { LocatorTable } from "./locator-table.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
 import { MuxTable } from "./mux-table.js";
 import { type OutboundVip, OutboundVips } from "./outbound-vips.js";
@@ -57,6 +58,7 @@ export type OnGone = (gone: Gone) => void;
 
 export class HostTables implements Tables<HostItem, HostChange> {
   readonly endpoints: EndpointTable;
+  readonly locators: LocatorTable;
   readonly owners: SlotOwners;
   readonly internal: PrefixList;
   readonly security: SecurityGroups;
@@ -68,8 +70,6 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly #layout: HostLayout;
   readonly #store = new ProjectionStore<HostItem>(hostItemKey);
   readonly #dips: RecordTable;
-  readonly #byLocator: WordIndex;
-  readonly #locator: Int32Array;
   readonly #muxes: MuxTable;
   readonly #outbound: OutboundVips;
   readonly #ports: SnatPorts;
@@ -100,8 +100,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.endpoints = new EndpointTable(layout.endpoints, addresses);
     this.owners = new SlotOwners(layout, addresses);
     this.#dips = new RecordTable(layout.dips);
-    this.#byLocator = new WordIndex(layout.dips);
-    this.#locator = new Int32Array(layout.dips);
+    this.locators = new LocatorTable(layout.dips);
     this.address = new Int32Array(layout.dips);
     this.#muxes = new MuxTable(layout.muxes, addresses);
     this.#outbound = new OutboundVips(addresses);
@@ -122,13 +121,24 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#dips.keyWord(slot, 0) as DipId;
   }
 
-  findLocator(locator: number): number {
-    return this.#byLocator.find(mixWords(locator, 0, 0, 0), locator, 0, 0, 0);
+  /** Slot of the DIP that gets plain packets to a locator, or `NOT_FOUND`. Among several, it has this address. */
+  findPlain(locator: number): number {
+    const first = this.locators.find(locator);
+    if (first === NOT_FOUND || !this.locators.isShared(first)) return first;
+    for (const slot of this.locators.sharers(first)) if (this.address[slot] === locator) return slot;
+    return NOT_FOUND;
+  }
+
+  /** Rule of the DIP's flows to a port, as MUXes find it. `NOT_FOUND`: inbound NAT, or the host has no such rule. */
+  ruleOf(vip: number, protocol: number, port: number, dipId: number): number {
+    const exact = this.owners.findRule(vip, port, protocol);
+    if (exact !== NOT_FOUND || this.endpoints.hasExact(vip, protocol, port, dipId)) return exact;
+    return this.owners.findRule(vip, 0, protocol);
   }
 
   /** Packets to the DIP in `slot` have an outer IPv6 header. */
   hasIpv6Locator(slot: number): boolean {
-    return isIpv6Number(this.#locator[slot]!); // a slot in use
+    return isIpv6Number(this.locator(slot));
   }
 
   isMux(address: number): boolean {
@@ -152,7 +162,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
 
   /** Locator of the DIP in `slot`. It is the outer source of packets to other hosts. */
   locator(slot: number): number {
-    return this.#locator[slot]!; // a slot in use
+    return this.locators.bySlot[slot]!; // a slot in use
   }
 
   /** Key that FastPath messages about the DIP's flows are signed with; null: they are not accepted. */
@@ -279,9 +289,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
     switch (before.kind) {
       case "dip": {
         const slot = this.findDip(before.dipId);
-        this.#byLocator.remove(slot);
+        this.locators.remove(slot);
         this.#dipItems[slot] = undefined;
-        this.addresses.release(this.#locator[slot]!);
+        this.addresses.release(this.locator(slot));
         this.addresses.release(this.address[slot]!);
         if (after === null) this.#dips.remove(slot);
         return;
@@ -343,11 +353,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
     switch (item.kind) {
       case "dip": {
         const slot = this.#dips.upsert(item.dipId);
-        const locator = this.addresses.take(item.locator); // `#isSupported` has checked all addresses
-        this.#locator[slot] = locator;
+        this.locators.put(slot, this.addresses.take(item.locator)); // `#isSupported` has checked all addresses
         this.address[slot] = this.addresses.take(item.address);
         this.#dipItems[slot] = item;
-        this.#byLocator.insert(slot, mixWords(locator, 0, 0, 0), locator, 0, 0, 0);
         return;
       }
       case "endpoint":
@@ -382,7 +390,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
         this.owners.putRule(item);
         return;
       case "table":
-        this.owners.putTable(item);
+        this.owners.putTable(item, this.#nowMs());
         return;
       case "owner":
         this.owners.putOwner(item);

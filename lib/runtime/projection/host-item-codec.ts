@@ -168,7 +168,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       vipId: field.id(rule.vipId),
       vip: field.address(rule.vip),
       port: field.port(rule.port),
-      ...given({ distribution: field.distribution(rule.distribution) }),
+      ...given({ distribution: field.distribution(rule.distribution), udp: only(rule.udp, true) }),
     };
   if (table) return decodeTable(table);
   if (owner)
@@ -177,6 +177,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       poolId: field.id(owner.poolId),
       dipId: field.id(owner.dipId),
       locator: field.address(owner.locator),
+      ...given({ down: only(owner.down, true) }),
     };
   if (recall)
     return {

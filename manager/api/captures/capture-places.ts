@@ -6,6 +6,7 @@
  *   host   the host captures everything; every MUX by the outer destinations of its machines
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
@@ -40,11 +41,13 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
     if (found === null) throw new AnantaError("NOT_FOUND", `DIP ${of}/${dip} is not known`);
     const place = found.hostId === null ? null : state.host(found.hostId);
     if (place === null) throw new AnantaError("FAILED_PRECONDITION", `no host runs the DIP ${of}/${dip}`);
+    // Tunnel packets to a shared locator do not show their DIP.
+    const isShared = locatorsOf(state, place.dips).filter((locator) => locator === found.locator).length > 1;
     return {
       subject: { kind: "Dip", tenant: of, name: address ?? dip },
-      muxes,
+      muxes: isShared ? [] : muxes,
       hosts: [place.name],
-      scope: { dipIds: [found.dipId], locators: [found.locator ?? dip] },
+      scope: { dipIds: [found.dipId], locators: isShared ? [] : [found.locator ?? dip] },
     };
   }
   if (vip) {
@@ -70,11 +73,7 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
   }
   const found = state.hosts().find(({ name }) => name === host);
   if (found === undefined) throw new AnantaError("NOT_FOUND", `host "${host ?? ""}" has never registered`);
-  const locators = found.dips.flatMap((dipId) => {
-    const known = state.dip(dipId);
-    const place = known === null ? null : state.dipAt(known.tenant, known.address);
-    return place?.locator ?? [];
-  });
+  const locators = [...new Set(locatorsOf(state, found.dips))];
   return {
     subject: { kind: "Host", tenant: "", name: found.name },
     muxes,
@@ -82,6 +81,13 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
     scope: { all: true, locators },
   };
 }
+
+const locatorsOf = (state: StateMachine, dips: readonly DipId[]): readonly string[] =>
+  dips.flatMap((dipId) => {
+    const known = state.dip(dipId);
+    const place = known === null ? null : state.dipAt(known.tenant, known.address);
+    return place?.locator ?? [];
+  });
 
 export const liveMuxes = (state: StateMachine): readonly string[] =>
   state

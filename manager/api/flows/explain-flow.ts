@@ -3,7 +3,7 @@
  * decision. The MUXes report whether the flow is in their table, which may override the hash while a pool changes.
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
-import type { IpAddress } from "../../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkProtocol } from "../../projection/range-wire.js";
@@ -43,7 +43,7 @@ export async function explainFlow(
         ];
   const live = state.muxes().filter((mux) => mux.state === "live");
   const views = await gather(replica, MUX_VIEWS, request, {
-    here: askMuxes(muxStreams, request.flow ?? {}),
+    here: askMuxes(replica, muxStreams, request.flow ?? {}),
     isComplete: (here) => live.every(({ name }) => here.has(name)),
   });
   const silent = (mux: string): MuxView => ({ mux, answered: false, reason: "it answered no replica in time" });
@@ -55,13 +55,14 @@ export async function explainFlow(
   };
 }
 
-/** Adds the names of DIPs, which MUXes only know by their outer addresses. */
+/** Replaces a locator by the address of its DIP. MUXes and replicas of older builds answer with no more than that. */
 function named(replica: ReplicaView, view: MuxView): MuxView {
   const locator = parseIpAddress(view.dip ?? "");
   return locator === null ? view : { ...view, dip: replica.state.dipAtLocator(locator)?.address ?? locator };
 }
 
 async function askMuxes(
+  { state }: ReplicaView,
   muxStreams: Parts["muxStreams"],
   flow: ananta.v1.FiveTuple.$Properties,
 ): Promise<Answers<MuxView>> {
@@ -71,7 +72,7 @@ async function askMuxes(
       mux,
       answered: true,
       inFlowTable: answer.inFlowTable,
-      dip: answer.dip,
+      dip: state.dip(answer.dipId as DipId)?.address ?? answer.dip,
       reason: answer.reason,
       packets: answer.packets,
       countsAll: answer.countsAll,

@@ -1,7 +1,11 @@
 /** Rows of host views about a pool's current and former Maglev tables: pure functions of stored objects. */
 import type { DipId } from "../../../lib/core/brands.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
+import { MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { protocolsOf } from "../../../lib/objects/vip.js";
+import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import type { DipRecord } from "../dip-table.js";
 import { DISTRIBUTIONS, type ItemSources, poolItem } from "./item-sources.js";
 import type { MemberTable, TableReadings } from "../table-history.js";
 import { byNumber } from "../order.js";
@@ -21,8 +25,8 @@ export function servingSets(sources: ItemSources, pool: PoolObject): readonly Me
 }
 
 /**
- * Rows for each host that runs an owner, the same for all. Empty while no TCP rule leads to the pool, because then no
- * packets are passed on.
+ * Rows for each host that runs an owner, the same for all. Hosts need them to pass on segments of TCP rules. Where
+ * members share a locator, they also need them to choose among these, for both protocols. Empty without such a rule.
  */
 export function tableItems(
   sources: ItemSources & { readonly tables: TableReadings },
@@ -30,24 +34,55 @@ export function tableItems(
 ): readonly HostItem[] {
   const { objects, dips, tables } = sources;
   const { poolId } = pool;
-  const rules = objects.usersOf(poolId).flatMap((vip) => ruleItems(vip, pool));
+  const isShared = sharesLocator(sources, pool);
+  const rules = objects
+    .usersOf(poolId)
+    .flatMap((vip) => [...ruleItems(vip, pool, false), ...(isShared ? ruleItems(vip, pool, true) : [])]);
   if (rules.length === 0) return [];
   const items: HostItem[] = [...rules];
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
+  const down = isShared ? downMembers(sources, pool) : null;
   for (const dipId of inOrder(tables.owners(poolId))) {
     const { locator } = dips.must(dipId);
-    if (locator !== null) items.push({ kind: "owner", poolId, dipId, locator });
+    if (locator === null) continue;
+    items.push({ kind: "owner", poolId, dipId, locator, ...(down?.has(dipId) === true ? { down: true } : {}) });
   }
   return items;
 }
 
-/** TCP rules of the VIP that lead to the pool. If the versions of the VIP differ, the one that MUXes use counts. */
-function ruleItems({ vipId, active, spec, deleting }: VipObject, { poolId, ref }: PoolObject): readonly HostItem[] {
+/** True if an owner has the locator of another owner, of a member, or of a former member that drains. */
+function sharesLocator(
+  { dips, tables, drains }: ItemSources & { readonly tables: TableReadings },
+  { poolId }: PoolObject,
+): boolean {
+  const owners = new Set(tables.owners(poolId));
+  const isInPool = ({ dipId, pools }: DipRecord): boolean =>
+    owners.has(dipId) || pools.has(poolId) || drains.get(poolId, dipId) !== null;
+  return [...owners].some((dipId) => {
+    const { locator } = dips.must(dipId);
+    return locator !== null && dips.allAtLocator(locator).some((other) => other.dipId !== dipId && isInPool(other));
+  });
+}
+
+/** Members whose flows of datagrams the MUXes move to others. */
+function downMembers(sources: ItemSources, pool: PoolObject): ReadonlySet<DipId> {
+  const item = poolItem(sources, pool, pool.active ?? pool.spec);
+  const serving = new Set(servingMembers(item));
+  return new Set(item.members.flatMap((one) => (one.state === MEMBER_DOWN && !serving.has(one) ? one.dipId : [])));
+}
+
+/**
+ * TCP or UDP rules of the VIP that lead to the pool. A rule for all protocols counts as TCP. If the versions of the VIP
+ * differ, the one that MUXes use counts.
+ */
+function ruleItems(vip: VipObject, { poolId, ref }: PoolObject, isUdp: boolean): readonly HostItem[] {
+  const { vipId, active, spec, deleting } = vip;
   const ports = new Map<number, HostItem | null>();
   for (const version of [active, deleting ? null : spec]) {
     for (const { port, protocol, pool, distribution } of version?.rules ?? []) {
-      if (protocol === "udp" || ports.has(port)) continue;
+      const isWanted = isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";
+      if (!isWanted || ports.has(port)) continue;
       const item: HostRuleItem = {
         kind: "rule",
         poolId,
@@ -55,6 +90,7 @@ function ruleItems({ vipId, active, spec, deleting }: VipObject, { poolId, ref }
         vip: spec.address,
         port,
         ...(distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[distribution] }),
+        ...(isUdp ? { udp: true } : {}),
       };
       ports.set(port, pool === ref.name ? item : null);
     }

@@ -52,7 +52,7 @@ describe("owners of a slot", () => {
       const chosen = Array.from({ length: 12 }, (_, i) => i + 1).filter(() => random.below(2) === 0);
       const item = table(step, ...(chosen.length === 0 ? [1] : chosen));
       known.set(step, item);
-      owners.putTable(item);
+      owners.putTable(item, 0);
       const gone = [...known.keys()][random.below(known.size)]!;
       if (known.size > 6) {
         owners.removeTable(known.get(gone)!);
@@ -81,7 +81,7 @@ describe("owners of a slot", () => {
     const { owners } = slotOwners();
     for (let dipId = 1; dipId <= 10; dipId++) {
       owners.putOwner(owner(dipId));
-      owners.putTable(table(dipId, dipId));
+      owners.putTable(table(dipId, dipId), 0);
     }
     expect(found(owners, 5)).toEqual([10, 9, 8, 7, 6, 5, 4, 3]);
     expect(owners.overflowed).toBe(1);
@@ -91,7 +91,7 @@ describe("owners of a slot", () => {
     const { owners } = slotOwners({ tableSlots: 3 * maglevSize(20) });
     for (let dipId = 1; dipId <= 5; dipId++) {
       owners.putOwner(owner(dipId));
-      owners.putTable(table(dipId, dipId));
+      owners.putTable(table(dipId, dipId), 0);
     }
     owners.tick();
     expect(found(owners, 5)).toEqual([5, 4, 3]);
@@ -109,11 +109,12 @@ describe("owners of a slot", () => {
     owners.removeRule(rule(1, 80)); // in one delta, removals come first
     owners.putRule(rule(2, 80));
     const vip = addresses.find("2001:db8:f::10");
-    expect(owners.poolId(owners.findRule(vip, 80))).toBe(2);
+    expect(owners.poolId(owners.findRule(vip, 80, 6))).toBe(2);
     owners.removeRule(rule(1, 80)); // it belongs to the other pool now
-    expect(owners.findRule(vip, 80)).not.toBe(NOT_FOUND);
+    expect(owners.findRule(vip, 80, 6)).not.toBe(NOT_FOUND);
     owners.removeOwner(owner(100));
-    expect(owners.dipAt(addresses.find("fd00::100"))).toBe(100);
+    const locator = addresses.find("fd00::100");
+    expect([owners.hasOwnerAt(locator), owners.hasOwnerAt(locator, POOL)]).toEqual([true, false]);
     expect(owners.locatorOf(POOL, 100)).toBe(NO_ADDRESS);
     owners.removeOwner(owner(100, other));
     owners.removeOwner(owner(101));

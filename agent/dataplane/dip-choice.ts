@@ -1,0 +1,216 @@
+/**
+ * Finds the DIP of a tunnel packet whose locator several DIPs share. The tunnel does not say which one the MUX has
+ * chosen, so the host repeats the choice among the DIPs of this locator, in the MUX's order:
+ *
+ *     NAT entry of the flow                      -> its DIP
+ *     endpoints of the port: a rule              -> owner of the flow's Maglev slot, or its first stand-in that is here
+ *                            inbound NAT         -> the DIP of the endpoint
+ *     SNAT range                                 -> its owner
+ *     endpoints for all ports                    -> as for a rule
+ *
+ * Invariants
+ *  (L1) A flow has at most one NAT entry among the DIPs of a locator. The kernel's key of a known flow has no DIP.
+ *  (L2) With the view of the MUX, the host chooses the same member, so shares and weights are those of the pool. With
+ *       another view it chooses one that takes new flows in its own, and reports the flow (`flows/stray-flows.ts`).
+ *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
+ *  (L4) An open TCP connection never moves.
+ */
+import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { hasPorts, isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
+import { TCP_RST } from "../../lib/packet/tcp.js";
+import type { FlowLife } from "./flows/flow-life.js";
+import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
+import type { HostPacket } from "./host-packet.js";
+import type { HostParts } from "./host-parts.js";
+import { END_REPLACED, endOf } from "./records/flow-ends.js";
+import { SlotHash } from "./tables/slot-hash.js";
+
+export class DipChoice {
+  readonly #parts: HostParts;
+  readonly #life: FlowLife;
+  readonly #hash: SlotHash;
+  /** Flow of the current packet. `slot`: any DIP of its locator. `ports`: as MUXes hash them. */
+  readonly #flow = { slot: 0, remote: 0, remotePort: 0, vip: 0, vipPort: 0, protocol: 0, ports: 0 };
+
+  constructor(parts: HostParts, life: FlowLife) {
+    this.#parts = parts;
+    this.#life = life;
+    this.#hash = new SlotHash(parts.addresses);
+  }
+
+  /** Sets the DIP of a decapsulated packet that has ports, or needs none. */
+  forPacket(packet: HostPacket, nowMs: number): void {
+    const { tables, nat } = this.#parts;
+    const { slot, source, destination, inner } = packet;
+    if (!tables.locators.isShared(slot)) return;
+    this.#setFlow(slot, source, inner.sourcePort, destination, inner.destinationPort, inner.protocol);
+    if (isIcmp(inner)) this.#flow.ports = inner.icmpId;
+    const entry = this.#findEntry();
+    const chosen = entry === NOT_FOUND ? this.#forNewFlow(packet) : this.#forEntry(packet, entry, nowMs);
+    if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
+    this.#assign(packet, chosen);
+  }
+
+  /** Sets the DIP of a decapsulated ICMP error. `quoted`: the packet from the VIP that it is about. */
+  forError(packet: HostPacket, { source, destination, inner }: HostPacket): void {
+    const { tables, nat } = this.#parts;
+    if (!tables.locators.isShared(packet.slot)) return;
+    this.#setFlow(packet.slot, destination, inner.destinationPort, source, inner.sourcePort, inner.protocol);
+    const entry = this.#findEntry();
+    this.#assign(packet, entry === NOT_FOUND ? this.#byPort() : nat.dipSlot(entry));
+  }
+
+  /**
+   * True if a machine's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
+   * machine has refused it, or has not answered.
+   */
+  claims({ slot, destination, inner }: HostPacket, vip: number, vipPort: number, nowMs: number): boolean {
+    const { tables, nat } = this.#parts;
+    const { destinationPort, protocol, tcpFlags } = inner;
+    const entry = nat.findAtLocator(destination, vip, destinationPort, vipPort, protocol, slot, tables.locators);
+    if (entry === NOT_FOUND) return true;
+    if (nat.dipSlot(entry) === slot || (protocol === PROTOCOL_TCP && (tcpFlags & TCP_RST) !== 0)) return false;
+    if (!nat.isClosed(entry) && !this.#life.isUnanswered(entry)) return false;
+    this.#end(entry, nowMs);
+    return true;
+  }
+
+  #setFlow(slot: number, remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): void {
+    const flow = this.#flow;
+    flow.slot = slot;
+    flow.remote = remote;
+    flow.remotePort = remotePort;
+    flow.vip = vip;
+    flow.vipPort = vipPort;
+    flow.protocol = protocol;
+    flow.ports = (remotePort << 16) | vipPort;
+  }
+
+  /** Without a DIP the packet keeps the first one of its locator, where it finds no endpoint. */
+  #assign(packet: HostPacket, slot: number): void {
+    if (slot === NOT_FOUND) return;
+    packet.slot = slot;
+    packet.dipId = this.#parts.tables.dipId(slot);
+  }
+
+  #end(entry: number, nowMs: number): void {
+    const { nat, known } = this.#parts;
+    known.takeBack(entry);
+    this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
+  }
+
+  #findEntry(): number {
+    const { tables, nat, reserved } = this.#parts;
+    const { slot, remote, remotePort, vip, vipPort, protocol } = this.#flow;
+    const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, protocol, slot, tables.locators);
+    if (entry !== NOT_FOUND) return entry;
+    // The entry of a machine that talks to itself has another remote address.
+    const sharers = tables.locators.sharers(slot);
+    for (let at = 0; at < sharers.length; at++) {
+      const sharer = sharers[at]!; // at < length
+      if (tables.address[sharer] !== remote) continue;
+      const hairpin = nat.findOutside(reserved.hairpinFor(remote), vip, remotePort, vipPort, protocol, sharer);
+      if (hairpin !== NOT_FOUND) return hairpin;
+    }
+    return NOT_FOUND;
+  }
+
+  // ---- the following return the slot of a DIP; all but `#forEntry` may return `NOT_FOUND` ----
+
+  #forNewFlow({ deliveredTo }: HostPacket): number {
+    const delivered = this.#slotOf(deliveredTo);
+    return delivered === NOT_FOUND ? this.#byPort() : delivered; // (L3)
+  }
+
+  #forEntry(packet: HostPacket, entry: number, nowMs: number): number {
+    const { nat } = this.#parts;
+    const other = nat.direction[entry] === INBOUND ? this.#successor(packet, entry, nowMs) : NOT_FOUND;
+    return other === NOT_FOUND ? nat.dipSlot(entry) : other;
+  }
+
+  /** DIP that takes over the flow of an inbound entry with this packet. */
+  #successor(packet: HostPacket, entry: number, nowMs: number): number {
+    const { nat, tables } = this.#parts;
+    const isTcp = this.#flow.protocol === PROTOCOL_TCP;
+    if (isTcp && !nat.isClosed(entry) && nat.queues.queueOf[entry] !== HALF_OPEN) return NOT_FOUND; // (L4)
+    if (packet.wasSent) return this.#slotOf(packet.deliveredTo); // (L3)
+    if (!isTcp) return NOT_FOUND;
+    const dipId = tables.dipId(nat.dipSlot(entry));
+    const rule = tables.ruleOf(this.#flow.vip, PROTOCOL_TCP, this.#flow.vipPort, dipId);
+    if (startsTcpFlow(packet.inner)) {
+      // As at a MUX, copies of a SYN follow the first one while its member takes new connections.
+      const isCopy = !nat.isClosed(entry) && rule !== NOT_FOUND && tables.owners.serves(rule, dipId);
+      return isCopy ? NOT_FOUND : this.#byPort();
+    }
+    const mayBeHere = this.#life.hasUnknownFlows(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
+    return mayBeHere && rule !== NOT_FOUND ? this.#olderOwner(rule, dipId) : NOT_FOUND;
+  }
+
+  /** Second chance among the DIPs of the locator, for a host that lacks flows of its machines. */
+  #olderOwner(rule: number, dipId: number): number {
+    const { owners, hasher } = this.#parts.tables;
+    if (hasher === null) return NOT_FOUND;
+    const { remote, vip, ports, protocol } = this.#flow;
+    const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
+    const count = owners.lookUp(owners.poolId(rule), hash);
+    for (let at = owners.placeOf(dipId, count) + 1; at < count; at++) {
+      const older = owners.owners[at]!; // at < count
+      if (this.#endpointOf(older) !== NOT_FOUND) return this.#slotOf(older);
+    }
+    return NOT_FOUND;
+  }
+
+  #byPort(): number {
+    const { ports } = this.#parts;
+    const { vip, vipPort, protocol } = this.#flow;
+    if (!hasPorts(protocol)) return this.#member(PROTOCOL_UDP, 0); // only a rule for all ports has other protocols
+    const member = this.#member(protocol, vipPort);
+    if (member !== NOT_FOUND) return member;
+    const range = ports.findRange(vip, protocol, vipPort >>> RANGE_SHIFT);
+    const owner = range === NOT_FOUND ? NOT_FOUND : this.#slotOf(ports.ownerOf(range));
+    return owner === NOT_FOUND ? this.#member(protocol, 0) : owner;
+  }
+
+  /** Chooses among the DIPs that have an endpoint for exactly this port. 0: for all ports. */
+  #member(protocol: number, port: number): number {
+    const { endpoints, owners, hasher } = this.#parts.tables;
+    const flow = this.#flow;
+    const dipIds = endpoints.dipsAt(flow.vip, protocol, port);
+    const rule = dipIds.length > 1 ? owners.findRule(flow.vip, port, protocol) : NOT_FOUND;
+    if (rule !== NOT_FOUND && hasher !== null) {
+      const hash = this.#hash.of(hasher, flow.remote, flow.vip, flow.ports, flow.protocol, owners.distribution(rule));
+      const chosen = owners.choose(rule, hash, this.#isOpen); // (L2)
+      if (chosen !== 0) return this.#slotOf(chosen);
+    }
+    let ended = NOT_FOUND;
+    for (let at = 0; at < dipIds.length; at++) {
+      const dipId = dipIds[at]!; // at < length
+      if (this.#isOpen(dipId)) return this.#slotOf(dipId);
+      if (ended === NOT_FOUND) ended = this.#slotOf(dipId);
+    }
+    return ended;
+  }
+
+  /** Slot of the DIP if it has the flow's locator. */
+  #slotOf(dipId: number): number {
+    const { tables } = this.#parts;
+    const slot = tables.findDip(dipId);
+    return tables.locators.isSame(this.#flow.slot, slot) ? slot : NOT_FOUND;
+  }
+
+  // ---- endpoints ----
+
+  /** The DIP's endpoint for the flow if it has the flow's locator, else `NOT_FOUND`. */
+  #endpointOf(dipId: number): number {
+    const { vip, vipPort, protocol } = this.#flow;
+    if (this.#slotOf(dipId) === NOT_FOUND) return NOT_FOUND;
+    return this.#parts.tables.endpoints.find(vip, protocol, vipPort, dipId);
+  }
+
+  readonly #isOpen = (dipId: number): boolean => {
+    const endpoint = this.#endpointOf(dipId);
+    return endpoint !== NOT_FOUND && !this.#parts.tables.endpoints.isEnded(endpoint);
+  };
+}
