@@ -6,6 +6,7 @@ import {
   kernelFinding,
   libraryFinding,
   mtuFinding,
+  nftFinding,
   offloadFinding,
   tunFinding,
 } from "../lib/linux/check/checks.js";
@@ -30,6 +31,7 @@ export function serverUse({ io, dips, managers, dataFolder }: AgentConfig): Serv
       offloadFinding(link, driver, false),
       tunFinding(facts),
       ipFinding(facts),
+      ...(dips.some(({ routed }) => routed === true) ? [nftFinding(facts)] : []),
       dataFolderFinding(dataFolder),
     ],
     loadPrograms: async () => (await import("./io/load-programs.js")).loadPrograms(io, dips),

@@ -27,6 +27,7 @@ export const SLOW: readonly string[] = [
   "linux/mux-own-server",
   "linux/paths",
   "linux/places",
+  "linux/routed",
   "linux/unit-capabilities",
   "linux/xdp-io",
   // A browser, and other programs.

@@ -1,6 +1,6 @@
 /** Addresses that the host's programs in the kernel must know. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { GATEWAY, LOCATOR, MACHINE, SERVER } from "../../lib/linux/bpf/host-programs.js";
+import { GATEWAY, LOCATOR, MACHINE, ROUTED, SERVER } from "../../lib/linux/bpf/host-programs.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 
@@ -16,9 +16,9 @@ export function addressFlags(
   const flags = new Map<IpAddress, number>();
   const add = (address: IpAddress, flag: number): unknown => flags.set(address, (flags.get(address) ?? 0) | flag);
   for (const gateway of gateways) add(gateway, GATEWAY);
-  for (const { address, locator, nic } of dips) {
+  for (const { address, locator, nic, routed } of dips) {
     add(locator, nic === null ? SERVER : LOCATOR);
-    add(address, MACHINE);
+    add(address, routed === true ? ROUTED : MACHINE);
   }
   for (const nic of new Set(dips.flatMap((dip) => dip.nic ?? [])))
     for (const gateway of addressesOf(nic)) if (!RESERVED_ADDRESSES.includes(gateway)) add(gateway, GATEWAY);

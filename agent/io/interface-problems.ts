@@ -19,7 +19,7 @@ export function uplinkProblem(
   if (link.kind !== "bridge" && dips.some(({ nic }) => nic === name))
     return `${name} is the uplink and no bridge, so it cannot be the nic of a machine`;
   const own = new Set(view.addresses.map(({ address }) => address));
-  const missing = dips.find(({ nic, address }) => nic === null && !own.has(address));
+  const missing = dips.find(({ nic, routed, address }) => nic === null && routed !== true && !own.has(address));
   return missing === undefined ? null : `this server does not have the address of its DIP ${missing.address}`;
 }
 
@@ -41,6 +41,17 @@ export function unprobedMembers(items: readonly HostItem[]): ReadonlySet<DipId> 
   const dipIds = new Set(items.flatMap((item) => (item.kind === "endpoint" && !item.ended ? [item.dipId] : [])));
   for (const item of items) if (item.kind === "probe") dipIds.delete(item.dipId);
   return dipIds;
+}
+
+/** Returns why one of these machines gets no packets. Without a probe, nothing else would tell the Managers. */
+export function unprobedProblem(dips: readonly DipConfig[], linkOf: (name: string) => Link | null): string | null {
+  for (const { nic, address } of dips) {
+    if (nic === null) continue;
+    const link = linkOf(nic);
+    if (link?.isUp !== true || !link.hasCarrier)
+      return `${nic}, the interface of ${address}, is ${link ? "down" : "missing"}`;
+  }
+  return null;
 }
 
 /** Logs each problem once when it begins, and once when it ends. */

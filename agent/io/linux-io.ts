@@ -33,10 +33,17 @@ import { addressWords } from "../../lib/packet/address-words.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
+import type { Roster } from "../discovery/roster.js";
 import { addressFlags } from "./address-flags.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 import { HostRoutes, type RoutePlan } from "./host-routes.js";
-import { InterfaceProblems, machineProblem, unprobedMembers, uplinkProblem } from "./interface-problems.js";
+import {
+  InterfaceProblems,
+  machineProblem,
+  unprobedMembers,
+  unprobedProblem,
+  uplinkProblem,
+} from "./interface-problems.js";
 import { LoggedPackets } from "./logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
@@ -70,6 +77,8 @@ export interface LinuxIoOptions {
   readonly failed?: (error: AnantaError) => void;
   /** Called when the uplink has another IPv4 address instead of the former one. */
   readonly addressChanged?: (address: IpAddress) => void;
+  /** True if `setRoster` will be called. Until then the holds of an earlier agent stay in force. */
+  readonly expectsRoster?: boolean;
   /** Default: the better kind that the kernel supports. */
   readonly hooks?: HookKind;
 }
@@ -98,7 +107,7 @@ export class LinuxIo implements PacketIo {
   readonly #segments = new PacketBatch(BATCH);
   readonly #how: Segmentation = { kind: 0, segmentBytes: 0 };
   readonly #dipIds = new Map<DipConfig, DipId>();
-  readonly #portOf = new Map<number, Port>();
+  readonly #portOf = new Map<number, Output>();
   readonly #used = new Set<Output>();
   readonly #lost: PortLosses = {
     queue_full: 0,
@@ -112,7 +121,7 @@ export class LinuxIo implements PacketIo {
   #muxes: readonly IpAddress[] = [];
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
-  #tapped: ReadonlySet<Port> = new Set();
+  #tapped: ReadonlySet<Output> = new Set();
   /** Addresses in the programs' map, as text. */
   #addresses = "";
   #receive: (batch: PacketBatch) => void = () => undefined;
@@ -125,7 +134,7 @@ export class LinuxIo implements PacketIo {
 
   /** Throws FAILED_PRECONDITION if the uplink does not exist, or if another agent uses it. */
   constructor(options: LinuxIoOptions) {
-    const { config, dips, managers, clock, log, hooks = hookKind() } = options;
+    const { config, dips, managers, clock, log, hooks = hookKind(), expectsRoster = false } = options;
     const network = this.#network;
     this.#options = options;
     this.#dips = dips;
@@ -165,8 +174,8 @@ export class LinuxIo implements PacketIo {
       closing: (served) => this.#closing(served),
     });
     this.#sideWays = new SideWays({
-      ...{ maps: programs.maps, hooks, network, managers, clock, log },
-      opened: ({ port, dips: own }) => port.start(() => this.#read(port, own)),
+      ...{ maps: programs.maps, hooks, network, managers, clock, log, expectsRoster, dipIds: this.#dipIds },
+      opened: ({ port, routed }) => port.start(() => this.#read(port, routed)),
       closing: ({ port }) => this.#release(port),
     });
   }
@@ -180,6 +189,11 @@ export class LinuxIo implements PacketIo {
   connect(dip: DipConfig, dipId: DipId): void {
     this.#dipIds.set(dip, dipId);
     this.#connect(dip, dipId);
+    if (dip.routed === true) this.#sideWays.egress.changed();
+  }
+
+  setRoster(roster: Roster): void {
+    this.#sideWays.egress.setRoster(roster);
   }
 
   setDips(dips: readonly DipConfig[]): void {
@@ -193,6 +207,7 @@ export class LinuxIo implements PacketIo {
       served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
       this.#dipIds.delete(dip);
     }
+    this.#known.flush();
     if (this.#unwatch !== null) this.#check();
   }
 
@@ -275,7 +290,7 @@ export class LinuxIo implements PacketIo {
   // ---- packets ----
 
   /** `dips`: null if the port leads to the wire. */
-  #read(port: Port, dips: DipsOfPort | null): void {
+  #read(port: Port, dips: Pick<DipsOfPort, "link"> | null): void {
     const batch = this.#batch;
     for (let left = BATCHES_MAX; left > 0 && port.receive(batch, WIRE_LINK, this.#how) > 0; left--) {
       if (dips !== null) this.#unknownNic += dips.link(batch);
@@ -382,7 +397,7 @@ export class LinuxIo implements PacketIo {
     const text = [name, ...flags].join();
     if (text === this.#addresses) return;
     this.#programs.setAddresses(flags);
-    this.#locators.publish({ interface: name, locators: this.#dips.map(({ locator }) => locator) });
+    this.#locators.publish({ interface: name, locators: [...new Set(this.#dips.map(({ locator }) => locator))] });
     this.#addresses = text;
   }
 
@@ -395,7 +410,7 @@ export class LinuxIo implements PacketIo {
       locators: behind.map(({ locator }) => locator),
       muxes: this.#muxes,
       needsIpv6: this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
-      serverCards: this.#dips.some(({ nic }) => nic === null) ? serverCards(this.#network.view) : [],
+      serverCards: serverCards(this.#network.view, this.#dips),
     });
     this.#routeMaps.replace(plan);
     return plan;
@@ -428,21 +443,13 @@ export class LinuxIo implements PacketIo {
     if (ofUplink !== null) problems.set(config.interface, ofUplink);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
-    this.problem = refusal ?? ofUplink ?? [...refusals.values()][0] ?? this.#unprobedProblem();
+    const unprobed = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unprobed.has(dipId) ? [dip] : []));
+    const ofMachines =
+      this.#sideWays.egress.problem ?? unprobedProblem(unprobed, (nic) => this.#interfaces.linkOf(nic));
+    this.problem = refusal ?? ofUplink ?? [...refusals.values()][0] ?? ofMachines;
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)
       failed?.(new AnantaError("FAILED_PRECONDITION", refusal));
-  }
-
-  /** Returns why a machine without a probe gets no packets. Nothing else would tell the Managers. */
-  #unprobedProblem(): string | null {
-    for (const [{ nic, address }, dipId] of this.#dipIds) {
-      if (nic === null || !this.#unprobed.has(dipId)) continue;
-      const link = this.#interfaces.linkOf(nic);
-      if (link?.isUp !== true || !link.hasCarrier)
-        return `${nic}, the interface of ${address}, is ${link ? "down" : "missing"}`;
-    }
-    return null;
   }
 
   #opened({ wire, machines, dips }: ServedInterface): void {
@@ -470,16 +477,16 @@ export class LinuxIo implements PacketIo {
   }
 
   /** Tells the ports and the kernel how to reach a machine, which may have changed. */
-  #connect({ nic, address: text }: DipConfig, dipId: DipId): void {
+  #connect({ nic, routed = false, address: text }: DipConfig, dipId: DipId): void {
     const address = addressWords(text)!; // the settings were checked
     const { server } = this.#sideWays;
     const served = this.#interfaces.named(nic ?? this.#options.config.interface);
-    const port = nic === null ? server?.port : served?.machines;
+    const port = nic === null ? (routed ? server?.routed : server?.port) : served?.machines;
     if (!port || served === undefined) return;
     const isIpv6 = familyOf(text) === "ipv6";
     if (this.#portOf.get(dipId) !== port) {
       this.#portOf.set(dipId, port);
-      (nic === null ? server : served)?.dips.set(text, dipId);
+      (nic === null ? server : served)?.dips.set(text, dipId, routed);
       if (nic !== null) served.machines?.setNeighbour(dipId, isIpv6, text);
     }
     const { index, side, machines } = served;

@@ -4,17 +4,24 @@
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { familyOf } from "../../lib/core/address.js";
-import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { Destinations } from "../../lib/core/destinations.js";
+import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
 import type { LocalRules } from "../../lib/linux/bpf/host-ways.js";
+import { networkOf } from "../../lib/linux/network/local-destinations.js";
 
 /**
  * `dips`: the machines that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with
- * their own address.
+ * their own address. `routed`: addresses of the machines whose destinations nftables selects.
  */
-export function localRules(items: Iterable<HostItem>, dips: ReadonlySet<string>, inside: Iterable<string>): LocalRules {
+export function localRules(
+  items: Iterable<HostItem>,
+  dips: ReadonlySet<string>,
+  inside: Iterable<string>,
+  routed: ReadonlySet<IpAddress> = new Set(),
+): LocalRules {
   const addressOf = new Map<DipId, IpAddress>();
   const tenants = new Set<string>();
-  const outbound: { readonly dipId: DipId; readonly vip: IpAddress }[] = [];
+  const outbound: HostOutboundItem[] = [];
   const vips = new Set<IpAddress>();
   const internal: { readonly prefix: string; readonly tenant?: string }[] = [];
   for (const item of items) {
@@ -25,12 +32,35 @@ export function localRules(items: Iterable<HostItem>, dips: ReadonlySet<string>,
     else if (item.kind === "outbound") outbound.push(item);
     if (item.kind === "endpoint" || item.kind === "outbound" || item.kind === "rule") vips.add(item.vip);
   }
-  const leaving = outbound
-    .map(({ dipId, vip }) => ({ dip: addressOf.get(dipId), vip }))
-    .filter(({ dip, vip }) => dip !== undefined && familyOf(dip) === familyOf(vip))
-    .map(({ dip }) => dip!); // `filter` has removed undefined
+  const leaving = new Map<IpAddress, readonly Destinations[]>();
+  for (const item of outbound) {
+    const dip = addressOf.get(item.dipId);
+    if (dip !== undefined && familyOf(dip) === familyOf(item.vip))
+      leaving.set(dip, [...(leaving.get(dip) ?? []), item]);
+  }
+  const scopes = new Map([...leaving].flatMap(([dip, all]) => (routed.has(dip) ? [] : scopesOf(dip, all))));
   const prefixes = internal
     .filter(({ tenant }) => tenant === undefined || tenants.has(tenant))
     .map(({ prefix }) => prefix);
-  return { outbound: new Set(leaving), vips, inside: new Set([...inside, ...prefixes]) };
+  return { outbound: new Set(leaving.keys()), scopes, vips, inside: new Set([...inside, ...prefixes]) };
+}
+
+/** Turns the destinations of a DIP's VIPs into entries of which the longest prefix decides. */
+function scopesOf(dip: IpAddress, vips: readonly Destinations[]): readonly (readonly [string, boolean])[] {
+  if (vips.some(({ destinations, except }) => destinations === undefined && except === undefined)) return [];
+  const everything = familyOf(dip) === "ipv6" ? "::/0" : "0.0.0.0/0";
+  const lists = vips.map(
+    ({ destinations = [everything], except = [] }) => [new Set(destinations), new Set(except)] as const,
+  );
+  const named = new Set([everything, ...lists.flatMap(([destinations, except]) => [...destinations, ...except])]);
+  const prefixes = [...named].filter((prefix) => prefix.includes(":") === dip.includes(":"));
+  const lengths = [...new Set(prefixes.map((prefix) => Number(prefix.split("/")[1])))];
+  return prefixes.map((prefix) => {
+    const [address, bits] = prefix.split("/");
+    const around = lengths.flatMap((length) =>
+      length > Number(bits) ? [] : (networkOf(`${address}/${length}`) ?? []),
+    );
+    const isIn = (list: ReadonlySet<string>): boolean => list.has(prefix) || around.some((wider) => list.has(wider));
+    return [`${dip} ${prefix}`, lists.some(([destinations, except]) => isIn(destinations) && !isIn(except))];
+  });
 }

@@ -4,15 +4,20 @@ import { removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
 import { removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
 import { interfaceNames } from "../../lib/linux/network/interfaces.js";
 import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
+import { removeTable } from "../../lib/linux/netfilter/nft-table.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
+import { EGRESS_TABLE } from "./egress-rules.js";
+import { LOCAL_ADDRESSES } from "./routed-packets.js";
 
-/** Removes programs and addresses. Returns a line for each interface that had some. */
+/** Removes the table of nftables, programs and addresses. Returns a line for each place that had some. */
 export function removeFromInterfaces(): readonly string[] {
+  // The table goes first: without the programs, the packets that it marks would leave with their machine's address.
+  const tables = removeTable(EGRESS_TABLE) ? [`nftables table ${EGRESS_TABLE}`] : [];
   const programs = removeHostPrograms(() => true).map((name) => `tc programs at ${name}`);
-  const own = removeLocalPrograms(RESERVED_ADDRESSES).map((name) => `tc programs for this server itself at ${name}`);
+  const own = removeLocalPrograms(LOCAL_ADDRESSES).map((name) => `tc programs for this server itself at ${name}`);
   const ports = removeBridgePrograms().map((name) => `tc programs for a bridge at ${name}`);
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
     .map((name) => `addresses for probes at ${name}`);
-  return [...programs, ...own, ...ports, ...addresses];
+  return [...tables, ...programs, ...own, ...ports, ...addresses];
 }

@@ -2,6 +2,7 @@
  * Keeps the rules by which the kernel recognizes a machine's own traffic: that of this server itself, or of machines on
  * a bridge. The rules change with the tables, and with the addresses of subnets, name servers and Managers.
  */
+import type { IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { WayPrograms } from "../../lib/linux/bpf/host-ways.js";
 import type { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
@@ -28,6 +29,7 @@ export class RuleKeeper {
   readonly #destinations: Pick<OwnDestinations, "find" | "known">;
   /** The machines, as "tenant/address". */
   #own: ReadonlySet<string> = new Set();
+  #routed: ReadonlySet<IpAddress> = new Set();
   #inside: ReadonlySet<string>;
   #items: readonly HostItem[] = [];
   #timer: Timer | null = null;
@@ -51,6 +53,7 @@ export class RuleKeeper {
   /** Sets the machines whose flows to the outside get outbound NAT, if the tables say so. */
   setDips(dips: readonly DipConfig[]): void {
     this.#own = new Set(dips.map(({ tenant, address }) => `${tenant}/${address}`));
+    this.#routed = new Set(dips.filter(({ routed }) => routed === true).map(({ address }) => address));
     this.#apply();
   }
 
@@ -76,6 +79,6 @@ export class RuleKeeper {
    */
   #apply(): void {
     if (this.#items.length === 0 || this.#isStopped) return;
-    this.#programs.setRules(localRules(this.#items, this.#own, this.#inside));
+    this.#programs.setRules(localRules(this.#items, this.#own, this.#inside, this.#routed));
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The machines that also have a way past the agent: this server itself, and machines on a bridge. Each kind has its
- * programs and rules while the host has such a machine (`lib/linux/bpf/host-ways.h`).
+ * The machines that also have a way past the agent: this server itself with its routed machines, and machines on a
+ * bridge. Each kind has its programs and rules while the host has such a machine (`lib/linux/bpf/host-ways.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -8,7 +8,7 @@ import { HostBridges, removeBridgePrograms } from "../../lib/linux/bpf/host-brid
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
-import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { Link, LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
 import { LocalPort, removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
@@ -16,17 +16,20 @@ import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { DipsOfPort } from "./dips-of-port.js";
+import { EgressKeeper, type EgressKeeperOptions } from "./egress-keeper.js";
 import { isCard } from "./host-routes.js";
+import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
 import { RuleKeeper, type RuleKeeperOptions } from "./rule-keeper.js";
 import type { ServedInterface } from "./served-interfaces.js";
 
-/** This server as a machine. */
+/** This server's network stack, as a machine and as the way to routed ones. */
 export interface OwnStack {
   readonly port: LocalPort;
   readonly dips: DipsOfPort;
+  readonly routed: RoutedPackets;
 }
 
-export interface SideWaysOptions {
+export interface SideWaysOptions extends Pick<EgressKeeperOptions, "dipIds" | "expectsRoster"> {
   /** Descriptors of `SHARED_MAPS`. */
   readonly maps: ReadonlyMap<string, number>;
   readonly hooks: HookKind;
@@ -44,6 +47,7 @@ export interface SideWaysOptions {
 type Kept<Part> = (Part & { readonly rules: RuleKeeper }) | null | undefined;
 
 export class SideWays {
+  readonly egress: EgressKeeper;
   readonly #options: SideWaysOptions;
   #server: Kept<OwnStack>;
   #bridges: Kept<{ readonly programs: HostBridges }>;
@@ -53,9 +57,10 @@ export class SideWays {
 
   constructor(options: SideWaysOptions) {
     this.#options = options;
+    this.egress = new EgressKeeper(options);
   }
 
-  /** Null: no DIP is this server itself. */
+  /** Null: no DIP is this server itself or routed. */
   get server(): OwnStack | null {
     return this.#server ?? null;
   }
@@ -64,22 +69,33 @@ export class SideWays {
     this.#items = items;
     this.#server?.rules.setItems(items);
     this.#bridges?.rules.setItems(items);
+    this.egress.setItems(items);
   }
 
   /** Attaches to this server's own network stack while it has DIPs. Without `uplink`, programs stay as they are. */
   keepServer(dips: readonly DipConfig[], uplink: Link | null): void {
-    const { network, log } = this.#options;
-    if (dips.length === 0) {
-      if (this.#server === null) return;
-      this.#closeServer();
-      removeLocalPrograms(RESERVED_ADDRESSES);
-      return;
+    try {
+      if (dips.length === 0) this.#removeServer();
+      else if (uplink !== null) this.#attachServer(dips, uplink);
+    } finally {
+      this.egress.keep({ dips, cards: this.#server?.port.cards ?? [], uplink: uplink?.index ?? 0 });
     }
-    if (uplink === null) return;
+  }
+
+  /** Without the programs, packets that nftables still marks would leave with their machine's address. */
+  #removeServer(): void {
+    if (this.#server === null || this.egress.mayMark) return;
+    this.#closeServer();
+    removeLocalPrograms(LOCAL_ADDRESSES);
+  }
+
+  #attachServer(dips: readonly DipConfig[], uplink: Link): void {
+    const { network, log } = this.#options;
     const { port, rules } = this.#server ?? this.#openServer(dips);
     this.#update(rules, dips);
-    const cards = serverCards(network.view).map(({ index }) => index);
-    if (port.keep(uplink.index, cards))
+    const cards = serverCards(network.view, dips).map(({ index }) => index);
+    const routesIpv6 = dips.some(({ routed, address }) => routed === true && familyOf(address) === "ipv6");
+    if (port.keep(uplink.index, cards, routesIpv6 ? LOCAL_ADDRESSES : RESERVED_ADDRESSES))
       log.warn("programs for this server itself were changed, and are attached again");
   }
 
@@ -112,8 +128,9 @@ export class SideWays {
     if (this.#bridges.programs.keep(bridges)) log.warn("programs at a bridge were changed, and are attached again");
   }
 
-  /** The programs stay attached. */
+  /** The programs and the table of nftables stay. */
   stop(): void {
+    this.egress.stop();
     this.#closeServer();
     this.#bridges?.rules.stop();
     this.#bridges?.programs.close();
@@ -127,10 +144,12 @@ export class SideWays {
     for (const { link } of network.view.addresses.filter(({ address }) => ipv4.includes(address)))
       removeAddresses(network.view.linkAt(link)?.name ?? "", ipv4);
     const port = new LocalPort({ maps, reserved: RESERVED_ADDRESSES, network, hooks });
-    const server = { port, dips: new DipsOfPort(), rules: this.#rulesFor(port) };
+    const own = new DipsOfPort();
+    const server = { port, dips: own, routed: new RoutedPackets(port, own), rules: this.#rulesFor(port) };
     this.#server = server;
     opened(server);
-    log.info("this server itself is served", { addresses: dips.map(({ address }) => address).join() });
+    const addresses = new Set(dips.map(({ address, locator, routed }) => (routed === true ? locator : address)));
+    log.info("this server itself is served", { addresses: [...addresses].join() });
     return server;
   }
 
@@ -163,10 +182,17 @@ export class SideWays {
 
 /**
  * Returns the cards by which this server's own packets may leave: those with an address, and physical ones that are no
- * port of a bond or bridge. A port sends only what has passed its master.
+ * port of a bond or bridge. A port sends only what has passed its master. None: no DIP needs the server's programs.
  */
-export function serverCards(view: NetworkView): readonly Link[] {
-  const withAddress = new Set(view.addresses.filter(({ isGlobal }) => isGlobal).map(({ link }) => link));
+export function serverCards(view: NetworkView, dips: readonly DipConfig[]): readonly Link[] {
+  if (!dips.some(({ nic }) => nic === null)) return [];
+  // The veths of routed machines come and go by the hundred. They have at most the address of a gateway.
+  const hasRouted = dips.some(({ routed }) => routed === true);
+  const isOfMachine = ({ link, address, prefixLength }: LinkAddress): boolean =>
+    hasRouted && prefixLength === (familyOf(address) === "ipv6" ? 128 : 32) && view.linkAt(link)?.hasFarEnd === true;
+  const withAddress = new Set(
+    view.addresses.filter((each) => each.isGlobal && !isOfMachine(each)).map(({ link }) => link),
+  );
   return view.links.filter(
     (link) => isCard(link) && (withAddress.has(link.index) || (link.kind === "" && link.master === 0)),
   );

@@ -18,6 +18,7 @@ export interface BareAgentOptions {
   readonly dips: readonly DipConfig[];
   readonly items: readonly HostItem[];
   readonly hooks?: HookKind;
+  readonly expectsRoster?: boolean;
   readonly log?: Log;
   readonly addressChanged?: (address: IpAddress) => void;
 }

@@ -32,6 +32,7 @@ const server = (sysctls: Readonly<Record<string, string>> = {}, changed: Partial
   hooks: "classic",
   tunError: () => null,
   hasIp: () => true,
+  hasNft: () => true,
   hasXdpSockets: true,
   sysctl: (path) => sysctls[path] ?? null,
   ...changed,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Machines that also have a way past the agent: the server itself (local.bpf.c), and machines on a bridge
-// (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
+// Machines that also have a way past the agent: the server itself and routed machines (local.bpf.c), and machines on
+// a bridge (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
 // connections have a VIP. All other packets are the machine's own traffic.
 //
 // A client may use one port for the VIP and for the DIP, and both connections then look the same to the machine.
@@ -15,6 +15,7 @@
 #define PROBE_SOURCE 0xa9fe6401
 #define HAIRPIN_SOURCE 0xa9fe6402
 #define LINK_LOCAL_PREFIX 0xfe800000
+#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed machines (`agent/io/routed-packets.ts`)
 
 // Addresses and ports in network order.
 struct connection {
@@ -37,6 +38,11 @@ struct fragment {
   struct address remote;
   __u32 id;
 };
+// Key of a trie: a whole DIP, and a prefix of its destinations.
+struct scope {
+  __u32 bits;
+  struct address dip, remote;
+};
 
 LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
 // Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
@@ -46,6 +52,8 @@ LRU_MAP(callers, struct connection, __u32, 65536);
 LRU_MAP(fragments, struct fragment, __u32, 4096);
 // DIPs whose flows to the outside use a VIP as source.
 HASH_MAP(outbound, struct address, __u32, 1024);
+// For those whose VIPs are only for some destinations. The longest prefix decides; 1: a VIP covers it.
+PREFIX_MAP(scopes, struct scope, __u32, 65536);
 // Destinations to which the server nevertheless sends with its own address.
 PREFIX_MAP(inside, struct prefix, __u32, 16384);
 HASH_MAP(vips, struct address, __u32, 65536);
@@ -142,8 +150,9 @@ static __always_inline struct connection received(const struct packet *packet) {
 static __always_inline bool is_reserved(const struct address *address) {
   const __u32 *word = address->word;
   if (word[3] != bpf_htonl(PROBE_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
-  return !word[1] &&
-         (word[0] ? word[0] == bpf_htonl(LINK_LOCAL_PREFIX) && !word[2] : word[2] == bpf_htonl(IPV4_MAPPED));
+  if (word[1]) return false;
+  if (!word[0]) return word[2] == bpf_htonl(IPV4_MAPPED);
+  return !word[2] && (word[0] == bpf_htonl(LINK_LOCAL_PREFIX) || word[0] == bpf_htonl(ROUTABLE_PREFIX));
 }
 
 static __always_inline bool is_inside(const struct address *address) {
@@ -228,17 +237,33 @@ static __always_inline bool is_of_mux(const struct packet *packet) {
   return packet->protocol == IPPROTO_UDP && (port == TUNNEL_PORT || port == PEER_PORT || port == PATH_TEST_PORT);
 }
 
-// True if the packet begins a flow of the machine that must use a VIP as source.
+// True if an outbound VIP of the packet's machine covers its destination.
+static __always_inline bool has_outbound_vip(const struct packet *packet) {
+  if (!bpf_map_lookup_elem(&outbound, &packet->source)) return false;
+  struct scope scope = {2 * WHOLE_ADDRESS, packet->source, packet->destination};
+  __u32 *is_covered = bpf_map_lookup_elem(&scopes, &scope);
+  return !is_covered || *is_covered;
+}
+
+// True if the packet begins a flow of the machine that must use a VIP as source. For routed machines nftables decides.
 static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
   if ((!may_call(packet) && !is_echo(packet)) || is_of_mux(packet)) return false;
   if (packet->protocol == IPPROTO_UDP && bpf_map_lookup_elem(&callers, connection)) return false; // an answer
-  bool leaves = bpf_map_lookup_elem(&outbound, &packet->source) && !is_inside(&packet->destination) &&
-                !has_flag(&packet->destination, MACHINE);
+  bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
+                !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
     note(&connections, connection, leaves ? CALLED : OWN, 0);
   else if (packet->is_syn)
     bpf_map_delete_elem(&connections, connection); // an earlier one had these ports
   return leaves;
+}
+
+// Records a packet that must have a VIP as source. Its connection keeps the VIP also for packets without a mark.
+static __always_inline void note_marked(const struct packet *packet) {
+  if (!has_ports(packet)) return;
+  struct connection connection = sent(packet);
+  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  if (!ways || !has_vip(ways)) note(&connections, &connection, CALLED, 0);
 }
 
 // Decides about a packet that is no later fragment.
@@ -258,7 +283,7 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   }
   if (!has_vip(ways)) return OF_MACHINE;
   bool is_call = ways->way == CALLED && packet->protocol == IPPROTO_UDP;
-  return is_call && !bpf_map_lookup_elem(&outbound, &packet->source) ? OF_ENDED_CALL : OF_VIP;
+  return is_call && !has_outbound_vip(packet) ? OF_ENDED_CALL : OF_VIP;
 }
 
 // Decides about a packet of a machine. Later fragments follow their first one.
@@ -266,7 +291,8 @@ static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct p
   if (is_reserved(&packet->destination)) return OF_VIP;
   enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet, interface);
   if (!packet->is_fragment) return owner;
-  struct fragment fragment = {packet->destination, packet->fragment_id};
+  // Several machines may use the same number.
+  struct fragment fragment = {packet->destination, packet->fragment_id ^ packet->source.word[3]};
   if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;
   __u32 yes = 1;
   if (owner == OF_VIP)

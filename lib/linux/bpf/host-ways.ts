@@ -3,22 +3,28 @@
  * bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
  */
 import type { IpAddress } from "../../core/brands.js";
+import { LOCAL_BPF } from "../../dataplane/kernel-layouts.js";
 import { addressWords } from "../../packet/address-words.js";
 import { interfaceIndex, interfaceNames } from "../network/interfaces.js";
 import { close } from "../system.js";
 import { type BpfMap, BpfObject } from "./bpf.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
-import { addressKey, mapsOf, prefixKey } from "./host-programs.js";
+import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
 import type { HookKind } from "./tc-hook.js";
 
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
 const KEPT_MAPS = ["connections", "callers", "fragments"];
-const RULE_MAPS = ["outbound", "vips", "inside"];
+const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
 
 /** Rules for a machine's packets that belong to no VIP's connection. */
 export interface LocalRules {
   /** DIPs whose flows to the outside leave with a VIP as source. */
   readonly outbound: ReadonlySet<IpAddress>;
+  /**
+   * For those whose VIPs are only for some destinations: whether a VIP covers a prefix, by "DIP prefix". The longest
+   * prefix decides.
+   */
+  readonly scopes?: ReadonlyMap<string, boolean>;
   readonly vips: ReadonlySet<IpAddress>;
   /** Prefixes, such as "10.0.0.0/8", that the machine reaches with its own address. */
   readonly inside: ReadonlySet<string>;
@@ -48,6 +54,7 @@ export class WayPrograms {
   readonly #rules: LocalMaps;
   /** Null: `keep` was not called yet. */
   #wanted: readonly Attachment[] | null = null;
+  #attached: readonly number[] = [];
   #state: "without-rules" | "new" | "attached" = "without-rules";
 
   constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
@@ -65,6 +72,11 @@ export class WayPrograms {
     this.#family = family;
     this.#keeper = new HookKeeper({ family, hooks, object: this.object, reload });
     this.#rules = new LocalMaps(this.object);
+  }
+
+  /** Indexes of the interfaces that had all their programs after the last `keep`. */
+  get attached(): readonly number[] {
+    return this.#attached;
   }
 
   /** Puts rules in force. Until both this and `keep` were called, packets follow the programs of an earlier agent. */
@@ -97,8 +109,10 @@ export class WayPrograms {
         if (this.#keeper.keep(index, program) !== "first") wasChanged = true;
       } catch (caught) {
         errors.push(caught);
+        indexes.delete(index);
       }
     }
+    this.#attached = [...indexes];
     if (errors.length > 0) throw errors[0];
     return wasChanged;
   }
@@ -116,38 +130,56 @@ export class WayPrograms {
 
 /** Maps with the rules, as the programs of one object read them. */
 export class LocalMaps {
-  readonly #outbound: KeySet;
-  readonly #vips: KeySet;
-  readonly #inside: KeySet;
+  readonly #outbound: FlagMap;
+  readonly #scopes: FlagMap;
+  readonly #vips: FlagMap;
+  readonly #inside: FlagMap;
 
   constructor(object: BpfObject) {
     const keyOfAddress = (address: string): DataView => addressKey(addressWords(address)!); // the Managers checked it
-    this.#outbound = new KeySet(object.map("outbound"), keyOfAddress);
-    this.#vips = new KeySet(object.map("vips"), keyOfAddress);
-    this.#inside = new KeySet(object.map("inside"), prefixKey);
+    this.#outbound = new FlagMap(object.map("outbound"), keyOfAddress);
+    this.#scopes = new FlagMap(object.map("scopes"), scopeKey);
+    this.#vips = new FlagMap(object.map("vips"), keyOfAddress);
+    this.#inside = new FlagMap(object.map("inside"), prefixKey);
   }
 
-  replace({ outbound, vips, inside }: LocalRules): void {
-    this.#inside.replace(inside); // first, so that no internal destination counts as external
-    this.#vips.replace(vips);
-    this.#outbound.replace(outbound);
+  replace({ outbound, scopes = new Map(), vips, inside }: LocalRules): void {
+    this.#inside.replace(allOf(inside)); // first, so that no internal destination counts as external
+    this.#scopes.replace(scopes);
+    this.#vips.replace(allOf(vips));
+    this.#outbound.replace(allOf(outbound));
   }
 }
 
-/** Map whose keys are kept equal to a set. */
-class KeySet {
+const allOf = (keys: ReadonlySet<string>): ReadonlyMap<string, boolean> => new Map([...keys].map((key) => [key, true]));
+
+/** Key of "DIP prefix" (`struct scope`). */
+function scopeKey(text: string): DataView {
+  const [dip = "", prefix = ""] = text.split(" ");
+  const [address = "", bits = "0"] = prefix.split("/");
+  const { scope: SCOPE } = LOCAL_BPF.structs;
+  const key = new DataView(new ArrayBuffer(SCOPE.sizeof));
+  key.setUint32(SCOPE.bits, 128 + Number(bits) + (address.includes(":") ? 0 : 96), true);
+  writeAddress(key, SCOPE.dip, addressWords(dip)!); // the Managers checked both
+  writeAddress(key, SCOPE.remote, addressWords(address)!);
+  return key;
+}
+
+/** Map of the kernel with the values 0 and 1. Only its changes are written. */
+class FlagMap {
   readonly #map: BpfMap;
   readonly #keyOf: (text: string) => DataView;
-  #content: ReadonlySet<string> = new Set();
+  #content: ReadonlyMap<string, boolean> = new Map();
 
   constructor(map: BpfMap, keyOf: (text: string) => DataView) {
     this.#map = map;
     this.#keyOf = keyOf;
   }
 
-  replace(content: ReadonlySet<string>): void {
-    for (const text of content) if (!this.#content.has(text)) this.#map.set(this.#keyOf(text), Uint32Array.of(1));
-    for (const text of this.#content) if (!content.has(text)) this.#map.delete(this.#keyOf(text));
+  replace(content: ReadonlyMap<string, boolean>): void {
+    for (const [text, flag] of content)
+      if (this.#content.get(text) !== flag) this.#map.set(this.#keyOf(text), Uint32Array.of(flag ? 1 : 0));
+    for (const text of this.#content.keys()) if (!content.has(text)) this.#map.delete(this.#keyOf(text));
     this.#content = content;
   }
 }

@@ -31,7 +31,7 @@ struct flow {
     struct address next_hop; // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
     __u64 chosen_hop;        // from a machine: epoch and place of its hop, see host-routes.h
   };
-  __u32 interface;       // from the wire: interface that leads to the machine; 0: this server is the machine
+  __u32 interface;       // from the wire: interface that leads to the machine; 0: this server's network stack
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
@@ -48,9 +48,10 @@ struct record {
 
 enum address_flag {
   LOCATOR = 1, // leads to a machine of this host: packets to it from the wire go to the agent
-  SERVER = 2,  // this server itself is a machine: only encapsulated packets to it go to the agent
+  SERVER = 2,  // of this server itself, and tunnels end there: only encapsulated packets to it go to the agent
   GATEWAY = 4, // address of this server that machines may reach
   MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
+  ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
 };
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);

@@ -37,7 +37,7 @@ const LAST_WORD = HOST_BPF.structs.address.sizeof - 4;
 export interface MachineInterfaces {
   /** Index of the interface whose program sees the machine's packets. */
   readonly from: number;
-  /** Index of the interface that leads to the machine; 0: the machine is this server itself. */
+  /** Index of the interface that leads to the machine; 0: this server's network stack does. */
   readonly to: number;
   readonly address: AddressWords;
   /**
@@ -65,6 +65,8 @@ export class KnownFlows implements KernelFlows {
   readonly #machines = new Map<number, MachineInterfaces>();
   /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
+  /** Addresses of machines behind this server's network stack that are gone, and whose flows the kernel still has. */
+  #gone = new Set<string>();
   readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
   /** Keys and values that wait for `flush`, in contiguous arrays. */
@@ -75,8 +77,8 @@ export class KnownFlows implements KernelFlows {
   #muxKeys = new Map<string, DataView>();
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
-  /** True if the kernel lacks the endpoints of new machines. They come with the next `flush`, all together. */
-  #hasNewMachines = false;
+  /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
+  #hasOtherMachines = false;
 
   /** `connections`: null if the kernel translates known flows only. */
   constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null) {
@@ -101,17 +103,18 @@ export class KnownFlows implements KernelFlows {
     this.#machines.set(dipId, machine);
     if (before !== undefined && (before.from !== machine.from || before.to !== machine.to))
       this.#forgetInterface(before.to);
-    else if (before !== undefined || this.tookOver) this.#rerouted.push(machine);
-    if (before === undefined) this.#hasNewMachines = true;
+    else if (machine.to !== 0 && (before !== undefined || this.tookOver)) this.#rerouted.push(machine);
+    if (before === undefined) this.#hasOtherMachines = true;
     else this.#updateEndpoints();
   }
 
-  /** Forgets the flows of a machine that is gone. */
+  /** Forgets the flows of a machine that is gone, at the latest with the next `flush`. */
   disconnect(dipId: number): void {
     const before = this.#machines.get(dipId);
     this.#machines.delete(dipId);
-    if (before !== undefined) this.#forgetInterface(before.to);
-    this.#updateEndpoints();
+    this.#hasOtherMachines = true;
+    if (before?.to === 0) this.#gone.add(before.address.join());
+    else if (before !== undefined) this.#forgetInterface(before.to);
   }
 
   setEndpoints(endpoints: readonly KernelEndpoint[]): void {
@@ -128,7 +131,7 @@ export class KnownFlows implements KernelFlows {
   }
 
   #updateEndpoints(): void {
-    this.#hasNewMachines = false;
+    this.#hasOtherMachines = false;
     const connections = this.#connections;
     if (connections === null) return;
     const endpoints = this.#endpoints;
@@ -190,7 +193,8 @@ export class KnownFlows implements KernelFlows {
   }
 
   flush(): void {
-    if (this.#hasNewMachines) this.#updateEndpoints();
+    if (this.#hasOtherMachines) this.#updateEndpoints();
+    if (this.#gone.size > 0) this.#forgetGone();
     if (this.#rerouted.length > 0) this.#reroute();
     const count = this.#waiting;
     if (count === 0) return;
@@ -295,12 +299,25 @@ export class KnownFlows implements KernelFlows {
 
   /** Forgets the flows whose packets leave by this interface, which is gone or leads elsewhere. */
   #forgetInterface(index: number): void {
+    this.#forgetWhere((value) => value.getUint32(FLOW.interface, true) === index);
+  }
+
+  /** The server itself and all routed machines share their interface, so their flows are found by the address. */
+  #forgetGone(): void {
+    const gone = this.#gone;
+    this.#gone = new Set();
+    this.#forgetWhere(
+      (value) => value.getUint32(FLOW.interface, true) === 0 && gone.has(readAddress(value, FLOW.address).join()),
+    );
+  }
+
+  #forgetWhere(isMeant: (value: DataView) => boolean): void {
     const records = new Set<number>();
     this.#walk((_key, value) => {
-      if (value.getUint32(FLOW.interface, true) === index) records.add(value.getUint32(FLOW.record, true));
+      if (isMeant(value)) records.add(value.getUint32(FLOW.record, true));
     });
     for (const record of records) this.records[record * RECORD_WORDS]!++;
-    this.clean();
+    if (records.size > 0) this.clean();
   }
 
   /**

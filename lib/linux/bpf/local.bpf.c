@@ -4,9 +4,13 @@
 // The agent uses a tap device, on which it gets the packets that only it can handle. If the agent ends, the tap device
 // disappears and such packets are dropped. They never leave with the server's own address.
 //
+// They also serve routed machines, such as pods. Their packets take the same way, and the kernel forwards them through
+// netfilter between a card and the machine.
+//
 //   ananta_leaving   each card, egress    of a VIP's connection:  known or young -> DIP:port -> VIP:port -> network
 //                                                                 else           -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
+//                                         has the mark `NEEDS_VIP`: as that of a VIP's connection
 //   ananta_calling   each card, ingress   records connections to the DIP itself, and those that `ananta_wire` begins
 //   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
@@ -18,6 +22,9 @@ volatile const __u32 uplink = 0; // interface indexes
 volatile const __u32 tap = 0;
 volatile const __u64 ipv6_flag = 0; // as in host.bpf.c
 
+// Value of skb->mark with which nftables selects the outbound flows of routed machines (`agent/io/egress-rules.ts`).
+#define NEEDS_VIP 0xa17a0043
+
 // True for packets that the agent itself sends to the network.
 static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
   struct routing *state = skb->ingress_ifindex ? routing_state() : 0;
@@ -28,7 +35,18 @@ static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
 static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   struct packet packet;
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
-  return has_flag(&packet.source, SERVER) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
+  // This server's errors about packets that it cannot forward to a routed machine may have any of its addresses.
+  bool is_own_error = !skb->ingress_ifindex && is_icmp_error(&packet);
+  return is_own_error || has_flag(&packet.source, SERVER | ROUTED) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
+}
+
+// Accepts a packet with the mark `NEEDS_VIP`. Returns false if it was masqueraded, or if its machine is gone.
+static __noinline bool accept_marked(struct __sk_buff *skb) {
+  struct packet packet;
+  skb->mark = 0;
+  if (!parse(skb, ETH_HLEN, &packet) || !has_flag(&packet.source, ROUTED)) return false;
+  note_marked(&packet);
+  return true;
 }
 
 // Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
@@ -49,7 +67,9 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
 #define TO_AGENT 64 // no action of tc
 
 SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
-  enum owner owner = owner_of_leaving(skb);
+  bool is_marked = skb->mark == NEEDS_VIP;
+  if (is_marked && !accept_marked(skb)) return lose(NOT_REWRITTEN);
+  enum owner owner = is_marked ? OF_VIP : owner_of_leaving(skb);
   if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
   int action = send_translated(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
@@ -64,7 +84,7 @@ SEC("tc") int ananta_calling(struct __sk_buff *skb) {
     bpf_skb_change_type(skb, PACKET_HOST);
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
-  if (is_call && has_flag(&packet.destination, SERVER)) note_direct(&packet, uplink);
+  if (is_call && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
   return TC_ACT_UNSPEC;
 }
 

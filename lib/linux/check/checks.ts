@@ -42,6 +42,13 @@ export function ipFinding({ hasIp }: ServerFacts): Finding {
     : obstacle("ip", "the program ip is not in PATH; install the package iproute2 (Debian, Ubuntu) or iproute");
 }
 
+/** For an agent with routed machines. It serves their inbound flows without the program. */
+export function nftFinding({ hasNft }: ServerFacts): Finding {
+  return hasNft()
+    ? ok("nft", "the program nft is installed")
+    : warning("nft", "the program nft is not in PATH, so routed machines get no outbound NAT; install nftables");
+}
+
 /** Capabilities that CAP_SYS_ADMIN includes. */
 const OF_SYS_ADMIN: ReadonlySet<string> = new Set(["CAP_BPF", "CAP_PERFMON"]);
 

@@ -34,6 +34,8 @@ export interface ServerFacts {
   readonly tunError: () => string | null;
   /** Returns true if the program `ip` can be started. */
   readonly hasIp: () => boolean;
+  /** The same for `nft`. */
+  readonly hasNft: () => boolean;
   /** Returns the value of a sysctl by its path, "net/ipv4/ip_forward"; null: it does not exist. */
   readonly sysctl: (path: string) => string | null;
 }
@@ -57,6 +59,7 @@ export function serverFacts(): ServerFacts {
     hooks: libbpfFile === null ? null : hookKind(),
     tunError,
     hasIp: () => spawnSync("ip", ["-Version"]).error === undefined,
+    hasNft: () => spawnSync("nft", ["--version"]).error === undefined,
     hasXdpSockets: hasXdpSockets(),
     sysctl: (path) => {
       try {

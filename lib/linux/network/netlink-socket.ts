@@ -37,6 +37,7 @@ const SO_MEMINFO = 55;
 const SK_MEMINFO_DROPS = 8;
 
 export const NETLINK_ROUTE = 0;
+export const NETLINK_NETFILTER = 12;
 export const NETLINK_GENERIC = 16;
 
 export interface NetlinkRequest {

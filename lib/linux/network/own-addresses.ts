@@ -42,7 +42,7 @@ export const withWaysTo =
         .filter((address) => view.neighbour(index, address)?.isFixed !== true)
         .map((address) => `neigh replace ${address} lladdr ${ANY_MAC} nud permanent dev ${name}`),
       ...addresses // link-local IPv6 addresses need no route
-        .filter((address) => !isIpv6(address) && !hasRoute(address))
+        .filter((address) => !address.startsWith("fe80:") && !hasRoute(address))
         .map((address) => `route replace ${address} dev ${name}`),
     ];
   };
@@ -85,7 +85,8 @@ export function removeAddresses(interfaceName: string, addresses: readonly IpAdd
 
 /** Undoes `withWaysTo`. */
 export function removeWaysTo(interfaceName: string, addresses: readonly IpAddress[]): void {
-  ipBatch(addresses.flatMap((address) => ["neigh", "route"].map((it) => `${it} del ${address} dev ${interfaceName}`)));
+  // A missing neighbour ends a batch, even with -force.
+  for (const address of addresses) ipBatch(["route", "neigh"].map((it) => `${it} del ${address} dev ${interfaceName}`));
 }
 
 /** Runs commands of `ip`. Continues after an error, because one family may be disabled. */

@@ -1,6 +1,6 @@
 /**
  * Port between the agent and this server's own network stack, for a server that is itself a machine behind VIPs
- * (`local.bpf.c`).
+ * or has routed machines (`local.bpf.c`).
  *
  *     receive   packets of the server that the agent decides on
  *     send      packets for the server, as if they came from the uplink
@@ -53,6 +53,11 @@ export class LocalPort implements Port {
     this.#tap = new LocalTap(TAP);
   }
 
+  /** Indexes of the cards that have the programs of this process. */
+  get cards(): readonly number[] {
+    return this.#programs?.attached ?? [];
+  }
+
   /** See `WayPrograms.setRules`. */
   setRules(rules: LocalRules): void {
     this.#rules = rules;
@@ -61,11 +66,12 @@ export class LocalPort implements Port {
 
   /**
    * Keeps the programs at the uplink, and at the other `cards` by which the server's packets may leave. Returns true if
-   * other software had removed or preceded one. May be called again after it has thrown.
+   * other software had removed or preceded one. May be called again after it has thrown. `reserved`: the addresses
+   * whose packets must reach the programs.
    */
-  keep(uplink: number, cards: readonly number[]): boolean {
+  keep(uplink: number, cards: readonly number[], reserved = this.#options.reserved): boolean {
     const programs = this.#programs !== null && uplink === this.#uplink ? this.#programs : this.#load(uplink);
-    this.#setup.restore(uplink, withWaysTo(this.#options.reserved));
+    this.#setup.restore(uplink, withWaysTo(reserved));
     const names = Object.keys(FAMILY.directions);
     return programs.keep(
       [...new Set([uplink, ...cards])].flatMap((index) => names.map((name) => [index, name] as const)),

@@ -1,0 +1,145 @@
+/**
+ * Rules of nftables for the connections that routed machines begin. They run after the server's firewall, and before
+ * its source NAT.
+ *
+ *     answer, translated destination (a ClusterIP), destination inside   -> the kernel's
+ *     a VIP of the machine covers the destination                        -> marked; `ananta_leaving` takes it
+ *     the machine's hold covers it, or that of unknown machines          -> dropped
+ *     anything else                                                      -> the kernel's
+ *
+ * (E1) These rules alone decide that a packet needs a VIP, and the programs never pass a marked packet as it is. No
+ *      order of changes to the rules, the programs' maps and the pipeline's tables can therefore leak a packet.
+ * (E2) A machine is its hardware address together with its IP address. A new one with a former one's IP address is
+ *      unknown from its first packet on.
+ * (E3) A marked packet leaves only by a card that has the programs.
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import type { Chain } from "../../lib/linux/netfilter/nft-table.js";
+
+export const EGRESS_TABLE = "ananta";
+/** As in local.bpf.c. */
+const NEEDS_VIP = "0xa17a0043";
+/** Source NAT has 100. Of all chains for it, also those of iptables, the first that binds a connection wins. */
+const PRIORITY = 99;
+const FAMILIES = ["ip", "ip6"] as const;
+
+type Family = (typeof FAMILIES)[number];
+
+/** The addresses in a prefix of `destinations` that are in none of `except`. */
+export interface Scope {
+  readonly destinations: readonly string[];
+  readonly except: readonly string[];
+}
+
+export interface EgressPolicy {
+  /** Prefixes that the machine reaches without a VIP, whatever follows. */
+  readonly inside: readonly string[];
+  /** One for each outbound VIP. */
+  readonly translated: readonly Scope[];
+  /** Null: the roster does not list the machine. */
+  readonly held: readonly Scope[] | null;
+}
+
+export interface EgressMachine {
+  readonly address: IpAddress;
+  readonly mac: string | undefined;
+  readonly policy: EgressPolicy;
+}
+
+export interface Egress {
+  readonly machines: readonly EgressMachine[];
+  /** Hold of the addresses in `sources` that belong to no listed machine. */
+  readonly unknown: Scope & { readonly sources: readonly string[] };
+  /** Prefixes that all machines reach without a VIP. */
+  readonly inside: readonly string[];
+  /** Indexes of the cards that have the programs. */
+  readonly cards: readonly number[];
+}
+
+/** Returns the chains of the table; null: no table is needed. */
+export function egressChains({ machines, unknown, inside, cards }: Egress): readonly Chain[] | null {
+  const decisions = FAMILIES.flatMap((family) => {
+    const sources = setOf(family, unknown.sources);
+    const held = sources === null ? [] : rulesOf(family, `${family} saddr ${sources}`, [unknown], "counter drop");
+    const own = machines.filter(({ address }) => familyOf(address) === family);
+    return [...groupsOf(family, own).flatMap((group) => groupRules(family, group, held.length > 0)), ...held];
+  });
+  if (decisions.length === 0) return null;
+  const leaving = [
+    "meta iif 0 accept", // the server's own packets
+    "ct direction reply accept",
+    "ct status dnat accept",
+    ...FAMILIES.flatMap((family) => rulesOf(family, "", [{ destinations: inside, except: [] }], "accept")),
+    ...decisions,
+  ];
+  const byVip = [
+    "ct state invalid counter drop", // it may be a stray answer, for which the pipeline would reset the connection
+    ...(cards.length === 0 ? [] : [`meta oif { ${cards.join(", ")} } meta mark set ${NEEDS_VIP} accept`]), // (E3)
+    "counter drop",
+  ];
+  const unmasqueraded = FAMILIES.map((family) => `meta mark ${NEEDS_VIP} snat ${family} to ${family} saddr`);
+  return [
+    { name: "by_vip", rules: byVip },
+    { name: "leaving", hook: `type filter hook postrouting priority ${PRIORITY}`, rules: leaving },
+    { name: "unmasqueraded", hook: `type nat hook postrouting priority ${PRIORITY}`, rules: unmasqueraded },
+  ];
+}
+
+/** True if the rules send the machine's connections to this destination through a VIP. */
+export function isTranslated({ inside, translated }: EgressPolicy, destination: IpAddress): boolean {
+  const isIn = (prefixes: readonly string[]): boolean =>
+    prefixes.some((prefix) => prefixContains(parsePrefix(prefix)!, destination)); // the Managers checked it
+  return !isIn(inside) && translated.some(({ destinations, except }) => isIn(destinations) && !isIn(except));
+}
+
+/** Machines with the same policy share their rules. */
+interface Group {
+  /** Expression that is true for their packets. */
+  readonly match: string;
+  readonly policy: EgressPolicy;
+}
+
+function groupsOf(family: Family, machines: readonly EgressMachine[]): readonly Group[] {
+  const groups = new Map<string, { readonly key: string; readonly policy: EgressPolicy; readonly members: string[] }>();
+  for (const { address, mac, policy } of machines) {
+    const key = mac === undefined ? `${family} saddr` : `ether saddr . ${family} saddr`; // (E2)
+    const name = JSON.stringify([key, policy]);
+    const group = groups.get(name) ?? { key, policy, members: [] };
+    groups.set(name, group);
+    group.members.push(mac === undefined ? address : `${mac} . ${address}`);
+  }
+  return [...groups.values()]
+    .map(({ key, policy, members }) => ({ match: `${key} { ${members.sort().join(", ")} }`, policy }))
+    .sort((a, b) => (a.match < b.match ? -1 : 1));
+}
+
+function groupRules(family: Family, { match, policy }: Group, holdsUnknown: boolean): readonly string[] {
+  const { inside, translated, held } = policy;
+  const taken = [
+    ...rulesOf(family, match, translated, "goto by_vip"),
+    ...rulesOf(family, match, held ?? [], "counter drop"),
+  ];
+  return [
+    ...(taken.length === 0 ? [] : rulesOf(family, match, [{ destinations: inside, except: [] }], "accept")),
+    ...taken,
+    ...(held !== null && holdsUnknown ? [`${match} accept`] : []),
+  ];
+}
+
+function rulesOf(family: Family, match: string, scopes: readonly Scope[], verdict: string): readonly string[] {
+  return scopes.flatMap((scope) => {
+    const [destinations, except] = [setOf(family, scope.destinations), setOf(family, scope.except)];
+    if (destinations === null) return [];
+    const exception = except === null ? "" : ` ${family} daddr != ${except}`;
+    return [`${match} ${family} daddr ${destinations}${exception} ${verdict}`.trim()];
+  });
+}
+
+/** Returns an anonymous set of the family's prefixes, which `nft` merges if they overlap; null: there are none. */
+function setOf(family: Family, prefixes: readonly string[]): string | null {
+  const own = [...new Set(prefixes.filter((prefix) => familyOf(prefix) === family))];
+  return own.length === 0 ? null : `{ ${own.sort().join(", ")} }`;
+}
+
+const familyOf = (addressOrPrefix: string): Family => (addressOrPrefix.includes(":") ? "ip6" : "ip");

@@ -1,0 +1,314 @@
+/** The agent as a guest on a node, whose kernel routes the packets of its pods. */
+import { execFileSync, spawnSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import type { RemoteInfo, Socket } from "node:dgram";
+import { once } from "node:events";
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import type { Roster } from "../../agent/discovery/roster.js";
+import { removeFromInterfaces } from "../../agent/io/removal.js";
+import type { PoolId } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
+import { silentLog } from "../kit/silent-log.js";
+import { BareAgent } from "./bare-agent.js";
+import { type Call, CLIENT, CONFIG, dipIdOf, DIPS, FAMILIES, type Family, items, SERVICE } from "./host-site.js";
+import { ip, isRoot, needsRoot } from "./namespace.js";
+import {
+  CLUSTER_IP,
+  EXCEPTED,
+  MASQUERADE,
+  nft,
+  NODE,
+  NODE_RULES,
+  type Pod,
+  podDipId,
+  podItems,
+  rosterOf,
+  RoutedSite,
+  SCOPE,
+  SECOND_SERVICE,
+  SERVER,
+} from "./routed-site.js";
+
+const BYTES = new Uint8Array(1_000_000).fill(7);
+const HASH = createHash("sha256").update(BYTES).digest("hex");
+const PATIENCE = { timeout: 20_000, interval: 20 };
+const RECORDER = 9_000;
+const OWN_DIPS = DIPS.filter(({ nic }) => nic === null);
+const OWN_IDS = OWN_DIPS.map(({ address }) => dipIdOf(address));
+/** The node's own DIPs, without outbound NAT. */
+const OWN_ITEMS = items().filter(
+  (item) => !("dipId" in item) || (OWN_IDS.includes(item.dipId) && item.kind !== "outbound"),
+);
+
+const has = (program: string): boolean => spawnSync(program, ["--version"]).error === undefined;
+
+describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)`, () => {
+  let site: RoutedSite;
+  let agent: BareAgent;
+  let [bridged, routed, other] = [] as unknown as [Pod, Pod, Pod];
+  /** Datagrams that have reached the outside, with their source. */
+  const recorded: { readonly text: string; readonly source: string }[] = [];
+  let sent = 0;
+
+  const viewOf = (pods: readonly Pod[], leaving: readonly Pod[] = []): readonly HostItem[] => [
+    ...OWN_ITEMS,
+    ...pods.flatMap((pod) => podItems(pod, leaving.includes(pod) ? SCOPE : undefined)),
+  ];
+  const dipsOf = (pods: readonly Pod[]) => [...OWN_DIPS, ...pods.flatMap(({ dips }) => dips)];
+  async function start(pods: readonly Pod[], leaving: readonly Pod[] = [], roster?: Roster | "later"): Promise<void> {
+    const options = { config: CONFIG, dips: dipsOf(pods), items: viewOf(pods, leaving), log: silentLog };
+    agent = await BareAgent.start({ ...options, expectsRoster: roster !== undefined });
+    if (typeof roster === "object") agent.io.setRoster(roster);
+  }
+  const hasTable = (): boolean => nft("list tables").includes("inet ananta");
+  const tableHas = (text: string): Promise<void> =>
+    vi.waitFor(() => expect(hasTable() ? nft("list table inet ananta") : "").toContain(text), PATIENCE);
+  /** Waits until the table sends flows of the pod through a VIP. */
+  const leaves = ({ dips }: Pod): Promise<void> =>
+    vi.waitFor(() => {
+      const rules = hasTable() ? nft("list chain inet ananta leaving").replaceAll(/,\n/g, ",") : "";
+      expect(rules).toMatch(new RegExp(`${dips[0]!.mac}.*goto by_vip`));
+    }, PATIENCE);
+  const sourceOf = async (from: Pick<Pod, "network">, to: string): Promise<string> =>
+    (await site.call(from.network, to, SERVICE)).peer.address;
+  const sourcesOf = (text: string): string[] =>
+    recorded.filter((each) => each.text === text).map(({ source }) => source);
+  function send(socket: Socket, to: string): string {
+    const text = `${++sent}`;
+    socket.send(text, RECORDER, to);
+    return text;
+  }
+  /** Returns the source with which one datagram arrives. */
+  async function sourceOfDatagram(socket: Socket, to: string): Promise<string> {
+    const text = send(socket, to);
+    return vi.waitUntil(() => sourcesOf(text)[0], PATIENCE);
+  }
+  /** A later datagram to an address that is not held shows that the first one would have arrived. */
+  async function expectHeld(pod: Pod): Promise<void> {
+    for (const family of FAMILIES) {
+      const socket = await site.udp(pod.network, family);
+      const text = send(socket, CLIENT[family]);
+      expect(await sourceOfDatagram(socket, EXCEPTED[family])).toBe(NODE[family]);
+      expect(sourcesOf(text)).toEqual([]);
+    }
+  }
+  async function expectAlive(calls: readonly Call[]): Promise<void> {
+    for (const call of calls) expect(await call.echo("still here")).toBe("still here");
+  }
+  const each = (): (readonly [Pod, Family])[] =>
+    [bridged, routed].flatMap((pod) => FAMILIES.map((family) => [pod, family] as const));
+  const invalidPackets = (): number => Number(/packets (\d+)/.exec(nft("list chain inet node forward"))![1]);
+
+  beforeAll(async () => {
+    site = new RoutedSite();
+    [bridged, routed, other] = [site.plug("bridge", 2), site.plug("veth", 2), site.plug("bridge", 3)];
+    await site.serve(site.outside, CLIENT);
+    await site.serve(site.host, NODE);
+    for (const { network, addresses } of [bridged, routed, other]) await site.serve(network, addresses);
+    for (const family of FAMILIES)
+      (await site.udp(site.outside, family, RECORDER)).on("message", (message, { address }) =>
+        recorded.push({ text: message.toString(), source: address }),
+      );
+  });
+  afterEach(() => {
+    agent.kill();
+    removeFromInterfaces();
+  });
+  afterAll(() => site.close());
+
+  it("see their clients through a VIP, beside the node's own DIP, and conntrack finds no invalid packet", async () => {
+    await start([bridged, routed]);
+    const before = invalidPackets();
+    for (const { vips } of [bridged, routed, SERVER])
+      for (const family of FAMILIES) {
+        const call = await site.call(site.outside, vips[family], 80);
+        expect(call.peer.address).toBe(CLIENT[family]);
+        expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+        expect(await site.ask(site.outside, vips[family], 80)).toBe(CLIENT[family]);
+      }
+    expect(invalidPackets()).toBe(before);
+    expect(hasTable()).toBe(false);
+    const hook = new TcHook(ifNameToIndex(`pod${routed.number}`), "egress", undefined, 0xa17b);
+    expect(hook.placeOf("ananta_leaving")).toBe("gone");
+  });
+
+  it("keep their other traffic, with and without an outbound VIP", async () => {
+    await start([bridged, routed, other], [bridged]);
+    await leaves(bridged);
+    for (const [pod, family] of each()) {
+      expect(await sourceOf(pod, CLIENT[family])).toBe(pod === bridged ? pod.vips[family] : NODE[family]);
+      expect(await sourceOf(pod, EXCEPTED[family])).toBe(NODE[family]);
+      expect(await sourceOf(pod, CLUSTER_IP[family])).toBe(NODE[family]);
+      expect(await sourceOf(pod, other.addresses[family])).toBe(pod.addresses[family]);
+      expect(await sourceOf(pod, NODE[family])).toBe(pod.addresses[family]);
+      await expectAlive([await site.call(site.outside, pod.addresses[family], SERVICE)]);
+      expect(await site.ask(site.outside, pod.addresses[family], SERVICE)).not.toContain("203.0.113.");
+    }
+  });
+
+  it("are protected by the node's firewall, whose errors come from the VIP", async () => {
+    await start([bridged, routed]);
+    nft(`add rule inet node firewall tcp dport ${SERVICE} reject with icmpx port-unreachable`);
+    try {
+      for (const [{ vips }, family] of each())
+        await expect(site.call(site.outside, vips[family], 80)).rejects.toThrow("ECONNREFUSED");
+    } finally {
+      nft("flush chain inet node firewall");
+    }
+  });
+
+  it("exchange fragments, and tell clients of closed ports and of the MTU of their link", async () => {
+    await start([bridged, routed]);
+    for (const [{ vips, network }, family] of each()) {
+      const client = await site.udp(site.outside, family);
+      await new Promise<void>((resolve) => client.connect(81, vips[family], resolve));
+      client.send("closed");
+      expect(String((await once(client, "error"))[0])).toContain("ECONNREFUSED");
+      const service = await site.udp(network, family, SECOND_SERVICE);
+      service.on("message", (message: Buffer, from: RemoteInfo) => service.send(message, from.port, from.address));
+      client.send(BYTES.subarray(0, 5_000));
+      expect((await once(client, "message"))[0]).toHaveLength(5_000);
+    }
+    const narrow = site.plug("veth", 9);
+    ip("link", "set", `pod${narrow.number}`, "mtu", "1300");
+    agent.setDips(dipsOf([narrow]));
+    agent.apply(viewOf([narrow]));
+    for (const family of FAMILIES) {
+      (await site.udp(site.outside, family)).send(BYTES.subarray(0, 1_400), 81, narrow.vips[family]);
+      const route = (): string => execFileSync("ip", ["route", "get", narrow.vips[family]], { encoding: "utf8" });
+      await vi.waitFor(() => expect(site.outside.run(route)).toContain("mtu 1300"), PATIENCE);
+    }
+    site.unplug(narrow);
+  });
+
+  it("answer health probes", async () => {
+    await start([bridged, routed]);
+    const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
+    const probes = each().flatMap(([pod, family]) =>
+      (["tcp", "udp"] as const).map((protocol, at): HostItem => {
+        const ids = { poolId: (at + 1) as PoolId, dipId: podDipId(pod, family) };
+        return { kind: "probe", ...ids, protocol, port: SERVICE, ...times, ...(at === 1 ? { send: "00" } : {}) };
+      }),
+    );
+    agent.apply([...viewOf([bridged, routed]), ...probes]);
+    const states = (): boolean[] => agent.health.states().map(({ healthy }) => healthy);
+    await vi.waitFor(() => expect(states()).toEqual(probes.map(() => true)), PATIENCE);
+  });
+
+  it("keep their connections while another pod goes, and without an agent", async () => {
+    await start([bridged, routed, other], [bridged, routed], rosterOf([bridged, routed], [other]));
+    await leaves(routed);
+    const calls: Call[] = [await site.call(site.outside, SERVER.vips.ipv4, 80)];
+    for (const [{ vips, network }, family] of each())
+      calls.push(await site.call(site.outside, vips[family], 80), await site.call(network, CLIENT[family], SERVICE));
+    await expectAlive(calls);
+    agent.dataplane.addKnownFlows(performance.now());
+    agent.setDips(dipsOf([bridged, routed]));
+    agent.apply(viewOf([bridged, routed], [bridged, routed]));
+    agent.stop();
+    await expectAlive(calls);
+    await expectHeld(bridged);
+    await start([bridged, routed], [bridged, routed], "later");
+    await expectAlive(calls);
+    expect(agent.io.problem).toBe("the roster has not been read yet");
+    await leaves(bridged);
+    expect(await sourceOf(bridged, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
+  });
+
+  it.each(["bridge", "veth"] as const)("are held until they have a VIP or are released, behind a %s", async (kind) => {
+    const first = site.plug(kind, 7);
+    await start([], [], rosterOf([]));
+    await tableHas("drop");
+    await expectHeld(first); // not found yet
+    agent.setDips(dipsOf([first]));
+    agent.apply(viewOf([first]));
+    agent.io.setRoster(rosterOf([first]));
+    await tableHas(first.dips[0]!.mac!);
+    await expectHeld(first);
+    agent.apply(viewOf([first], [first]));
+    await leaves(first);
+    for (const family of FAMILIES) expect(await sourceOf(first, CLIENT[family])).toBe(first.vips[family]);
+    site.unplug(first);
+    const second = site.plug(kind, 7);
+    ip("neigh", "flush", "dev", "cni0");
+    await expectHeld(second); // the agent still takes the address for that of the first one
+    agent.setDips(dipsOf([second]));
+    agent.apply(viewOf([second]));
+    agent.io.setRoster(rosterOf([], [second]));
+    await tableHas(second.dips[0]!.mac!);
+    for (const family of FAMILIES) expect(await sourceOf(second, CLIENT[family])).toBe(NODE[family]);
+    site.unplug(second);
+  });
+
+  it.each(FAMILIES)("move a flow of datagrams to their VIP and back, with %s", async (family) => {
+    await start([bridged]);
+    const socket = await site.udp(bridged.network, family);
+    const movesTo = (source: string): Promise<void> => {
+      const texts: string[] = [];
+      return vi.waitFor(() => {
+        texts.push(send(socket, CLIENT[family]));
+        expect(texts.flatMap(sourcesOf)).toContain(source);
+      }, PATIENCE);
+    };
+    await movesTo(NODE[family]);
+    agent.apply(viewOf([bridged], [bridged]));
+    await movesTo(bridged.vips[family]);
+    agent.apply(viewOf([bridged]));
+    await movesTo(NODE[family]);
+    expect(hasTable()).toBe(false);
+  });
+
+  it.for(["iptables-nft", "iptables-legacy"])(
+    "leave with their VIP although %s masquerades",
+    async (program, { skip }) => {
+      const rule = (verb: string): boolean =>
+        spawnSync(program, ["-t", "nat", verb, "POSTROUTING", "-s", "10.244.0.0/16", "-o", "eth0", "-j", "MASQUERADE"])
+          .status === 0;
+      await start([bridged, routed], [bridged]);
+      if (!rule("-A")) skip(`${program} does not work here`);
+      nft("delete table inet masquerading");
+      try {
+        await leaves(bridged);
+        expect(await sourceOf(bridged, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
+        expect(await sourceOf(routed, CLIENT.ipv4)).toBe(NODE.ipv4);
+      } finally {
+        rule("-D");
+        nft(MASQUERADE);
+      }
+    },
+  );
+
+  it("get their table back after a flush, and the agent reports when it cannot write it", async () => {
+    await start([bridged], [bridged], rosterOf([bridged]));
+    await leaves(bridged);
+    nft(`flush ruleset; ${NODE_RULES}`);
+    await leaves(bridged);
+    const { PATH } = process.env;
+    nft("flush chain inet ananta unmasqueraded");
+    vi.stubEnv("PATH", "/nowhere");
+    try {
+      await vi.waitFor(() => expect(agent.io.problem).toContain("the program nft is not in PATH"), PATIENCE);
+      await expectHeld(bridged); // its packets are masqueraded, and the program drops them
+    } finally {
+      vi.stubEnv("PATH", PATH);
+    }
+    await vi.waitFor(() => expect(agent.io.problem).toBeNull(), PATIENCE);
+    agent.kill();
+    expect(removeFromInterfaces()).toContain("nftables table ananta");
+    expect(hasTable()).toBe(false);
+    const state = ["route", "neigh"].map((what) => execFileSync("ip", ["-6", what], { encoding: "utf8" }));
+    expect(state.join()).not.toContain("a9fe:640");
+  });
+
+  it("leave the calls of the node itself alone that no VIP of its own covers", async () => {
+    await start([bridged]);
+    const outbound = items().filter((item) => item.kind === "outbound" && OWN_IDS.includes(item.dipId));
+    agent.apply([...viewOf([bridged]), ...outbound.map((item) => ({ ...item, ...SCOPE }))]);
+    for (const family of FAMILIES) {
+      expect(await sourceOf({ network: site.host }, CLIENT[family])).toBe(SERVER.vips[family]);
+      expect(await sourceOf({ network: site.host }, EXCEPTED[family])).toBe(NODE[family]);
+    }
+  });
+});
