@@ -14,6 +14,7 @@ import { isForMuxes } from "../../state/kinds/index.js";
 import { PORTS_PER_RANGE, formatBlock, protocolName } from "../../state/snat/port-ranges.js";
 import { forgottenAtMs, type OverloadBackoff } from "../../state/overload-backoff.js";
 import type { SnatUsage, StateMachine } from "../../state/state-machine.js";
+import { isMeant } from "../../state/pool-members.js";
 import { isPending } from "../../state/vip-map.js";
 import { endpointStatus, type EndpointStatus } from "./endpoint-status.js";
 import { listed } from "../../../lib/core/listed.js";
@@ -265,11 +266,14 @@ export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
     const why = down === null ? "it has left the pool" : `it has left the pool, down (${down.reason})`;
     return [{ dip: dip.address, host, ...draining(why, drain, state.clusterTimeMs) }];
   });
-  const members = pool.spec.members.map(({ dip, adminState, weight }): Member => {
+  const members = pool.spec.members.map((member): Member => {
+    const { dip, adminState, weight } = member;
     const record = state.dipAt(pool.ref.tenant, dip);
     const host = record === null || record.hostId === null ? null : state.host(record.hostId);
     if (record === null || host === null)
       return { dip, host: "", health: "no-host", reason: "no host has registered it" };
+    if (!isMeant(member, record))
+      return { dip, host: "", health: "no-host", reason: `its machine on host ${host.name} has another identity` };
     const down = state.memberHealth(pool.poolId, record.dipId);
     const is = (health: string, reason: string): Member => ({ dip, host: host.name, health, reason });
     if (adminState === "down") return is("down", "adminState is down");
