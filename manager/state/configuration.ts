@@ -26,14 +26,17 @@ export function removeObject(state: State, object: AnyStoredObject): void {
   else behaviour.remove(state, object);
 }
 
-/** Hosts that run members of the object, or of the pools that it names, in either version; in order of id. */
+/**
+ * Hosts that run members of the object, or of the pools that it names, in either version; in order of id. Silent hosts
+ * are left out: waiting for one would delay every change of its pools.
+ */
 export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[] {
   const hosts = new Set<HostId>();
   const pools = isPool(object) ? [object] : isVip(object) ? state.objects.poolsNamedBy(object) : [];
   for (const pool of pools) {
     for (const id of memberIds(state, pool)) {
       const { hostId } = state.dips.must(id);
-      if (hostId !== null) hosts.add(hostId);
+      if (hostId !== null && !state.hosts.must(hostId).isExpired) hosts.add(hostId);
     }
   }
   return [...hosts].sort(byNumber);
