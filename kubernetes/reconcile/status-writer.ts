@@ -1,4 +1,5 @@
 /** Writes the status of Services, and an Event for each change of their condition. Events wait until no status does. */
+import { isEqual } from "../../lib/core/equal.js";
 import type { KubernetesApi } from "../api/api.js";
 import { postEvent } from "../api/events.js";
 import { WriteQueue } from "../api/write-queue.js";
@@ -11,6 +12,8 @@ export class StatusWriter {
   readonly #api: KubernetesApi;
   readonly #conditionType: string;
   readonly #queue: WriteQueue;
+  /** Last report about each version of a Service. Sent twice, it would conflict with itself. */
+  readonly #reports = new WeakMap<Service, Report>();
 
   constructor(env: ControllerEnv, api: KubernetesApi, conditionType: string, signal: AbortSignal) {
     this.#env = env;
@@ -28,6 +31,8 @@ export class StatusWriter {
    * another pass.
    */
   write(service: Service, report: Report): void {
+    if (isEqual(this.#reports.get(service), report)) return;
+    this.#reports.set(service, report);
     const now = timestampOf(this.#env.clock);
     const patch = patchOf(service, report, this.#conditionType, now);
     const path = `/api/v1/namespaces/${service.namespace}/services/${service.name}/status`;

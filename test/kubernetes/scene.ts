@@ -4,7 +4,7 @@ import { type RawService, readService, type Service } from "../../kubernetes/tra
 import { cluster } from "../../lib/client/methods.js";
 import { type EditableObject, ObjectClient, type ObjectKind } from "../../lib/client/object-client.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { poolObject, WholeSite } from "../site/whole-site.js";
+import { type MachinePlan, poolObject, WholeSite } from "../site/whole-site.js";
 import { FakeApi } from "./fake-api.js";
 import { node, NODES, SERVICES } from "./resources.js";
 
@@ -31,12 +31,21 @@ export class Scene {
     this.operator = this.#connect("person");
   }
 
-  /** The site has the AddressPool "public" with these ranges, and the BackendPool "foreign". No controller runs. */
-  static async start(name: string, addresses = ["203.0.113.10-203.0.113.29", "2001:db8:f::/120"]): Promise<Scene> {
-    const hosts = NODE_ADDRESSES.map((address) => [address]);
+  /**
+   * The site has the AddressPool "public" with these ranges, and the BackendPool "foreign". No controller runs.
+   * `pods` has the further machines of each node.
+   */
+  static async start(
+    name: string,
+    addresses = ["203.0.113.10-203.0.113.29", "2001:db8:f::/120"],
+    pods: readonly (readonly MachinePlan[])[] = [],
+  ): Promise<Scene> {
+    const hosts = NODE_ADDRESSES.map((address, at) => [address, ...(pods[at] ?? [])]);
     const scene = new Scene(await WholeSite.start({ name, hosts, muxes: 1, managers: 1 }, poolObject("foreign", [])));
     for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
       await scene.site.managers.call(1, cluster.raiseFeatureLevel, { featureLevel });
+    // Below feature level 8 the Managers have ignored the identities of the machines.
+    for (const at of pods.keys()) await scene.site.restartAgent(at + 1);
     await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses } }]));
     return scene;
   }

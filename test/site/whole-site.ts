@@ -40,6 +40,8 @@ export interface MachinePlan {
   readonly tenant?: string;
   /** Default: the DIP. */
   readonly locator?: string;
+  /** Default: none. */
+  readonly identity?: string;
 }
 
 export interface WholeSiteOptions {
@@ -126,9 +128,9 @@ function sitePlan({ hosts, clients = 20, clientsIpv6 = 6, muxes = MUXES }: Whole
   };
 }
 
-const planOf = (machine: MachinePlan | string): Required<MachinePlan> => {
-  const { dip, tenant = "default", locator = dip } = typeof machine === "string" ? { dip: machine } : machine;
-  return { dip, tenant, locator };
+const planOf = (machine: MachinePlan | string): MachinePlan & { readonly tenant: string; readonly locator: string } => {
+  const plan = typeof machine === "string" ? { dip: machine } : machine;
+  return { tenant: "default", locator: plan.dip, ...plan };
 };
 
 export class WholeSite {
@@ -276,7 +278,8 @@ export class WholeSite {
       clusterId: CLUSTER_ID,
       managers: this.managers.apiAddresses,
       dataFolder: `/data/${name}`,
-      dips: machines.map(({ dip, tenant, locator }, at) => ({
+      dips: machines.map(({ dip, tenant, locator, identity }, at) => ({
+        ...given({ identity }),
         tenant,
         address: dip as IpAddress,
         locator: locator as IpAddress,
