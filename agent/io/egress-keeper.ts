@@ -147,8 +147,8 @@ export class EgressKeeper {
     this.#mayExist = true;
     this.mayMark ||= machines.some(hasVip);
     this.#table.write(chains, (failure) => {
-      if (failure !== null) return this.#failed(failure);
-      this.#confirm(plan);
+      if (failure === null) this.#confirm(plan);
+      else this.#failed(failure);
       this.changed(); // for changes during the write
     });
   }

@@ -182,7 +182,7 @@ export class LinuxIo implements PacketIo {
 
   get counters(): PacketIoCounters {
     const ports = this.#interfaces.all.flatMap(({ wire, machines }) => [wire, machines]);
-    for (const part of [...ports, this.#sideWays.server?.port, this.#wire, this.#routeMaps]) part?.takeLost(this.#lost);
+    for (const it of [...ports, this.#sideWays.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
     return { badFrames: 0, unknownNic: this.#unknownNic, lost: { ...this.#lost } };
   }
 

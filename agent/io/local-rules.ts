@@ -56,7 +56,7 @@ function scopesOf(dip: IpAddress, vips: readonly Destinations[]): readonly (read
   const prefixes = [...named].filter((prefix) => prefix.includes(":") === dip.includes(":"));
   const lengths = [...new Set(prefixes.map((prefix) => Number(prefix.split("/")[1])))];
   return prefixes.map((prefix) => {
-    const [address, bits] = prefix.split("/");
+    const [address = "", bits] = prefix.split("/");
     const around = lengths.flatMap((length) =>
       length > Number(bits) ? [] : (networkOf(`${address}/${length}`) ?? []),
     );

@@ -9,7 +9,8 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import type { Port, Segmentation } from "../../lib/linux/ports/port.js";
+import type { LocalPort } from "../../lib/linux/ports/local-port.js";
+import type { PortLosses, Segmentation } from "../../lib/linux/ports/port.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { ICMP_HEADER_BYTES, isIcmpError, parseIcmp } from "../../lib/packet/icmp.js";
 import { createPacketHeader, IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE } from "../../lib/packet/ipv4.js";
@@ -31,13 +32,14 @@ export const LOCAL_ADDRESSES: readonly IpAddress[] = [
 ];
 
 export class RoutedPackets {
-  readonly #port: Pick<Port, "send" | "flush">;
+  readonly #port: LocalPort;
   readonly #dips: DipsOfPort;
   readonly #header = createPacketHeader();
   readonly #words = new Int32Array(4);
+  #withoutRoute = 0;
 
   /** `port` leads to the server's network stack, and `dips` are the machines behind it. */
-  constructor(port: Pick<Port, "send" | "flush">, dips: DipsOfPort) {
+  constructor(port: LocalPort, dips: DipsOfPort) {
     this.#port = port;
     this.#dips = dips;
   }
@@ -48,13 +50,23 @@ export class RoutedPackets {
     const offset = batch.offsets[index]!; // index < count
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;
     // The kernel would route a packet to a floating VIP back to the MUXes.
-    if (!this.#dips.isRouted(view, offset + (isIpv6 ? IPV6_DESTINATION : IPV4_DESTINATION), isIpv6)) return;
+    if (!this.#dips.isRouted(view, offset + (isIpv6 ? IPV6_DESTINATION : IPV4_DESTINATION), isIpv6)) {
+      this.#withoutRoute++;
+      return;
+    }
     if (isIpv6) replacePrefix(view, offset + IPV6_SOURCE, LINK_LOCAL_PREFIX, ROUTABLE_PREFIX);
     this.#port.send(batch, index, how);
   }
 
   flush(): void {
     this.#port.flush();
+  }
+
+  /** Includes the losses of the port. */
+  takeLost(losses: PortLosses): void {
+    this.#port.takeLost(losses);
+    losses.no_route += this.#withoutRoute;
+    this.#withoutRoute = 0;
   }
 
   /** As `DipsOfPort.link`, for packets from the server's network stack. */
@@ -78,7 +90,10 @@ export class RoutedPackets {
     const machine = quoted + (isIpv6 ? IPV6_DESTINATION : IPV4_DESTINATION);
     const isOfServer = !this.#dips.isRouted(view, offset + (isIpv6 ? IPV6_SOURCE : IPV4_SOURCE), isIpv6);
     if (!isOfServer || !this.#dips.isRouted(view, machine, isIpv6)) return;
-    if (!isIpv6) return rewriteSource(view, offset, view.getInt32(machine));
+    if (!isIpv6) {
+      rewriteSource(view, offset, view.getInt32(machine));
+      return;
+    }
     for (let word = 0; word < 4; word++) this.#words[word] = view.getInt32(machine + 4 * word);
     translateAddressIpv6(view, offset, IPV6_SOURCE, transport, header.protocol, this.#words, 0);
   }

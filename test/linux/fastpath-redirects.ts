@@ -22,6 +22,7 @@ import { encapsulate } from "../packet/packet-kit.js";
 export interface FlowEnd {
   readonly vip: IpAddress;
   readonly port: number;
+  /** Locator of the machine. */
   readonly dip: IpAddress;
   readonly dipId: DipId;
 }

@@ -14,7 +14,7 @@ import type { Roster } from "../../agent/discovery/roster.js";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import type { Destinations } from "../../lib/core/destinations.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import { FAMILIES, type Family, HostSite, PLACES, SERVICE } from "./host-site.js";
+import { FAMILIES, type Family, FASTPATH_KEY, HostSite, PLACES, SERVICE } from "./host-site.js";
 import { ip, Network } from "./namespace.js";
 
 export type Addresses = Readonly<Record<Family, IpAddress>>;
@@ -64,7 +64,12 @@ export class RoutedSite extends HostSite {
     super();
     sysctl("ipv4/conf/all/rp_filter", 1);
     sysctl("ipv6/conf/default/accept_dad", 0);
-    ipAll("link add cni0 up type bridge", "addr add 10.244.1.1/24 dev cni0", "addr add fd00:244:0:1::1/64 dev cni0");
+    // Without a hardware address of its own, a bridge changes it with its ports.
+    ipAll(
+      "link add cni0 up address 02:00:00:00:01:01 type bridge",
+      "addr add 10.244.1.1/24 dev cni0",
+      "addr add fd00:244:0:1::1/64 dev cni0",
+    );
     nft(NODE_RULES);
     this.outside.run(() => {
       ipAll(
@@ -101,7 +106,7 @@ export class RoutedSite extends HostSite {
     });
     const vips = both(`203.0.113.${100 + number}`, `2001:db8:113::${100 + number}`);
     const dips = FAMILIES.map((family) => {
-      const locator = addresses[family];
+      const locator = NODE[family];
       this.lead(vips[family], locator);
       return { tenant: "default", address: addresses[family], locator, nic: null, routed: true, identity, mac };
     });
@@ -146,7 +151,7 @@ export const podItems = (pod: Pod, outbound?: Destinations): readonly HostItem[]
     const dipId = podDipId(pod, family);
     const ids = { dipId, vipId: Number(dipId) as VipId, vip: pod.vips[family] };
     return [
-      { kind: "dip", dipId, address, locator, tenant: "default" },
+      { kind: "dip", dipId, address, locator, tenant: "default", fastpathKey: FASTPATH_KEY },
       { kind: "endpoint", ...ids, protocol: 17, port: 81, dipPort: SECOND_SERVICE },
       ...(outbound === undefined ? [] : [{ kind: "outbound", ...ids, ...outbound } as const]),
       ...([6, 17] as const).flatMap((protocol): HostItem[] => [

@@ -6,15 +6,29 @@ import { once } from "node:events";
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import type { Roster } from "../../agent/discovery/roster.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
-import type { PoolId } from "../../lib/core/brands.js";
+import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { silentLog } from "../kit/silent-log.js";
 import { BareAgent } from "./bare-agent.js";
-import { type Call, CLIENT, CONFIG, dipIdOf, DIPS, FAMILIES, type Family, items, SERVICE } from "./host-site.js";
+import { redirects } from "./fastpath-redirects.js";
+import {
+  type Call,
+  CLIENT,
+  CONFIG,
+  dipIdOf,
+  DIPS,
+  FAMILIES,
+  type Family,
+  FASTPATH_KEY,
+  items,
+  MUX_ID,
+  SERVICE,
+} from "./host-site.js";
 import { ip, isRoot, needsRoot } from "./namespace.js";
 import {
+  type Addresses,
   CLUSTER_IP,
   EXCEPTED,
   MASQUERADE,
@@ -66,7 +80,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
   const tableHas = (text: string): Promise<void> =>
     vi.waitFor(() => expect(hasTable() ? nft("list table inet ananta") : "").toContain(text), PATIENCE);
   /** Waits until the table sends flows of the pod through a VIP. */
-  const leaves = ({ dips }: Pod): Promise<void> =>
+  const leaves = ({ dips }: Pick<Pod, "dips">): Promise<void> =>
     vi.waitFor(() => {
       const rules = hasTable() ? nft("list chain inet ananta leaving").replaceAll(/,\n/g, ",") : "";
       expect(rules).toMatch(new RegExp(`${dips[0]!.mac}.*goto by_vip`));
@@ -112,7 +126,8 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
         recorded.push({ text: message.toString(), source: address }),
       );
   });
-  afterEach(() => {
+  afterEach(async () => {
+    await site.hangUp();
     agent.kill();
     removeFromInterfaces();
   });
@@ -183,6 +198,37 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     site.unplug(narrow);
   });
 
+  it("call each other by FastPath, and get the agent's resets, which conntrack accepts", async () => {
+    await start([bridged, routed], [bridged]);
+    await leaves(bridged);
+    const before = invalidPackets();
+    const calls: Call[] = [];
+    for (const family of FAMILIES) {
+      const call = await site.call(bridged.network, routed.vips[family], 80);
+      expect(call.peer.address).toBe(bridged.vips[family]);
+      const endOf = (pod: Pod, port: number) => ({
+        vip: pod.vips[family],
+        port,
+        dip: NODE[family],
+        dipId: podDipId(pod, family),
+      });
+      const mux = { muxId: MUX_ID, address: CONFIG.router!, addressIpv6: CONFIG.routerIpv6! };
+      const ends = { initiator: endOf(bridged, call.peer.port), responder: endOf(routed, 80) };
+      const { received } = agent.dataplane.fastpath();
+      for (const packet of redirects({ ...ends, mux, key: FASTPATH_KEY })) agent.hear(packet);
+      await vi.waitFor(async () => {
+        await expectAlive([call]);
+        expect(agent.dataplane.fastpath().received).toBeGreaterThan(received + 1);
+      }, PATIENCE);
+      expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+      calls.push(await site.call(bridged.network, CLIENT[family], SERVICE));
+    }
+    expect(invalidPackets()).toBe(before);
+    await expectAlive(calls);
+    agent.dataplane.flows.reset({}, () => undefined);
+    await vi.waitFor(() => expect(calls.map(({ socket }) => socket.destroyed)).toEqual([true, true]), PATIENCE);
+  });
+
   it("answer health probes", async () => {
     await start([bridged, routed]);
     const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
@@ -197,7 +243,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     await vi.waitFor(() => expect(states()).toEqual(probes.map(() => true)), PATIENCE);
   });
 
-  it("keep their connections while another pod goes, and without an agent", async () => {
+  it("keep their connections while 250 other pods come and go, and without an agent", async () => {
     await start([bridged, routed, other], [bridged, routed], rosterOf([bridged, routed], [other]));
     await leaves(routed);
     const calls: Call[] = [await site.call(site.outside, SERVER.vips.ipv4, 80)];
@@ -205,14 +251,28 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
       calls.push(await site.call(site.outside, vips[family], 80), await site.call(network, CLIENT[family], SERVICE));
     await expectAlive(calls);
     agent.dataplane.addKnownFlows(performance.now());
+    const crowd = Array.from({ length: 250 }, (_, at) => ({
+      ...other.dips[0]!,
+      address: `10.244.3.${at + 1}` as IpAddress,
+      mac: `02:00:00:00:03:${at.toString(16).padStart(2, "0")}`,
+    }));
+    const view = viewOf([bridged, routed], [bridged, routed]);
+    const crowdItems = crowd.flatMap(({ address, locator, tenant }, at): HostItem[] => [
+      { kind: "dip", dipId: (1_000 + at) as DipId, address, locator, tenant },
+      { kind: "outbound", dipId: (1_000 + at) as DipId, vipId: 99 as VipId, vip: other.vips.ipv4, ...SCOPE },
+    ]);
+    agent.setDips([...dipsOf([bridged, routed]), ...crowd]);
+    agent.apply([...view, ...crowdItems]);
+    await leaves({ dips: crowd.slice(-1) });
+    await expectAlive(calls);
     agent.setDips(dipsOf([bridged, routed]));
-    agent.apply(viewOf([bridged, routed], [bridged, routed]));
+    agent.apply(view);
     agent.stop();
     await expectAlive(calls);
     await expectHeld(bridged);
     await start([bridged, routed], [bridged, routed], "later");
     await expectAlive(calls);
-    expect(agent.io.problem).toBe("the roster has not been read yet");
+    await vi.waitFor(() => expect(agent.io.problem).toBe("the roster has not been read yet"), PATIENCE);
     await leaves(bridged);
     expect(await sourceOf(bridged, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
   });
@@ -230,6 +290,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     agent.apply(viewOf([first], [first]));
     await leaves(first);
     for (const family of FAMILIES) expect(await sourceOf(first, CLIENT[family])).toBe(first.vips[family]);
+    await site.hangUp();
     site.unplug(first);
     const second = site.plug(kind, 7);
     ip("neigh", "flush", "dev", "cni0");
@@ -239,24 +300,29 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     agent.io.setRoster(rosterOf([], [second]));
     await tableHas(second.dips[0]!.mac!);
     for (const family of FAMILIES) expect(await sourceOf(second, CLIENT[family])).toBe(NODE[family]);
+    await site.hangUp();
     site.unplug(second);
   });
 
-  it.each(FAMILIES)("move a flow of datagrams to their VIP and back, with %s", async (family) => {
+  it("move their datagrams to a VIP that comes and goes, and lose their masqueraded connections", async () => {
     await start([bridged]);
-    const socket = await site.udp(bridged.network, family);
-    const movesTo = (source: string): Promise<void> => {
-      const texts: string[] = [];
-      return vi.waitFor(() => {
-        texts.push(send(socket, CLIENT[family]));
-        expect(texts.flatMap(sourcesOf)).toContain(source);
-      }, PATIENCE);
-    };
-    await movesTo(NODE[family]);
+    const sockets = { ipv4: await site.udp(bridged.network, "ipv4"), ipv6: await site.udp(bridged.network, "ipv6") };
+    async function moveTo(sources: Addresses): Promise<void> {
+      for (const family of FAMILIES) {
+        const texts: string[] = [];
+        await vi.waitFor(() => {
+          texts.push(send(sockets[family], CLIENT[family]));
+          expect(texts.flatMap(sourcesOf)).toContain(sources[family]);
+        }, PATIENCE);
+      }
+    }
+    await moveTo(NODE);
+    const call = await site.call(bridged.network, CLIENT.ipv4, SERVICE);
     agent.apply(viewOf([bridged], [bridged]));
-    await movesTo(bridged.vips[family]);
+    await moveTo(bridged.vips);
+    expect(await call.echo("still here")).toBeUndefined();
     agent.apply(viewOf([bridged]));
-    await movesTo(NODE[family]);
+    await moveTo(NODE);
     expect(hasTable()).toBe(false);
   });
 
@@ -264,8 +330,19 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     "leave with their VIP although %s masquerades",
     async (program, { skip }) => {
       const rule = (verb: string): boolean =>
-        spawnSync(program, ["-t", "nat", verb, "POSTROUTING", "-s", "10.244.0.0/16", "-o", "eth0", "-j", "MASQUERADE"])
-          .status === 0;
+        spawnSync(program, [
+          "-w",
+          "-t",
+          "nat",
+          verb,
+          "POSTROUTING",
+          "-s",
+          "10.244.0.0/16",
+          "-o",
+          "eth0",
+          "-j",
+          "MASQUERADE",
+        ]).status === 0;
       await start([bridged, routed], [bridged]);
       if (!rule("-A")) skip(`${program} does not work here`);
       nft("delete table inet masquerading");

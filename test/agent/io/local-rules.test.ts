@@ -49,6 +49,28 @@ describe("rules of a server that is a DIP itself", () => {
     expect([...leaving]).toEqual(["10.9.0.2"]);
   });
 
+  it("use a VIP for a destination that any of them covers, whatever the others except", () => {
+    const items = [
+      dip(1, "10.9.0.2"),
+      {
+        ...outbound(1, "203.0.113.1"),
+        destinations: ["192.0.0.0/8", "192.0.2.8/32", "::/0"],
+        except: ["192.0.2.0/24"],
+      },
+      { ...outbound(1, "203.0.113.2"), destinations: ["192.0.2.128/25"] },
+    ];
+    const own = new Set(["default/10.9.0.2"]);
+    expect(Object.fromEntries(localRules(items, own, []).scopes ?? [])).toEqual({
+      "10.9.0.2 0.0.0.0/0": false,
+      "10.9.0.2 192.0.0.0/8": true,
+      "10.9.0.2 192.0.2.0/24": false,
+      "10.9.0.2 192.0.2.8/32": false,
+      "10.9.0.2 192.0.2.128/25": true,
+    });
+    expect(localRules([...items, outbound(1, "203.0.113.3")], own, []).scopes).toEqual(new Map());
+    expect(localRules(items, own, [], new Set([ip("10.9.0.2")])).scopes, "a routed machine").toEqual(new Map());
+  });
+
   it("include every VIP that its packets may concern", () => {
     const { vips } = localRules(ITEMS, new Set(["default/10.9.0.2"]), []);
     expect([...vips].sort()).toEqual(["203.0.113.1", "203.0.113.2", "203.0.113.3", "203.0.113.4"]);
