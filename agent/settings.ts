@@ -1,6 +1,9 @@
 /** Settings of a Host Agent as operators write them in file, environment and flags (docs/settings.md). */
 import { z } from "zod";
+import type { IpAddress } from "../lib/core/brands.js";
 import { AnantaError } from "../lib/core/errors.js";
+import { IDENTITY_LENGTH_MAX, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../lib/core/machine.js";
+import { isPrefix } from "../lib/core/prefix.js";
 import { given } from "../lib/core/present.js";
 import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
@@ -14,16 +17,29 @@ import {
   uplinkFields,
 } from "../lib/runtime/setting-parts.js";
 import { ipPort } from "../lib/runtime/settings.js";
-import { AGENT_TIMINGS, FLOW_RECORDS, agentConfig, type AgentConfig, type AgentOptions } from "./config.js";
+import { AGENT_TIMINGS, DIPS_MAX, FLOW_RECORDS, agentConfig, type AgentConfig, type AgentOptions } from "./config.js";
 
-/** Maximum number of DIPs in one hello. */
-const DIPS_MAX = 1_024;
+const machineText = (lengthMax: number) =>
+  z.string().min(1).max(lengthMax).regex(MACHINE_TEXT, "is not ASCII without spaces").optional();
 
 const dip = z.strictObject({
   tenant: z.string().min(1).default("default"),
   address: ipAddress,
   locator: ipAddress.optional(),
   nic: z.string().min(1).nullable().default(null),
+  routed: z.boolean().optional(),
+  identity: machineText(IDENTITY_LENGTH_MAX),
+  name: machineText(MACHINE_NAME_LENGTH_MAX),
+  mac: z
+    .string()
+    .regex(/^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/, "is not a hardware address like 02:42:ac:11:00:02")
+    .optional(),
+});
+
+const discovery = z.strictObject({
+  tenant: processName.default("default"),
+  networks: z.array(z.string().refine(isPrefix, "is not a prefix like 10.244.0.0/16")).default([]),
+  roster: z.string().min(1).nullable().default(null),
 });
 
 export const agentSettings = z.object({
@@ -33,6 +49,7 @@ export const agentSettings = z.object({
   captureMegabytes,
   dataFolder: z.string().min(1),
   dips: z.array(dip).max(DIPS_MAX).optional(),
+  discovery: discovery.optional(),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort, vmListen: ipPort }),
     z.strictObject({
@@ -69,26 +86,33 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
     opsAddress: settings.opsAddress,
     timings: { ...AGENT_TIMINGS, ...given(timings) },
   };
+  const misrouted = dips?.findIndex(({ routed, nic }) => routed === true && nic !== null) ?? -1;
+  if (misrouted >= 0)
+    throw new AnantaError(
+      "INVALID_ARGUMENT",
+      `dips.${misrouted}.nic: a routed machine has none; leave out one of them`,
+    );
   if (io.kind === "fabric") {
+    if (settings.discovery !== undefined) throw new AnantaError("INVALID_ARGUMENT", "discovery: needs io.kind linux");
     if (dips === undefined) throw new AnantaError("INVALID_ARGUMENT", "dips: missing; list the machines of this host");
     const without = dips.findIndex(({ nic }) => nic === null);
     if (without >= 0)
       throw new AnantaError("INVALID_ARGUMENT", `dips.${without}.nic: missing; io.kind fabric needs host:port here`);
-    return agentConfig({ ...common, dips: dips.map(optionsOf), io });
+    return agentConfig({ ...common, dips: dips.map((one) => optionsOf(one, one.address)), io });
   }
   const uplink = system.uplink(io);
   const { router, routerIpv6, mtu } = io;
   return agentConfig({
     ...common,
-    dips: dips?.map(optionsOf) ?? [{ address: uplink.ownAddress }],
+    dips: dips?.map((one) => optionsOf(one, uplink.ownAddress)) ?? [{ address: uplink.ownAddress }],
     followsAddress: dips === undefined,
+    ...given({ discovery: settings.discovery }),
     io: { ...uplink, kind: "linux", given: { router, routerIpv6, mtu }, gateways: io.gateways, fast: io.fast },
   });
 }
 
-const optionsOf = ({ tenant, address, locator, nic }: z.infer<typeof dip>): AgentOptions["dips"][number] => ({
-  tenant,
-  address,
-  locator: locator ?? address,
-  nic,
-});
+function optionsOf(listed: z.infer<typeof dip>, serverAddress: IpAddress): AgentOptions["dips"][number] {
+  const { tenant, address, nic, routed, identity, name, mac } = listed;
+  const locator = listed.locator ?? (routed === true ? serverAddress : address);
+  return { tenant, address, locator, nic, ...given({ routed, identity, name, mac }) };
+}

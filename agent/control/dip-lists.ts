@@ -35,7 +35,7 @@ export class DipLists {
   /** Sentences about the DIPs that the Managers have left out. */
   refusals: readonly string[] = [];
   readonly #options: DipListsOptions;
-  /** As the latest welcome has said; null: there was none. */
+  /** As the latest welcome or heartbeat has said; null: there was none. */
   #takesLists: boolean | null = null;
   /** Newest revision that was confirmed, and the newest that needs no further hello. */
   #confirmed = 0;
@@ -76,6 +76,11 @@ export class DipLists {
     this.#confirmed = 0; // the hello may have left out DIPs, and only a confirmation says so
     if (!takesLists) this.refusals = [];
     this.#declare();
+  }
+
+  /** Notes that a heartbeat offers lists. The hellos from before had no identities. */
+  offered(): void {
+    if (this.#takesLists !== true) this.welcomed(true);
   }
 
   confirmed({ revision, clusterEpoch, index, refusals }: ananta.v1.DipsConfirmed): void {

@@ -238,6 +238,7 @@ export class ManagerClient {
     else if (message.dips) this.#dipLists.confirmed(message.dips);
     else if (message.beat) {
       this.#portReports.beat(stream);
+      if (message.beat.takesDipLists) this.#dipLists.offered();
       this.#requests.reservesReceived(message.beat.reserves, stream);
       if (message.beat.reportTraffic) this.#trafficReports.send(stream);
     } else if (message.welcome) {

@@ -10,8 +10,9 @@ import { hasAddress, type ListeningSocket, listeningSockets, listenOverflows } f
 /** A machine of this server. */
 export interface LocalMachine {
   readonly address: IpAddress;
-  /** Interface that leads to the machine; null: the machine is the server itself. */
+  /** Interface that leads to the machine; null: the machine is the server itself, unless it is routed. */
   readonly nic: string | null;
+  readonly routed?: boolean;
 }
 
 export interface SocketView {
@@ -28,8 +29,8 @@ const NAMESPACES_MAX = 4_096;
 const NO_PROCESS = "no process of this host has the address: a virtual machine, or stopped";
 const OWN = "/proc/self/net";
 
-export async function socketsOf({ address, nic }: LocalMachine): Promise<SocketView> {
-  const [namespace, another] = nic === null ? [await ownNamespace()] : await namespacesWith(address);
+export async function socketsOf({ address, nic, routed = false }: LocalMachine): Promise<SocketView> {
+  const [namespace, another] = nic === null && !routed ? [await ownNamespace()] : await namespacesWith(address);
   // Tenants may have machines with the same address.
   if (another !== undefined) return hidden("several containers of this host have the address");
   const tables = namespace && (await readTables(namespace, ["tcp", "tcp6", "udp", "udp6", "netstat"]));

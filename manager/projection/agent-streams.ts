@@ -405,7 +405,8 @@ class AgentSession {
     const { appliedIndex } = replica.state;
     const news = { ...this.#session.managers.take(), ...this.#leader.take() };
     const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];
-    this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, ...news } });
+    const takesDipLists = replica.state.featureLevel >= IDENTITY_LEVEL;
+    this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, takesDipLists, ...news } });
   }
 
   #activate(host: HostId, activate: ananta.v1.AgentActivate): void {

@@ -18,6 +18,7 @@ import {
   onReadable,
   recvfrom,
   sendto,
+  setsockopt,
   socket,
   SystemError,
 } from "../system.js";
@@ -35,6 +36,8 @@ const DUMP_ATTEMPTS = 5;
 const SOL_SOCKET = 1;
 const SO_MEMINFO = 55;
 const SK_MEMINFO_DROPS = 8;
+const SOL_NETLINK = 270;
+const NETLINK_GET_STRICT_CHK = 12;
 
 export const NETLINK_ROUTE = 0;
 export const NETLINK_NETFILTER = 12;
@@ -72,6 +75,11 @@ export class NetlinkSocket {
     address.setUint16(0, AF_NETLINK, true);
     address.setUint32(8, groups, true);
     checked("bind(AF_NETLINK)", bind(this.#fd, address, 12));
+  }
+
+  /** Makes the kernel heed the header and the attributes of a request for a dump, which it otherwise ignores. */
+  checkStrictly(): void {
+    checked("setsockopt(AF_NETLINK)", setsockopt(this.#fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, Int32Array.of(1), 4));
   }
 
   /**

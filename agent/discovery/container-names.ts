@@ -1,0 +1,30 @@
+/** Reads the name of a container from the files of Docker and Podman. Only root may read them. */
+import { readFileSync } from "node:fs";
+import { z } from "zod";
+
+const ofDocker = z.object({ Name: z.string() });
+const ofPodman = z.array(z.object({ id: z.string(), names: z.array(z.string()).default([]) }));
+/** Podman lists containers that are started with --rm in the second file. */
+const PODMAN_LISTS = ["containers.json", "volatile-containers.json"];
+/** Length of the id that both programs print. */
+const SHORT_ID_LENGTH = 12;
+
+/** Returns the short id if the name cannot be read. `folder` has the data of both programs. */
+export function containerName(id: string, folder = "/var/lib"): string {
+  const docker = read(`${folder}/docker/containers/${id}/config.v2.json`, ofDocker)?.Name.replace(/^\//, "");
+  if (docker) return docker;
+  for (const list of PODMAN_LISTS) {
+    const containers = read(`${folder}/containers/storage/overlay-containers/${list}`, ofPodman);
+    const podman = containers?.find((container) => container.id === id)?.names[0];
+    if (podman) return podman;
+  }
+  return id.slice(0, SHORT_ID_LENGTH);
+}
+
+function read<Content>(path: string, schema: z.ZodType<Content>): Content | undefined {
+  try {
+    return schema.parse(JSON.parse(readFileSync(path, "utf8")));
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,151 @@
+/**
+ * Joins the machines in the settings, the containers that were found, and the names in the roster to the list of this
+ * host's DIPs. Each address of a container is a routed DIP, with the server's address as its locator.
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { MACHINE_NAME_LENGTH_MAX } from "../../lib/core/machine.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { given } from "../../lib/core/present.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
+import { DIPS_MAX, type DipConfig, type DiscoveryConfig } from "../config.js";
+import { containerName } from "./container-names.js";
+import { type Container, Containers } from "./containers.js";
+import { RosterFile } from "./roster-file.js";
+import type { Roster } from "./roster.js";
+
+/** The part of the settings that may change while the agent runs. */
+export interface Listed {
+  readonly dips: readonly DipConfig[];
+  /** Address of the uplink. */
+  readonly address: IpAddress;
+}
+
+export interface DiscoveryOptions {
+  readonly env: { readonly clock: Clock; readonly log: Log };
+  readonly config: DiscoveryConfig;
+  /** Name of the interface towards the router. */
+  readonly uplink: string;
+  readonly listed: Listed;
+  /** Default: that of this process. */
+  readonly network?: HostNetwork;
+}
+
+export interface DiscoveryEvents {
+  dipsChanged(dips: readonly DipConfig[]): void;
+  rosterChanged(roster: Roster): void;
+}
+
+export class Discovery {
+  readonly #options: DiscoveryOptions;
+  readonly #network: HostNetwork;
+  readonly #containers: Containers;
+  readonly #rosterFile: RosterFile | null;
+  #listed: Listed;
+  #dips: readonly DipConfig[] = [];
+  /** Names by identity. A pod keeps its name when it leaves the roster, for the history of its ports. */
+  #names = new Map<string, string>();
+  #leftOut: readonly string[] = [];
+  #events: DiscoveryEvents | null = null;
+
+  /** Finds the machines that exist now before it returns, so that a restarted agent declares all of them at once. */
+  constructor(options: DiscoveryOptions) {
+    const { env, config, listed, network = HostNetwork.shared } = options;
+    this.#options = options;
+    this.#network = network;
+    this.#listed = listed;
+    this.#rosterFile = config.roster === null ? null : new RosterFile(config.roster, env);
+    const networks = config.networks.flatMap((text) => parsePrefix(text) ?? []);
+    this.#containers = new Containers({
+      clock: env.clock,
+      network,
+      wantsLink: (link) => this.#isRouted(link),
+      wantsAddress: (address) => networks.length === 0 || networks.some((prefix) => prefixContains(prefix, address)),
+    });
+    this.#update();
+  }
+
+  get dips(): readonly DipConfig[] {
+    return this.#dips;
+  }
+
+  /** Null: there is none, or none has been read yet. */
+  get roster(): Roster | null {
+    return this.#rosterFile?.roster ?? null;
+  }
+
+  /** Faults that an operator must mend, one sentence each. */
+  warnings(): readonly string[] {
+    const problem = this.#rosterFile?.problem ?? null;
+    return problem === null ? this.#leftOut : [problem, ...this.#leftOut];
+  }
+
+  /** Reports the present DIPs at once, and then every change, until `stop`. */
+  follow(events: DiscoveryEvents): void {
+    this.#events = events;
+    this.#update();
+    this.#containers.follow(() => this.#update());
+    this.#rosterFile?.follow((roster) => {
+      events.rosterChanged(roster);
+      this.#update();
+    });
+  }
+
+  setListed(listed: Listed): void {
+    this.#listed = listed;
+    this.#update();
+    this.#containers.reviewSoon();
+  }
+
+  stop(): void {
+    this.#events = null;
+    this.#containers.stop();
+    this.#rosterFile?.stop();
+  }
+
+  /** False for the uplink, for interfaces of listed machines, and for the ports of both if they are bridges. */
+  #isRouted({ name, master }: Link): boolean {
+    const bridge = this.#network.view.linkAt(master)?.name;
+    const isNamed = (nic: string | null): boolean => nic === name || nic === bridge;
+    return !isNamed(this.#options.uplink) && !this.#listed.dips.some(({ nic }) => isNamed(nic));
+  }
+
+  #update(): void {
+    const { tenant } = this.#options.config;
+    const { dips: listed, address: locator } = this.#listed;
+    const dips = [...listed];
+    const isListed = new Set(listed.flatMap((dip) => (dip.tenant === tenant ? dip.address : [])));
+    const owners = new Map(this.#network.view.addresses.map(({ address }) => [address, "this server"]));
+    const names = new Map<string, string>();
+    const leftOut: string[] = [];
+    for (const container of this.#containers.all) {
+      const { identity, mac } = container;
+      const name = names.get(identity) ?? this.#nameOf(container);
+      if (name !== undefined) names.set(identity, name);
+      for (const address of container.addresses.filter((one) => !isListed.has(one))) {
+        // The oldest interface keeps an address, so that no container takes that of another.
+        const owner = owners.get(address);
+        const who = name ?? identity;
+        if (owner === undefined && dips.length < DIPS_MAX) {
+          owners.set(address, who);
+          dips.push({ tenant, address, locator, nic: null, routed: true, identity, mac, ...given({ name }) });
+        } else if (owner !== who) {
+          const reason = owner === undefined ? `a host has at most ${DIPS_MAX} DIPs` : `${owner} has this address`;
+          leftOut.push(`${address} of ${who} is not a DIP: ${reason}`);
+        }
+      }
+    }
+    this.#dips = dips;
+    this.#names = names;
+    this.#leftOut = leftOut;
+    this.#events?.dipsChanged(dips);
+  }
+
+  #nameOf({ kind, identity }: Container): string | undefined {
+    const name =
+      this.roster?.machines[identity]?.name ||
+      (this.#names.get(identity) ?? (kind === "container" ? containerName(identity) : undefined));
+    return name?.replace(/[^!-~]/g, "_").slice(0, MACHINE_NAME_LENGTH_MAX);
+  }
+}

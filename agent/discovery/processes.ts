@@ -1,0 +1,76 @@
+/**
+ * Finds the pod or container that a network namespace belongs to: the owner of its oldest process.
+ *
+ * The namespace of each process is asked once and remembered, so that a search costs little more than a listing of
+ * /proc. Two things can make that wrong. A runtime first starts a process and then moves it, so new processes are asked
+ * again. Rarer cases, such as a process id that is used again, end when the memory expires.
+ */
+import { readdirSync, readFileSync } from "node:fs";
+import { type Owner, ownersIn } from "./cgroups.js";
+
+/** Time in ms for which a new process may still change its namespace. */
+const SETTLING_MS = 2_000;
+
+/** A process of a namespace, and its owner. */
+export interface Witness extends Owner {
+  readonly pid: number;
+}
+
+export class Processes {
+  readonly #namespaceOf: (pid: number) => number | null;
+  /** Pods and containers around this process, as on a node that is a container. They are no machines of the node. */
+  readonly #enclosing = new Set(ownersIn(read("self", "cgroup")).map(({ identity }) => identity));
+  #known = new Map<number, { readonly namespace: number | null; readonly seenAtMs: number }>();
+  #askedAllAtMs = -Infinity;
+
+  constructor(namespaceOf: (pid: number) => number | null) {
+    this.#namespaceOf = namespaceOf;
+  }
+
+  /** Returns a witness for those namespaces that have one. `trustMs`: age up to which the memory is used. */
+  search(namespaces: ReadonlySet<number>, nowMs: number, trustMs: number): ReadonlyMap<number, Witness> {
+    const before = this.#known;
+    const asksAll = nowMs - this.#askedAllAtMs >= trustMs;
+    if (asksAll) this.#askedAllAtMs = nowMs;
+    this.#known = new Map();
+    const oldest = new Map<number, Witness & { readonly startTicks: number }>();
+    for (const pid of readdirSync("/proc").map(Number).filter(Number.isInteger)) {
+      const known = before.get(pid);
+      const seenAtMs = known?.seenAtMs ?? (before.size === 0 ? -Infinity : nowMs);
+      const isTrusted = known !== undefined && !asksAll && nowMs - seenAtMs >= SETTLING_MS;
+      const namespace = isTrusted ? known.namespace : this.#namespaceOf(pid);
+      this.#known.set(pid, { namespace, seenAtMs });
+      if (namespace === null || !namespaces.has(namespace)) continue;
+      const owner = this.#ownerOf(pid, namespace);
+      const startTicks = startTicksOf(pid);
+      if (owner !== null && startTicks < (oldest.get(namespace)?.startTicks ?? Infinity))
+        oldest.set(namespace, { ...owner, pid, startTicks });
+    }
+    return oldest;
+  }
+
+  /** True if the process is still in the namespace, with the same owner. */
+  confirms({ pid, identity }: Witness, namespace: number): boolean {
+    return this.#ownerOf(pid, namespace)?.identity === identity;
+  }
+
+  #ownerOf(pid: number, namespace: number): Owner | null {
+    const owner = ownersIn(read(pid, "cgroup")).find(({ identity }) => !this.#enclosing.has(identity));
+    return owner !== undefined && this.#namespaceOf(pid) === namespace ? owner : null;
+  }
+}
+
+/** Returns "" if the process has ended. */
+function read(pid: number | "self", file: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${file}`, "latin1");
+  } catch {
+    return "";
+  }
+}
+
+/** Field 22 of proc_pid_stat(5), the 20th after the name, which may contain spaces. NaN: the process has ended. */
+function startTicksOf(pid: number): number {
+  const stat = read(pid, "stat");
+  return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19]);
+}
