@@ -152,6 +152,9 @@ async function describeVip(
             ? `members of ${outbound.pools.join(", ")}; at most ${outbound.maxPorts} ports per DIP and protocol`
             : "none",
         ],
+        ...(outbound?.destinations.length ? [["Outbound to", outbound.destinations.join(", ")] as const] : []),
+        ...(outbound?.except.length ? [["Outbound except", outbound.except.join(", ")] as const] : []),
+        ...(outbound?.priority ? [["Outbound priority", outbound.priority] as const] : []),
       ],
       context.paint,
     ),

@@ -7,6 +7,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { type Flow, formatFlow, parseFlow } from "../five-tuple.js";
 import { eventsOf, hopsOf, ledgerOf, type MuxRecord } from "../flows/events.js";
+import { whyThisVip } from "../flows/outbound-vip.js";
 import { type FlowRecord, recordDocument, recordOf } from "../flows/record.js";
 import { type CommonTimer, commonTimer } from "../flows/same-age.js";
 import { type Cause, clockText, isFine, secondsText, type Verdict, verdictOn } from "../flows/verdict.js";
@@ -44,6 +45,8 @@ interface Answer {
   readonly muxes: readonly MuxRecord[];
   /** Compares the packets of MUXes and host; null: they cannot be compared. */
   readonly ledger: string | null;
+  /** Reason for the VIP of an outbound flow, if that has destinations. */
+  readonly leftBy?: string | null;
   /** Other connections with the same ports. */
   readonly others: number;
   /** Hosts that gave no answer, with the reason. */
@@ -83,7 +86,8 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const ledger = isOnly ? ledgerOf(record, muxes) : null;
   const verdict = resetByMux(muxes) ?? verdictOn(record);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));
-  return { flow, record, verdict, timer, muxes, ledger, others: records.length - index - 1, silent, path: null };
+  const leftBy = await whyThisVip(client, record);
+  return { flow, record, verdict, timer, muxes, ledger, leftBy, others: records.length - index - 1, silent, path: null };
 }
 
 /** An open flow goes on while MUXes are asked: without newer counts of its host, those packets would seem lost. */
@@ -139,6 +143,7 @@ function documentOf({
   timer,
   muxes,
   ledger,
+  leftBy,
   others,
   silent,
   path,
@@ -154,6 +159,7 @@ function documentOf({
     commonTimer: timer,
     record: recordDocument(record),
     ledger,
+    ...(leftBy ? { leftBy } : {}),
     hops: hopsOf(record, muxes),
     events: eventsOf(record, muxes).map(({ atMs, what }) => ({ at: timeText(atMs), what })),
     olderConnections: others,
@@ -187,6 +193,7 @@ function textOf({ paint }: Context, answer: Answer): string {
     [
       ["Flow", formatFlow(record.flow)],
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
+      ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),
       ...(timer === null ? [] : [["Pattern", timer.text] as const]),
       ...(ledger === null ? [] : [["Packets", ledger] as const]),
       ...(record.captures.length === 0 ? [] : [["Captured", capturedText(record.captures)] as const]),

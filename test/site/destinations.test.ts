@@ -4,6 +4,7 @@ import { SERVER_PORT } from "../../cli/start/site.js";
 import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
+import { ananta } from "./desk.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
 const [GENERAL, PARTNER] = ["203.0.113.10", "203.0.113.11"];
@@ -30,6 +31,12 @@ it("each server sees the VIP for it, and no first packet waits", async () => {
   await site.world.runUntil(() => calls.every(({ end }) => end === "closed"), 1_000, "both answers");
   expect(calls.map(({ text }) => /203\.0\.113\.\d+/.exec(text)?.[0])).toEqual([GENERAL, PARTNER]);
   expect(site.agents[0]!.status().snatWaited).toBe(0);
+  const run = async (line: string) => (await ananta(site, site.clients[0]!, line)).out;
+  const seen = /203\.0\.113\.\d+:\d+/.exec(calls[1]!.text)?.[0];
+  expect(await run(`flow why tcp ${seen} ${SERVERS[1]}:${SERVER_PORT}`)).toContain(
+    "VIP default/partner, which serves 192.0.2.2/32",
+  );
+  expect(await run("describe vip partner")).toMatch(/Outbound to\W+192\.0\.2\.2\/32/);
   await site.stop();
 });
 

@@ -9,6 +9,7 @@
  *   3. The reserves of a VIP's members take half of its ports, without those that are quarantined and those that busy
  *      DIPs own beyond a reserve. Idle DIPs thus make room for a busy one. The ports of the reserves themselves do not
  *      count, so that releasing them does not raise the bound again.
+ *   4. `CONTAINER_RESERVE_MAX` for a DIP with an identity.
  *
  * The first grant of a DIP depends on this (apply/first-ports.ts), so a change needs a new feature level.
  */
@@ -25,6 +26,11 @@ import { PORTS_PER_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } 
 const RESERVE_MAX = 1_024;
 /** The 32 ports that a Host Agent requests for an idle DIP by itself. */
 export const RESERVE_MIN = 4;
+/**
+ * 64 ports. Machines with an identity come and go, and the ports of each rest for 120 s. With reserves that take half
+ * of what is left, some tens of them in that time would use up their VIP.
+ */
+const CONTAINER_RESERVE_MAX = 8;
 /** Fractions for the bounds 2 and 3. */
 const TABLE_SHARE = 1 / 4;
 const VIP_SHARE = 1 / 2;
@@ -50,7 +56,7 @@ export function reserveRanges(
   if (muxes.liveCount === 0) return RESERVE_MIN; // the size of the table is not known
   const inTable = (muxes.smallestCapacity.snatRanges * TABLE_SHARE) / (SNAT_PROTOCOLS.length * dips.size);
   if (inTable < 2 * RESERVE_MIN) return RESERVE_MIN; // a large site
-  const most = Math.min(RESERVE_MAX, inTable);
+  const most = Math.min(dip.identity === undefined ? RESERVE_MAX : CONTAINER_RESERVE_MAX, inTable);
   return Math.max(RESERVE_MIN, ...vips.map((vip) => reserveAt(state, vip, protocol, most)));
 }
 

@@ -1,0 +1,31 @@
+/** Says why an outbound flow left by its VIP, if that is one for some destinations. */
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import type { FlowRecord } from "./record.js";
+
+/** Returns null for other flows, and if the VIP is gone. It tells of the VIP as it is now. */
+export async function whyThisVip(client: Client, { isOutbound, tenant, vip, flow }: FlowRecord): Promise<string | null> {
+  if (!isOutbound || vip === "") return null;
+  const outbound = await client.read(operator.get, { ref: { kind: "Vip", tenant, name: vip } }).then(
+    ({ response }) => response.object?.vip?.outbound,
+    (caught: unknown) => {
+      if (AnantaError.from(caught).code === "NOT_FOUND") return null;
+      throw caught;
+    },
+  );
+  if (!outbound || outbound.destinations.length + outbound.except.length + outbound.priority === 0) return null;
+  const longestOf = (prefixes: readonly string[]): string | undefined =>
+    prefixes
+      .flatMap((text) => {
+        const prefix = parsePrefix(text);
+        return prefix !== null && prefixContains(prefix, flow.destination as IpAddress) ? { text, ...prefix } : [];
+      })
+      .sort((a, b) => b.length - a.length)[0]?.text;
+  const match = outbound.destinations.length === 0 ? "all addresses" : longestOf(outbound.destinations);
+  if (match === undefined || longestOf(outbound.except) !== undefined)
+    return `VIP ${tenant}/${vip}, which has since stopped serving this destination`;
+  return `VIP ${tenant}/${vip}, which serves ${match}${outbound.priority === 0 ? "" : ` with priority ${outbound.priority}`}`;
+}

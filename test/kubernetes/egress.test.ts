@@ -1,0 +1,222 @@
+/** EgressAddresses between an API server in memory and a whole site. Node 1 has two places for pods, node 2 one. */
+import { afterEach, expect, it } from "vitest";
+import type { DipConfig } from "../../agent/config.js";
+import { SERVER_PORT } from "../../cli/start/site.js";
+import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
+import { Call } from "../site/call.js";
+import { destination } from "../site/whole-site.js";
+import { egressAddress, namespace, NAMESPACES, pod, POD_NETWORK } from "./egress-resources.js";
+import { PODS, service, SERVICES } from "./resources.js";
+import { Scene } from "./scene.js";
+
+const [A, B, C] = ["10.0.1.11", "10.0.1.12", "10.0.2.11"];
+const [SERVER, PARTNER] = ["192.0.2.1", "192.0.2.2"];
+const [FIRST, SECOND, THIRD] = ["203.0.113.10", "203.0.113.11", "203.0.113.12"];
+
+let scene: Scene;
+/** Names of the running pods, by address. */
+let running: Map<string, string>;
+afterEach(() => scene.stop());
+
+async function start(name: string, addresses?: string[]): Promise<void> {
+  running = new Map();
+  scene = await Scene.start(name, addresses, [[{ dip: A }, { dip: B }], [{ dip: C }]]);
+  for (const each of ["default", "shop", "bank"]) scene.api.create(NAMESPACES, namespace(each));
+  await startController();
+}
+
+const startController = () => scene.startController("controller", { podNetworks: [POD_NETWORK] });
+
+/** Does what the agents' discovery does. */
+function discover(): void {
+  scene.site.plan.hosts.forEach(({ machines }, at) => {
+    const dips = machines.flatMap(({ dip, nic }, n): DipConfig[] => {
+      const name = running.get(dip);
+      const machine = { tenant: "default", address: dip, locator: dip, nic };
+      return name === undefined ? (n === 0 ? [machine] : []) : [{ ...machine, name, identity: name.split("/")[1]! }];
+    });
+    scene.site.agents[at]!.setDips(dips);
+  });
+}
+
+function run(key: string, address: string, labels = {}): void {
+  scene.api.create(PODS, pod(key, { addresses: [address], labels }));
+  running.set(address, key);
+  discover();
+}
+
+function end(address: string): void {
+  scene.api.delete(`${PODS}/${running.get(address)!.split("/")[1]}`);
+  running.delete(address);
+  discover();
+}
+
+async function create(...resources: readonly { metadata: object }[]): Promise<void> {
+  for (const resource of resources) {
+    scene.api.create(EGRESS_ADDRESSES, resource);
+    await scene.settle();
+  }
+}
+
+/** Address that the server saw of a call from the pod's address; null: no answer came. */
+async function seen(address: string, server = SERVER): Promise<string | null> {
+  const machine = { [A]: [1, 2], [B]: [1, 3], [C]: [2, 2] }[address]!;
+  const call = new Call(scene.site, scene.site.machine(machine[0]!, machine[1]), destination(server, SERVER_PORT));
+  await scene.site.advance(100);
+  return /203\.0\.113\.\d+/.exec(call.text)?.[0] ?? null;
+}
+
+const stored = (name: string) =>
+  scene.api.all<RawEgressAddress>(EGRESS_ADDRESSES).find(({ metadata }) => metadata.name === name);
+
+/** Such as "InForce 203.0.113.10, 2 pods". */
+function statusOf(name: string): string {
+  const { conditions = [], addresses = [], pods } = stored(name)?.status ?? {};
+  return `${[conditions[0]?.reason, ...addresses].join(" ")}, ${pods} pods`;
+}
+
+const membersOf = async (): Promise<readonly string[]> =>
+  (await scene.objects("BackendPool")).flatMap(({ backendPool }) => backendPool?.members?.map((m) => m.identity ?? "") ?? []);
+
+/** Ports of TCP by their state and the name of their owner. */
+function ports(): Readonly<Record<string, number>> {
+  const counts: Record<string, number> = {};
+  for (const block of scene.site.managers.manager(1).state.snatBlocks({ protocol: 6 })) {
+    const key = block.state === "owned" ? (block.dip.name ?? "") : block.state;
+    counts[key] = (counts[key] ?? 0) + 8 * block.count;
+  }
+  return counts;
+}
+
+it("pods of a namespace leave with its address from both nodes, until the resource is deleted", async () => {
+  await start("egress of a namespace");
+  run("shop/web", A);
+  run("bank/teller", B);
+  run("shop/far", C);
+  await create(egressAddress("shop", "shop"));
+  expect([await seen(A), await seen(B), await seen(C)]).toEqual([FIRST, null, FIRST]);
+  expect(statusOf("shop")).toBe(`InForce ${FIRST}, 2 pods`);
+  expect(stored("shop")?.metadata.finalizers).toEqual(["ananta.dev/cleanup"]);
+  expect(scene.api.all("/api/v1/events")).toMatchObject([{ involvedObject: { kind: "EgressAddress" }, reason: "InForce" }]);
+  expect((await scene.objects("Vip"))[0]?.vip?.outbound).toMatchObject({ destinations: ["0.0.0.0/0"], except: [POD_NETWORK] });
+  const { patches } = scene.api;
+  await scene.site.advance(31_000);
+  expect(scene.api.patches).toBe(patches);
+
+  scene.api.delete(`${EGRESS_ADDRESSES}/shop`);
+  await scene.settle();
+  expect([stored("shop"), await scene.addresses(), await scene.objects("BackendPool")]).toEqual([undefined, [], []]);
+  expect(await seen(A)).toBeNull();
+});
+
+it("the longest prefix wins, then a Service, then the older resource", async () => {
+  await start("several egress addresses");
+  run("default/web", A, { app: "web" });
+  run("default/job", B);
+  await create(
+    egressAddress("older", "default", { except: ["198.51.100.0/24"] }),
+    egressAddress("newer", "default"),
+    egressAddress("partner", "default", { destinations: [`${PARTNER}/32`] }),
+  );
+  const all = async () => [await seen(A), await seen(A, PARTNER), await seen(B)];
+  expect(await all()).toEqual([FIRST, THIRD, FIRST]);
+  const asking = (name: string) => service(name, { selector: { app: "web" } }, { "ananta/egress": "true" });
+  await scene.create(asking("front"));
+  await scene.create(asking("back"));
+  expect(await all()).toEqual(["203.0.113.13", THIRD, FIRST]);
+  await scene.patch("front", { metadata: { annotations: { "ananta/egress": "yes" } } });
+  scene.api.delete(`${EGRESS_ADDRESSES}/older`);
+  await scene.settle();
+  expect(await all()).toEqual(["203.0.113.14", THIRD, SECOND]);
+  expect(scene.statusOf("front")).toBe("InvalidEgress 203.0.113.13");
+  scene.api.delete(`${SERVICES}/back`);
+  await scene.settle();
+  expect(await seen(A)).toBe(SECOND);
+});
+
+it("members follow labels and the life of pods, and the newest pod has a disputed address", async () => {
+  await start("members of egress");
+  await create(egressAddress("shop", "shop", { podSelector: { matchLabels: { app: "web" } } }));
+  const labels = { app: "web" };
+  const terminating = pod("shop/old", { addresses: [A], labels });
+  scene.api.create(PODS, { ...terminating, metadata: { ...terminating.metadata, finalizers: ["kubelet"] } });
+  scene.api.create(PODS, pod("shop/job", { addresses: [B], labels }));
+  scene.api.create(PODS, pod("shop/late", { labels }));
+  scene.api.create(PODS, pod("shop/daemon", { addresses: ["10.0.1.1"], labels, hostNetwork: true }));
+  const after = async (change: () => unknown): Promise<readonly string[]> => {
+    change();
+    await scene.site.advance(100);
+    return membersOf();
+  };
+  expect(await after(() => scene.api.delete(`${PODS}/old`))).toEqual(["old", "job"]);
+  expect(await after(() => scene.api.patch(`${PODS}/job`, { status: { phase: "Succeeded" } }))).toEqual(["old"]);
+  expect(await after(() => scene.api.patch(`${PODS}/late`, { status: { podIPs: [{ ip: A }] } }))).toEqual(["late"]);
+  expect(await after(() => scene.api.patch(`${PODS}/late`, { metadata: { labels: null } }))).toEqual(["old"]);
+  expect(await after(() => scene.api.patch(`${NAMESPACES}/shop`, { metadata: { labels: null } }))).toEqual([]);
+});
+
+it("a reused address inherits nothing while the controller is stopped, and the ports of deleted pods return", async () => {
+  await start("reused addresses");
+  await create(egressAddress("shop", "shop"), egressAddress("bank", "bank"));
+  run("shop/stays", C);
+  for (let n = 0; n < 40; n++) {
+    run(`${n % 2 === 0 ? "shop" : "bank"}/pod-${n}`, A);
+    await scene.site.advance(200);
+    expect(await seen(A)).toBe(n % 2 === 0 ? FIRST : SECOND);
+    if (n < 39) end(A);
+  }
+  expect(ports()).toEqual({ "shop/stays": 64, "bank/pod-39": 64, quarantined: 39 * 64 });
+  await scene.stopController();
+  end(A);
+  run("shop/heir", A);
+  await scene.settle();
+  expect([await seen(A), await seen(C)]).toEqual([null, FIRST]);
+  await startController();
+  expect(await seen(A)).toBe(FIRST);
+  await scene.site.world.runUntil(() => ports()["quarantined"] === undefined, 130_000, "the end of the rest");
+  expect(ports()).toEqual({ "shop/stays": 64, "shop/heir": 64 });
+});
+
+it("a resource has both families, and keeps its address until a request for another one succeeds", async () => {
+  await start("addresses of egress");
+  await create(egressAddress("shop", "shop", { ipFamilies: ["IPv4", "IPv6"] }));
+  const request = async (...addresses: readonly string[]): Promise<string> => {
+    scene.api.patch(`${EGRESS_ADDRESSES}/shop`, { spec: { addresses } });
+    await scene.settle();
+    return statusOf("shop");
+  };
+  expect(statusOf("shop")).toBe(`InForce ${FIRST} 2001:db8:f::1, 0 pods`);
+  expect(await request("198.51.100.1")).toBe(`AddressNotInPool ${FIRST} 2001:db8:f::1, 0 pods`);
+  expect(await request("203.0.113.20", "2001:db8:f::20")).toBe("InForce 203.0.113.20 2001:db8:f::20, 0 pods");
+  expect(await scene.addresses()).toEqual(["2001:db8:f::20", "203.0.113.20"]);
+});
+
+it("the condition says what keeps a resource from working", async () => {
+  await start("problems of egress", [`${FIRST}-${SECOND}`]);
+  scene.api.create(PODS, pod("shop/unseen", { addresses: [A] }));
+  scene.api.create(PODS, pod("bank/stray", { addresses: ["172.16.0.1"] }));
+  await create(
+    egressAddress("shop", "shop"),
+    egressAddress("bank", "bank"),
+    egressAddress("third", "default"),
+    egressAddress("mixed", "default", { destinations: ["2001:db8::/32"], ipFamilies: ["IPv4"] }),
+    egressAddress("foreign", "default", { loadBalancerClass: "other" }),
+  );
+  expect(["shop", "bank", "third", "mixed"].map(statusOf)).toEqual([
+    `InForce ${FIRST}, 1 pods`,
+    `UnknownPodNetwork ${SECOND}, 1 pods`,
+    "Refused, 0 pods",
+    "NoDestination, 0 pods",
+  ]);
+  expect(stored("foreign")).not.toHaveProperty("status");
+  await scene.site.world.runUntil(() => statusOf("shop").startsWith("PodsNotFound"), 20_000, "the missing pod");
+});
+
+it("without the definition of the resource, Services are served", async () => {
+  await start("no definition");
+  await scene.stopController();
+  scene.api.missingKinds.add("egressaddresses");
+  await startController();
+  await scene.create(service("web"));
+  expect(scene.statusOf("web")).toBe(`InForce ${FIRST}`);
+});
