@@ -1,6 +1,6 @@
 /**
- * The controller for Services of the type LoadBalancer, and for EgressAddresses. Of any number of replicas, the one with
- * the Lease works. It is not on the path of packets: while no replica works, the site serves what it has.
+ * The controller for Services of the type LoadBalancer, and for EgressAddresses. The replica that holds the Lease
+ * works. It is not on the path of packets: while no replica works, the site serves what it has.
  *
  *     API server --> reconcile/cluster-view --> translate/ --> reconcile/site-view --> Managers
  *         ^                                                            |

@@ -55,6 +55,7 @@ export const SLOW: readonly string[] = [
   "sim/determinism",
   "sim/found",
   "sim/slow-faults",
+  "kubernetes/egress",
   "kubernetes/faults",
   "site/agent-restart",
   "site/capture",

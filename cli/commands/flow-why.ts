@@ -87,7 +87,18 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const verdict = resetByMux(muxes) ?? verdictOn(record);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));
   const leftBy = await whyThisVip(client, record);
-  return { flow, record, verdict, timer, muxes, ledger, leftBy, others: records.length - index - 1, silent, path: null };
+  return {
+    flow,
+    record,
+    verdict,
+    timer,
+    muxes,
+    ledger,
+    leftBy,
+    others: records.length - index - 1,
+    silent,
+    path: null,
+  };
 }
 
 /** An open flow goes on while MUXes are asked: without newer counts of its host, those packets would seem lost. */

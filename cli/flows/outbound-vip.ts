@@ -7,7 +7,10 @@ import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { FlowRecord } from "./record.js";
 
 /** Returns null for other flows, and if the VIP is gone. It tells of the VIP as it is now. */
-export async function whyThisVip(client: Client, { isOutbound, tenant, vip, flow }: FlowRecord): Promise<string | null> {
+export async function whyThisVip(
+  client: Client,
+  { isOutbound, tenant, vip, flow }: FlowRecord,
+): Promise<string | null> {
   if (!isOutbound || vip === "") return null;
   const outbound = await client.read(operator.get, { ref: { kind: "Vip", tenant, name: vip } }).then(
     ({ response }) => response.object?.vip?.outbound,

@@ -1,4 +1,4 @@
-/** A kind whose definition may not be installed. It then has no resources, and is looked for again from time to time. */
+/** A kind whose definition may not be installed. It then has no resources, and is listed again now and then. */
 import { type ControllerEnv, pause } from "../pause.js";
 import { ApiError, GONE, hasStatus, type KubernetesApi, NOT_FOUND } from "./api.js";
 
@@ -19,8 +19,8 @@ export function emptyIfMissing({ clock }: ControllerEnv, api: KubernetesApi): Ku
     },
     watch: async (path, signal, listener) => {
       try {
-        if (isMissing) await pause(clock, AGAIN_MS, signal);
-        else return await api.watch(path, signal, listener);
+        await (isMissing ? pause(clock, AGAIN_MS, signal) : api.watch(path, signal, listener));
+        if (!isMissing) return;
       } catch (caught) {
         if (!hasStatus(caught, NOT_FOUND)) throw caught;
       }

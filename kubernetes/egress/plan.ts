@@ -1,12 +1,13 @@
 /** The part of a pass that serves EgressAddresses: a Vip and a pool for each of their rules. */
 import type { AddressFamily } from "../../lib/core/address.js";
+import { parsePrefix } from "../../lib/core/prefix.js";
 import type { SiteView, StoredVip } from "../reconcile/site-view.js";
 import { obsoleteOf, problemOf, type Trial } from "../reconcile/trials.js";
 import { metadataOf, nameOf, type Owner } from "../translate/owner.js";
 import { type Addresses, place, type Problem, type Requester } from "../translate/placement.js";
 import { EGRESS_GROUP, labelsOf, type Memberships, poolNameOf } from "./memberships.js";
 import { FAMILIES, type Rule } from "./policy.js";
-import type { EgressAddress } from "./resources.js";
+import type { EgressAddress, EgressSpec } from "./resources.js";
 import type { EgressReport } from "./status-writer.js";
 import type { EgressView } from "./view.js";
 
@@ -75,13 +76,21 @@ export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): E
           addresses: vips.flatMap((vip) => vip?.address ?? []),
           pools,
           pods: new Set(members.flatMap(({ pods }) => pods)).size,
-          problem: problems[0] ?? strayProblem ?? (own.length === 0 ? NO_FAMILY : null),
+          problem: prefixProblem(spec) ?? problems[0] ?? strayProblem ?? (own.length === 0 ? NO_FAMILY : null),
         };
         return [uid, report];
       });
       return { reports: new Map(reports), isSettled };
     },
   };
+}
+
+/** The API server admits some forms that are ambiguous, such as 010.0.0.0/8. */
+function prefixProblem({ destinations, except }: EgressSpec): Problem | null {
+  const wrong = [...destinations, ...except].find((text) => parsePrefix(text) === null);
+  if (wrong === undefined) return null;
+  const message = `"${wrong}" does not count; write it as in 198.51.100.0/24 or 2001:db8::/32`;
+  return { reason: "InvalidPrefix", message };
 }
 
 const requesterOf = ({ spec, status }: EgressAddress, families: readonly AddressFamily[]): Requester => ({

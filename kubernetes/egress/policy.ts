@@ -51,7 +51,7 @@ export interface Policy {
   readonly rules: readonly Rule[];
   /** Prefixes that no rule covers: the cluster's own. */
   readonly internal: readonly string[];
-  isInPodNetwork(address: string): boolean;
+  readonly isInPodNetwork: (address: string) => boolean;
   /**
    * Rules of the pod, without those that an earlier one with the same destinations overrides. Null: its namespace is
    * not known yet.

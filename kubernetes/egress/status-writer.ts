@@ -1,6 +1,6 @@
 /**
  * Writes the finalizer and the status of EgressAddresses, and an Event for each change of their condition. It compares
- * them with the last reports in rounds. Every node watches these resources, so a change of each pod must not be a write.
+ * them with the last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { listed } from "../../lib/core/listed.js";

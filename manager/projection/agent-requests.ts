@@ -4,7 +4,9 @@
  *   requests -> window of their tenant (stream-windows.ts) -> checks -> the leader's SNAT stage -> answers
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
+import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { needsLevel } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
@@ -97,7 +99,10 @@ export class AgentRequests {
   #submit(hostRequest: HostRequest, answered: (isExecuted: boolean) => void): void {
     let outcome: Promise<CommandResult>;
     try {
-      outcome = this.#options.replica.submit(checked(hostRequest), REQUEST_DEADLINE_MS);
+      outcome = this.#options.replica.submit(
+        checked(hostRequest, this.#options.replica.state.featureLevel),
+        REQUEST_DEADLINE_MS,
+      );
     } catch (caught) {
       const { code, message, facts } = AnantaError.from(caught);
       outcome = Promise.resolve({ ok: false, code, message, facts, index: 0 as LogIndex });
@@ -133,10 +138,11 @@ export class AgentRequests {
   }
 }
 
-/** Throws INVALID_ARGUMENT or PERMISSION_DENIED. */
-function checked({ host, request, isOwnDip }: HostRequest): SubmittedCommand {
+/** Throws INVALID_ARGUMENT or PERMISSION_DENIED, or FAILED_PRECONDITION for a field of a higher feature level. */
+function checked({ host, request, isOwnDip }: HostRequest, level: number): SubmittedCommand {
   const origin = checkOrigin(request.origin);
   const command = snatCommand(host, request);
+  if ("groupId" in command && level < DESTINATIONS_LEVEL) needsLevel("allocate.group_id", DESTINATIONS_LEVEL, level);
   // Checked before the leader queues the request: requests wait there by DIP, and one for a foreign DIP would delay the
   // DIP's own.
   if (!isOwnDip) throw new AnantaError("PERMISSION_DENIED", `dip_id: ${command.dipId} is not a DIP of this host`);

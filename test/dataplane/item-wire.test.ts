@@ -84,6 +84,14 @@ test("an agent has the items that its replica sent, with equal digests", () => {
   );
 });
 
+test.each([{ destinations: ["0.0.0.0/0"] }, { except: ["10.0.0.0/8"] }, { priority: 1 }])(
+  "a VIP with %j is not sent as the item that an older agent would use for all destinations",
+  (fields) => {
+    const { hostItems } = viewUpdate(CODEC, [{ kind: "outbound", dipId, vipId, vip, ...fields }], at);
+    expect(hostItems?.map((item) => Object.keys(item))).toEqual([["restrictedOutbound"]]);
+  },
+);
+
 test("an unknown value ends the stream with a reason", () => {
   const update = {
     hostItems: [{ endpoint: { vipId: 1, vip: "198.51.100.1", protocol: 6, dipId: 1, hairpin: "moon" } }],

@@ -76,7 +76,9 @@ function statusOf(name: string): string {
 }
 
 const membersOf = async (): Promise<readonly string[]> =>
-  (await scene.objects("BackendPool")).flatMap(({ backendPool }) => backendPool?.members?.map((m) => m.identity ?? "") ?? []);
+  (await scene.objects("BackendPool")).flatMap(
+    ({ backendPool }) => backendPool?.members?.map((m) => m.identity ?? "") ?? [],
+  );
 
 /** Ports of TCP by their state and the name of their owner. */
 function ports(): Readonly<Record<string, number>> {
@@ -97,8 +99,13 @@ it("pods of a namespace leave with its address from both nodes, until the resour
   expect([await seen(A), await seen(B), await seen(C)]).toEqual([FIRST, null, FIRST]);
   expect(statusOf("shop")).toBe(`InForce ${FIRST}, 2 pods`);
   expect(stored("shop")?.metadata.finalizers).toEqual(["ananta.dev/cleanup"]);
-  expect(scene.api.all("/api/v1/events")).toMatchObject([{ involvedObject: { kind: "EgressAddress" }, reason: "InForce" }]);
-  expect((await scene.objects("Vip"))[0]?.vip?.outbound).toMatchObject({ destinations: ["0.0.0.0/0"], except: [POD_NETWORK] });
+  expect(scene.api.all("/api/v1/events")).toMatchObject([
+    { involvedObject: { kind: "EgressAddress" }, reason: "InForce" },
+  ]);
+  expect((await scene.objects("Vip"))[0]?.vip?.outbound).toMatchObject({
+    destinations: ["0.0.0.0/0"],
+    except: [POD_NETWORK],
+  });
   const { patches } = scene.api;
   await scene.site.advance(31_000);
   expect(scene.api.patches).toBe(patches);
@@ -200,13 +207,15 @@ it("the condition says what keeps a resource from working", async () => {
     egressAddress("bank", "bank"),
     egressAddress("third", "default"),
     egressAddress("mixed", "default", { destinations: ["2001:db8::/32"], ipFamilies: ["IPv4"] }),
+    egressAddress("octal", "default", { destinations: ["010.0.0.0/8"] }),
     egressAddress("foreign", "default", { loadBalancerClass: "other" }),
   );
-  expect(["shop", "bank", "third", "mixed"].map(statusOf)).toEqual([
+  expect(["shop", "bank", "third", "mixed", "octal"].map(statusOf)).toEqual([
     `InForce ${FIRST}, 1 pods`,
     `UnknownPodNetwork ${SECOND}, 1 pods`,
     "Refused, 0 pods",
     "NoDestination, 0 pods",
+    "InvalidPrefix, 0 pods",
   ]);
   expect(stored("foreign")).not.toHaveProperty("status");
   await scene.site.world.runUntil(() => statusOf("shop").startsWith("PodsNotFound"), 20_000, "the missing pod");

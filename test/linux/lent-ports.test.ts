@@ -97,6 +97,15 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     expect(portOf(host.elapse(0)) >> 3).toBe(2_000);
   });
 
+  it("a destination loses them when another VIP begins to serve it", () => {
+    makeBusy(() => connect());
+    connectByKernel();
+    const other = "203.0.113.11";
+    const partner = { ...outboundItem(1, other), destinations: ["198.51.100.0/24"] };
+    change(upsert(partner), upsert(rangeItem(2_000, 1, 6, other)));
+    expect([connect() >> 3, host.tookLast]).toEqual([2_000, false]);
+  });
+
   it("a repeated SYN keeps its port", () => {
     makeBusy(() => connect());
     const port = connectByKernel();

@@ -2,9 +2,10 @@
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../cli/start/site.js";
 import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
+import { AGENT_FOLLOW, CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { ananta } from "./desk.js";
+import { CLUSTER_ID } from "./virtual-managers.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
 const [GENERAL, PARTNER] = ["203.0.113.10", "203.0.113.11"];
@@ -51,5 +52,32 @@ it("a machine gets further ports for one destination while it has reached its li
   // Its reserve has 128 ports.
   const partner = flowsTo(SERVERS[1], 250);
   await site.untilOpen(partner, 250);
+  await site.stop();
+});
+
+it("below the feature level, a request for the ports of a group is refused before it reaches the log", async () => {
+  const site = await WholeSite.start(
+    { name: "group too early", hosts: [], muxes: 1, managers: 1 },
+    poolObject("web", []),
+  );
+  const channel = site.world.env("early").network.connect(site.managers.apiAddresses[0]!);
+  const stream = channel.open(AGENT_FOLLOW);
+  const origin = { session: "a".repeat(32), sequence: 1 };
+  let code = "";
+  stream.listen({
+    message: ({ welcome, answers }) => {
+      code ||= answers?.answers?.[0]?.code ?? "";
+      if (!welcome) return;
+      const allocate = { protocol: 6, ports: 8, groupId: 1 };
+      const request = { origin: { ...origin, sequence: 2 }, dipId: welcome.dips?.[0]?.dipId ?? 0, allocate };
+      stream.send({ requests: { requests: [request] } });
+    },
+    closed: () => undefined,
+  });
+  const identity = { clusterId: CLUSTER_ID, clusterEpoch: 1, node: "early", bootId: "b".repeat(32) };
+  stream.send({ hello: { identity, dips: [{ address: "10.9.0.1" }], origin } });
+  await site.world.runUntil(() => code !== "", 2_000, "the answer");
+  expect(code).toBe("FAILED_PRECONDITION");
+  channel.close();
   await site.stop();
 });

@@ -66,6 +66,7 @@ it("twenty changes a second keep the streams, the boot id and the flows of the o
   await start("pod churn");
   const flows = site.flows({ direction: "outbound", flows: 20, sources: [site.machine(1)], destinations: [SERVER] });
   await site.untilOpen(flows, 20);
+  await site.advance(500); // the burst of flows brings further ports
   const { bootId, incarnation, switches, resyncs, heldRanges } = agent().status();
   const churn = async (first: number): Promise<void> => {
     for (let n = first; n < first + 60; n++) {

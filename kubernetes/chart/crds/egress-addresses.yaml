@@ -52,14 +52,14 @@ spec:
                           - rule: "(self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) > 0)"
                             message: In and NotIn need values, and the other operators take none
                 podSelector:
-                  description: Pods in those namespaces. Left out, it selects all. Pods in the host's network never count.
+                  description: Pods in those namespaces; left out, all. Pods in the host's network never count.
                   type: object
                   x-kubernetes-map-type: atomic
                   properties: *selector
                 destinations:
                   description: >-
-                    Prefixes that the pods reach with this address; left out, all. The cluster's pods, Services and nodes
-                    never count. If several resources select a pod, the longest prefix wins, and then the oldest resource.
+                    Prefixes that the pods reach with this address; left out, all. The cluster's pods, Services and
+                    nodes never count. If several resources select a pod, the longest prefix wins, and then the oldest.
                   type: array
                   minItems: 1
                   maxItems: 256

@@ -147,6 +147,18 @@ describe("the reserve of one DIP", () => {
     expect(attempts).toBeLessThan(30);
   });
 
+  it("requests ports of one group while another pauses, and releases for a group only its own ranges", () => {
+    const policy = reserve();
+    const groups = [demand(0), { ...demand(0), groupId: 7 }];
+    expect(policy.step(groups, [], 0)).toEqual([{ kind: "allocate", dipId: dip, protocol: 6, ports: 32 }]);
+    policy.refused(dip, 6, "allocate", { retryAfterMs: 60_000, nowMs: 0 });
+    expect(policy.step(groups, [], 1)).toMatchObject([{ kind: "allocate", groupId: 7 }]);
+    policy.granted(dip, 6, "allocate");
+    const ranges = [1, 7].map((vipId) => ({ vip: "", vipId, protocol: 6 as const, range: 200, dipId: dip }));
+    const rich = { ...demand(512), groupId: 7, otherVips: [1] };
+    expect(policy.step([demand(0), rich], ranges, 2)).toMatchObject([{ kind: "release", ranges: [{ vipId: 7 }] }]);
+  });
+
   it("returns ranges although a request for ports was refused", () => {
     const policy = reserve();
     policy.step([demand(0)], [], 0);

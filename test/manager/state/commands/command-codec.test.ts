@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../../../../lib/core/cluster-epoch.js";
+import { DESTINATIONS_LEVEL } from "../../../../lib/core/destinations.js";
 import { FEATURE_LEVEL_MAX } from "../../../../lib/core/feature-level.js";
 import {
   COMMAND_FORMAT_VERSION,
@@ -173,6 +174,15 @@ test("an epoch that cannot be decoded is never written, by either command that h
   for (const clusterEpoch of [0, CLUSTER_EPOCH_MAX + 1, Number.MAX_SAFE_INTEGER, 1.5])
     for (const command of commands(clusterEpoch))
       expect(() => encodeBatch(batchOf(command))).toThrow("a cluster epoch is an integer from 1 to 4294967295");
+});
+
+test("a request for ports of a group of VIPs needs the level of destinations", () => {
+  const batch = newestOf({ ...EVERY_KIND["allocate-snat"], groupId: 7 });
+  const bytes = encodeBatch(batch);
+  expect(decodeBatch(bytes)).toEqual(batch);
+  const formatVersion = commandFormatOf(DESTINATIONS_LEVEL - 1);
+  expect(() => encodeBatch({ ...batch, formatVersion })).toThrow("needs feature level 8");
+  expect(() => decodeBatch(Uint8Array.of(formatVersion, ...bytes.subarray(1)))).toThrow("6 fields instead of 5");
 });
 
 test("a grant needs less than 80 bytes of the log, including its session", () => {
