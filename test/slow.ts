@@ -82,6 +82,7 @@ export const SLOW: readonly string[] = [
   "site/reclaim",
   "site/scarcity",
   "site/services",
+  "site/shared-locators",
   "site/stale-mux",
   "site/syn-flood",
   "site/tunnel",

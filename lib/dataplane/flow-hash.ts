@@ -35,6 +35,7 @@ const MESSAGE_BYTES_IPV6 = 38;
 
 /** Computes the hash for the packet path: from numbers in host order, without allocation. */
 export class FlowHasher {
+  readonly key: Uint8Array;
   readonly #key0: number;
   readonly #key1: number;
   readonly #words = new Int32Array(9);
@@ -43,6 +44,7 @@ export class FlowHasher {
   constructor(key: Uint8Array) {
     assert(key.length === 8, "the flow-hash key has 8 bytes");
     const view = new DataView(key.buffer, key.byteOffset, key.byteLength);
+    this.key = key;
     this.#key0 = view.getUint32(0, true) | 0;
     this.#key1 = view.getUint32(4, true) | 0;
   }

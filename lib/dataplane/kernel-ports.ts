@@ -73,7 +73,7 @@ export interface PortTable {
 export interface KernelPorts {
   /**
    * Assigns an unused table to the destination, and returns it empty. The kernel uses it after `renew`. Null: the
-   * machine is not reachable this way.
+   * machine is not reachable this way, or another one at its locator has a table for this destination and VIP.
    */
   open(index: number, destination: KernelDestination): PortTable | null;
   /** Lets the kernel use the table for half a second. False: the way to the machine has changed since `open`. */

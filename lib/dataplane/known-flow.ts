@@ -36,6 +36,19 @@ export interface KernelEndpoint {
   /** Security groups of the VIP and of the machine. A client must pass both. */
   readonly vipGuard: Guard;
   readonly machineGuard: Guard;
+  /** Null: no other DIP of the locator has this port of the VIP. */
+  readonly choice: KernelChoice | null;
+  /** Number of the DIP in `choice`. */
+  readonly machine: number;
+}
+
+/** The choice among DIPs that share a locator and a port of a VIP. */
+export interface KernelChoice {
+  /** Key and distribution of the flow hash. */
+  readonly hashKey: Uint8Array;
+  readonly distribution: number;
+  /** Number of the DIP that owns each Maglev slot; 0: the pipeline chooses. Rules of one pool share the array. */
+  readonly owners: Uint16Array;
 }
 
 /** Packets of an endpoint that the kernel has kept from the pipeline during a flood (`lib/linux/bpf/host-floods.h`). */

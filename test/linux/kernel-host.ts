@@ -93,14 +93,15 @@ export class HostKernel {
   readonly #renewed = new Set<number>();
   readonly #heldBuckets = new Map<number, { readonly due: number; readonly taken: number }>();
 
-  constructor() {
+  /** `more`: machines besides `MACHINES`, behind the same cable. */
+  constructor(more: readonly { readonly dipId: DipId; readonly address: string; readonly locator: string }[] = []) {
     const maps = this.#maps;
     const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
     this.#tables = new PortTables(maps, this.flows);
     const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
-    for (const { dipId, address, locator } of Object.values(MACHINES)) {
+    for (const { dipId, address, locator } of [...Object.values(MACHINES), ...more]) {
       const isServer = dipId === MACHINES.server.dipId;
       const flags = Uint32Array.of(MACHINE | (isServer ? SERVER : LOCATOR));
       for (const each of [address, locator]) this.#host.map("addresses").set(addressKey(addressWords(each)!), flags);

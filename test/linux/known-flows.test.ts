@@ -94,7 +94,7 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
   const connections = new NewConnections(maps);
   const flows = new KnownFlows({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
-  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN };
+  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN, choice: null, machine: 1 };
   flows.setEndpoints(dipIds.map((dipId) => ({ ...endpoint, dipId, vipPort: FLOW.vipPort + dipId })));
   const set = vi.spyOn(connections, "setEndpoints");
   for (const dipId of dipIds) flows.connect(dipId, MACHINE);

@@ -11,6 +11,7 @@ import { isIpv6Number } from "../tables/addresses.js";
 import { GuardCompiler } from "../tables/guard-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
+import { KernelChoices, machineNumber } from "./kernel-choices.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
@@ -40,6 +41,7 @@ export class KernelEndpoints {
     const before = [...this.#ports].filter(([, { goneMs = nowMs, lastingMs }]) => nowMs - goneMs < lastingMs);
     const lastPorts = new Map(before);
     const guards = new GuardCompiler(tables.security);
+    const choices = new KernelChoices(tables);
     this.#ports = new Map();
     this.dueMs = Infinity;
     for (const item of tables.items()) {
@@ -49,7 +51,7 @@ export class KernelEndpoints {
       const port = portAfter(last, item, nowMs);
       this.#ports.set(key, port);
       if (found.length === KERNEL_ENDPOINTS_MAX) continue;
-      const endpoint = isPlain(item) ? endpointOf(tables, item, guards, fabricMtuBytes) : null;
+      const endpoint = isPlain(item) ? endpointOf(tables, item, guards, choices, fabricMtuBytes) : null;
       if (endpoint === null) continue;
       if (nowMs >= port.settledMs) found.push(endpoint);
       else this.dueMs = Math.min(this.dueMs, port.settledMs);
@@ -76,6 +78,7 @@ function endpointOf(
   tables: HostTables,
   item: HostEndpointItem,
   guards: GuardCompiler,
+  choices: KernelChoices,
   fabricMtuBytes: number,
 ): KernelEndpoint | null {
   const { endpoints, addresses } = tables;
@@ -87,6 +90,8 @@ function endpointOf(
   const only = endpoints.findOnlyByDipPort(dipId, protocol, dipPort);
   const isIpv6 = isIpv6Number(vip);
   if (isIpv6 !== isIpv6Number(dip) || only !== endpoints.find(vip, protocol, port, dipId)) return null;
+  const choice = choices.of(item, slot);
+  if (choice === "unknown") return null;
   // as in `refusalOf`
   const vipGuard = guards.compile(groups, { isIpv6, protocol, port, through: [] });
   const machineGuard = guards.compile(tables.groupsOf(slot), { isIpv6, protocol, port: dipPort, through: groups });
@@ -97,6 +102,8 @@ function endpointOf(
     protocol,
     vipGuard,
     machineGuard,
+    choice: choice === "alone" ? null : choice,
+    machine: machineNumber(slot),
     locator: addresses.wordsOf(tables.locator(slot)),
     vip: addresses.wordsOf(vip),
     vipPort: port,

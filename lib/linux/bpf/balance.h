@@ -3,11 +3,8 @@
 // Look-ups in the tables of the pipeline: VIPs, ports, Maglev tables, members and the flow table. The pipeline writes
 // them meanwhile. Functions that are not static are verified once, and static ones for each call.
 #pragma once
+#include "flow-hash.h"
 #include "mux.h"
-
-// Length of the hashed message.
-#define MESSAGE_BYTES 14
-#define MESSAGE_BYTES_IPV6 38
 
 // Longest search in the flow table. When the table is full, about one search in 100,000 needs more.
 #define PROBES_MAX 64
@@ -23,49 +20,12 @@ union flow_key {
   __u32 addresses[8];
 };
 
-// Fields that select the DIP, `Distribution` in `lib/dataplane/flow-hash.ts`.
-enum distribution { BY_FIVE_TUPLE, BY_CLIENT_AND_PROTOCOL, BY_CLIENT };
-
-static __always_inline __u32 rotated(__u32 word, int bits) { return word << bits | word >> (32 - bits); }
-
-struct sip {
-  __u32 v0, v1, v2, v3;
-};
-
-static __always_inline void sip_rounds(struct sip *s, int count) {
-  for (int round = 0; round < count; round++) {
-    s->v0 += s->v1;
-    s->v1 = rotated(s->v1, 5) ^ s->v0;
-    s->v0 = rotated(s->v0, 16);
-    s->v2 += s->v3;
-    s->v3 = rotated(s->v3, 8) ^ s->v2;
-    s->v0 += s->v3;
-    s->v3 = rotated(s->v3, 7) ^ s->v0;
-    s->v2 += s->v1;
-    s->v1 = rotated(s->v1, 13) ^ s->v2;
-    s->v2 = rotated(s->v2, 16);
-  }
-}
-
-static __always_inline void sip_word(struct sip *s, __u32 word) {
-  s->v3 ^= word;
-  sip_rounds(s, 2);
-  s->v0 ^= word;
-}
-
-// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. `ports`: in network order.
+// `ports`: in network order.
 __noinline __u32 flow_hash(const union flow_key *key, int family, __u32 ports, __u32 protocol, __u32 distribution) {
   if (!key) return 0;
-  if (distribution != BY_FIVE_TUPLE) ports = 0;
-  if (distribution == BY_CLIENT) protocol = 0;
-  struct sip s = {shared.hash_key[0], shared.hash_key[1], 0x6c796765 ^ shared.hash_key[0],
-                  0x74656462 ^ shared.hash_key[1]};
+  struct sip s = begin_flow_hash(shared.hash_key[0], shared.hash_key[1]);
   for (int at = 0; at < (family == 4 ? 2 : 8); at++) sip_word(&s, key->addresses[at]);
-  sip_word(&s, ports);
-  sip_word(&s, protocol | distribution << 8 | (family == 4 ? MESSAGE_BYTES : MESSAGE_BYTES_IPV6) << 24);
-  s.v2 ^= 0xff;
-  sip_rounds(&s, 4);
-  return s.v1 ^ s.v3;
+  return end_flow_hash(&s, family, ports, protocol, distribution);
 }
 
 // Hash of configured keys, `mixWords` in `lib/dataplane/flow-hash.ts`.

@@ -10,6 +10,7 @@
 // gets the packets themselves if it has not kept up with the log, and for endpoints that it has not added here
 // (`agent/dataplane/flows/kernel-endpoints.ts`). host-floods.h limits both ways to the agent.
 #pragma once
+#include "host-choices.h"
 #include "host-floods.h"
 #include "host-guards.h"
 #include "host-log.h"
@@ -17,16 +18,13 @@
 #define YOUNG_SEEN 1000 // life of a flow here, in units of 2^20 ns
 #define WELL_KNOWN_PORT_MAX 1023
 
-// `at`: locator of the machine. The port is in network order.
-struct endpoint_key {
-  struct address at, vip;
-  __u16 port, protocol;
-};
 // Translation of packets to the machine and from it. `from`: index of the interface that the machine sends by. `mss`:
-// longest segment that fits the tunnel. `tally`: place in `tallies`.
+// longest segment that fits the tunnel. `tally`: place in `tallies`. `at`: as in its key. `ticket`: names the DIP in
+// the log (`lib/dataplane/kernel-ports.ts`).
 struct endpoint {
   struct flow in, out;
-  __u32 from, mss, tally, vip_guard, machine_guard;
+  struct address at;
+  __u32 from, mss, tally, vip_guard, machine_guard, ticket;
 };
 
 enum stage {
@@ -116,14 +114,20 @@ static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
 
 // ---- packets of a client ----
 
-static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit) {
-  return (struct endpoint_key){hit->key.at, hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
+static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit, const struct address *at) {
+  return (struct endpoint_key){*at, hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
 }
 
 // Returns the endpoint of a packet from the wire; 0: it has none here.
 static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
-  struct endpoint_key key = endpoint_key_of(hit);
-  return hit->outer_bytes ? bpf_map_lookup_elem(&vip_endpoints, &key) : 0;
+  if (!hit->outer_bytes) return 0;
+  struct endpoint_key key = endpoint_key_of(hit, &hit->key.at);
+  struct endpoint *only = bpf_map_lookup_elem(&vip_endpoints, &key);
+  if (only) return only;
+  struct choice *choice = bpf_map_lookup_elem(&choices, &key);
+  if (!choice) return 0;
+  key.at = (struct address){{0, 0, 0, choose_machine(choice, &hit->key, hit->is_ipv6)}};
+  return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 
 // Key of the machine's answers.
@@ -181,16 +185,19 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
       if (tally) note_handshake(tally);
       young->stage = LOGGED;
     }
+    hit->ticket = endpoint->ticket;
     return translate_by(hit, &endpoint->in, endpoint->mss);
   }
   if ((young && young->stage == TAKEN) || !is_logged_for_agent(state, now)) return FOR_AGENT;
   if (!may_begin(skb, hit, endpoint, &inside)) return FOR_AGENT;
   struct tally *tally = commit ? tally_of(endpoint) : 0;
   if (tally) {
-    struct young_flow begun = {endpoint_key_of(hit), state->epoch, now, stage_after(hit, continues, tally, state, now)};
+    struct young_flow begun = {endpoint_key_of(hit, &endpoint->at), state->epoch, now,
+                               stage_after(hit, continues, tally, state, now)};
     if (begun.stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
     bpf_map_update_elem(&young_flows, &inside, &begun, BPF_ANY);
   }
+  hit->ticket = endpoint->ticket;
   return translate_by(hit, &endpoint->in, endpoint->mss);
 }
 

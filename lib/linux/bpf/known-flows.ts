@@ -4,6 +4,7 @@
  */
 import type { Guard } from "../../dataplane/guard.js";
 import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
+import { ticketOfDip } from "../../dataplane/kernel-ports.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -137,20 +138,25 @@ export class KnownFlows implements KernelFlows {
     const endpoints = this.#endpoints;
     const guards = endpoints.flatMap(({ vipGuard, machineGuard }) => [vipGuard, machineGuard]);
     const numbers = connections.guards.replace(guards);
+    connections.choices.replace(
+      endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
+    );
     connections.setEndpoints(endpoints.flatMap((each, place) => this.#endpointRecord(each, place, numbers) ?? []));
   }
 
   /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
   #endpointRecord(endpoint: KernelEndpoint, place: number, numbers: ReadonlyMap<Guard, number>): EndpointRecord | null {
-    const { dipId, protocol, locator, vip, vipPort, dip, dipPort, mssBytes, vipGuard, machineGuard } = endpoint;
+    const { dipId, locator, vip, vipPort, dip, dipPort, mssBytes, vipGuard, machineGuard } = endpoint;
     const machine = this.#machines.get(dipId);
     if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
-    const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
-    writeAddress(key, ENDPOINT_KEY.at, locator);
-    writeAddress(key, ENDPOINT_KEY.vip, vip);
-    key.setUint16(ENDPOINT_KEY.port, vipPort);
-    key.setUint16(ENDPOINT_KEY.protocol, protocol, true);
+    const key = endpointKey(endpoint);
+    if (endpoint.choice !== null) {
+      writeAddress(key, ENDPOINT_KEY.at, NOWHERE);
+      key.setUint32(ENDPOINT_KEY.at + LAST_WORD, endpoint.machine, true);
+    }
     const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
+    writeAddress(value, ENDPOINT.at, readAddress(key, ENDPOINT_KEY.at));
+    value.setUint32(ENDPOINT.ticket, ticketOfDip(dipId), true);
     writeTranslation(value, ENDPOINT.in, dip, dipPort, hopTo(machine));
     writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
@@ -373,6 +379,16 @@ export class KnownFlows implements KernelFlows {
   #noteMux(key: DataView): void {
     this.#muxKeys.set(nameOfKey(key), copyOf(key));
   }
+}
+
+/** Returns a `struct endpoint_key` with the locator. */
+function endpointKey({ locator, vip, vipPort, protocol }: KernelEndpoint): DataView {
+  const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
+  writeAddress(key, ENDPOINT_KEY.at, locator);
+  writeAddress(key, ENDPOINT_KEY.vip, vip);
+  key.setUint16(ENDPOINT_KEY.port, vipPort);
+  key.setUint16(ENDPOINT_KEY.protocol, protocol, true);
+  return key;
 }
 
 /** Way on which the kernel sends the packets of a flow. */

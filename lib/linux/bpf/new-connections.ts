@@ -7,6 +7,7 @@ import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
 import type { Tally } from "../../dataplane/known-flow.js";
 import { inWords } from "../../dataplane/struct-layout.js";
 import { BpfMap } from "./bpf.js";
+import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
 import { copyOf, nameOfKey } from "./host-programs.js";
 import { seenNow } from "./seen-clock.js";
@@ -45,6 +46,7 @@ export interface LoggedPacket {
 
 export class NewConnections {
   readonly guards: HostGuards;
+  readonly choices: HostChoices;
   readonly #endpoints: BpfMap;
   readonly #servedPorts: Uint8Array;
   readonly #young: BpfMap;
@@ -62,6 +64,7 @@ export class NewConnections {
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
     this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
+    this.choices = new HostChoices(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
     this.#servedPorts = new Uint8Array(mapMemory(structs.served.sizeof, maps.get("served_ports")).bytes);
     this.#young = new BpfMap(maps.get("young_flows")!);

@@ -3,6 +3,7 @@ import { HOST_BPF } from "../../dataplane/kernel-layouts.js";
 import { type KernelDestination, type KernelPorts, PORT_TABLES, type PortTable } from "../../dataplane/kernel-ports.js";
 import { inWords, WORD_BYTES } from "../../dataplane/struct-layout.js";
 import { BpfMap } from "./bpf.js";
+import { nameOfKey } from "./host-programs.js";
 import type { FlowEntry, KnownFlows, MachineInterfaces } from "./known-flows.js";
 import { SharedPortTable } from "./port-table.js";
 import { seenNow } from "./seen-clock.js";
@@ -36,7 +37,9 @@ export class PortTables implements KernelPorts {
   open(index: number, destination: KernelDestination): PortTable | null {
     const { dipId, mssBytes } = destination;
     const entries = this.#flows.entriesOf(dipId, { ...destination, dipPort: 0, vipPort: 0 }, DESTINATION.sizeof);
-    if (entries.length === 0) return null;
+    // Answers to machines that share locator, VIP and destination have one key, which leads to one table.
+    const taken = new Set([...this.#open.values()].flatMap((table) => table.entries.map(({ key }) => nameOfKey(key))));
+    if (entries.length === 0 || entries.some(({ key }) => taken.has(nameOfKey(key)))) return null;
     const tableBytes = TABLE.words * WORD_BYTES;
     this.#memory ??= mapMemory(PORT_TABLES * tableBytes, this.#tables).bytes;
     const words = new Uint32Array(this.#memory, index * tableBytes, TABLE.words);

@@ -1,0 +1,62 @@
+/** Tells the kernel how to choose among DIPs that share a locator and a port of a VIP, as `dip-choice.ts` does. */
+import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
+import type { KernelChoice } from "../../../lib/dataplane/known-flow.js";
+import type { MaglevTable } from "../../../lib/dataplane/maglev.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import type { HostTables } from "../tables/tables.js";
+
+/** "alone": no other DIP of the locator has the port. "unknown": others have it, and the host has no table. */
+type Choice = KernelChoice | "alone" | "unknown";
+
+/** Number by which the kernel knows the DIP in this slot; never 0. */
+export const machineNumber = (slot: number): number => slot + 1;
+
+/** Valid until the tables change. */
+export class KernelChoices {
+  readonly #tables: HostTables;
+  /** By locator, VIP, protocol and port. */
+  readonly #choices = new Map<string, Choice>();
+  /** By locator and pool. */
+  readonly #owners = new Map<string, Uint16Array>();
+
+  constructor(tables: HostTables) {
+    this.#tables = tables;
+  }
+
+  /** `slot`: that of the endpoint's DIP. */
+  of(item: HostEndpointItem, slot: number): Choice {
+    const tables = this.#tables;
+    if (!tables.locators.isShared(slot)) return "alone";
+    const key = `${tables.locator(slot)} ${item.vipId} ${item.protocol} ${item.port}`;
+    const choice = this.#choices.get(key) ?? this.#choice(item, slot);
+    this.#choices.set(key, choice);
+    return choice;
+  }
+
+  #choice({ vip: text, protocol, port }: HostEndpointItem, slot: number): Choice {
+    const tables = this.#tables;
+    const { endpoints, locators, owners, hasher } = tables;
+    const vip = tables.addresses.find(text);
+    const here = endpoints.dipsAt(vip, protocol, port).filter((dipId) => locators.isSame(slot, tables.findDip(dipId)));
+    if (here.length === 1) return "alone";
+    const rule = owners.findRule(vip, port, protocol);
+    const table = rule === NOT_FOUND ? null : owners.newestTable(rule);
+    if (table === null || hasher === null) return "unknown";
+    const poolId = owners.poolId(rule);
+    const key = `${tables.locator(slot)} ${poolId}`;
+    const numbers = this.#owners.get(key) ?? this.#numbers(table, poolId, slot);
+    this.#owners.set(key, numbers);
+    return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers };
+  }
+
+  #numbers({ slots, dipIds }: MaglevTable, poolId: number, slot: number): Uint16Array {
+    const tables = this.#tables;
+    const ofMembers = Uint16Array.from(dipIds, (dipId) => {
+      const other = tables.findDip(dipId);
+      return tables.locators.isSame(slot, other) && !tables.owners.isAvoided(poolId, dipId) ? machineNumber(other) : 0;
+    });
+    const numbers = new Uint16Array(slots.length);
+    for (let at = 0; at < slots.length; at++) numbers[at] = ofMembers[slots[at]!]!; // indexes of members
+    return numbers;
+  }
+}

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The flow hash (HalfSipHash-2-4), see `lib/dataplane/flow-hash.ts`. Between `begin_flow_hash` and `end_flow_hash`,
+// callers pass the words of the source and of the destination to `sip_word`, in network order.
+#pragma once
+#include "common.h"
+
+// Length of the hashed message.
+#define MESSAGE_BYTES 14
+#define MESSAGE_BYTES_IPV6 38
+
+// Fields that select the DIP, `Distribution` in `lib/dataplane/flow-hash.ts`.
+enum distribution { BY_FIVE_TUPLE, BY_CLIENT_AND_PROTOCOL, BY_CLIENT };
+
+static __always_inline __u32 rotated(__u32 word, int bits) { return word << bits | word >> (32 - bits); }
+
+struct sip {
+  __u32 v0, v1, v2, v3;
+};
+
+static __always_inline void sip_rounds(struct sip *s, int count) {
+  for (int round = 0; round < count; round++) {
+    s->v0 += s->v1;
+    s->v1 = rotated(s->v1, 5) ^ s->v0;
+    s->v0 = rotated(s->v0, 16);
+    s->v2 += s->v3;
+    s->v3 = rotated(s->v3, 8) ^ s->v2;
+    s->v0 += s->v3;
+    s->v3 = rotated(s->v3, 7) ^ s->v0;
+    s->v2 += s->v1;
+    s->v1 = rotated(s->v1, 13) ^ s->v2;
+    s->v2 = rotated(s->v2, 16);
+  }
+}
+
+static __always_inline void sip_word(struct sip *s, __u32 word) {
+  s->v3 ^= word;
+  sip_rounds(s, 2);
+  s->v0 ^= word;
+}
+
+static __always_inline struct sip begin_flow_hash(__u32 key0, __u32 key1) {
+  return (struct sip){key0, key1, 0x6c796765 ^ key0, 0x74656462 ^ key1};
+}
+
+// `ports`: in network order.
+static __always_inline __u32 end_flow_hash(struct sip *s, int family, __u32 ports, __u32 protocol, __u32 distribution) {
+  if (distribution != BY_FIVE_TUPLE) ports = 0;
+  if (distribution == BY_CLIENT) protocol = 0;
+  sip_word(s, ports);
+  sip_word(s, protocol | distribution << 8 | (family == 4 ? MESSAGE_BYTES : MESSAGE_BYTES_IPV6) << 24);
+  s->v2 ^= 0xff;
+  sip_rounds(s, 4);
+  return s->v1 ^ s->v3;
+}
