@@ -115,7 +115,17 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
     flows.connect(1, { from: LOOPBACK, to: LOOPBACK, address: words(DIP), frame: null });
     const ends = { locator: words(DIP), vip: words(VIP), vipPort: 80, dip: words(DIP), dipPort: 8_080 };
     flows.setEndpoints([
-      { dipId: 1, vipId: 1, protocol: 6, ...ends, mssBytes: 1_400, vipGuard: OPEN, machineGuard: OPEN, choice: null, machine: 1 },
+      {
+        dipId: 1,
+        vipId: 1,
+        protocol: 6,
+        ...ends,
+        mssBytes: 1_400,
+        vipGuard: OPEN,
+        machineGuard: OPEN,
+        choice: null,
+        machine: 1,
+      },
     ]);
     connections.waiting();
     age("log_state", 3, 3_000);

@@ -124,7 +124,10 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     for (const family of FAMILIES)
       for (const service of SERVICES) expect(dipsOf(open(family, service))).toEqual(new Set(family.dipIds));
     tick();
-    expect(host.agent.pipelinePackets()).toEqual({ processed: 0, tracked: reference.agent.pipelinePackets().processed });
+    expect(host.agent.pipelinePackets()).toEqual({
+      processed: 0,
+      tracked: reference.agent.pipelinePackets().processed,
+    });
   });
 
   it.each([SERVICES[0], SERVICES[2]])("keep flows at their machines when the pool changes: $protocol", (service) => {

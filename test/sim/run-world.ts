@@ -118,7 +118,8 @@ async function build(site: SimSite): Promise<void> {
   for (const one of site.managers) site.startManager(one, "bootstrap");
   await within(site, 10_000, "a first leader", () => site.leading() !== null);
   for (const one of site.muxes) site.startMux(one);
-  for (const one of site.agents) site.startAgent(one);
+  const needsLevel = site.plan.sharesLocators === true;
+  if (!needsLevel) for (const one of site.agents) site.startAgent(one);
   await within(site, 10_000, "the MUXes join", () => liveMuxes(site) === site.muxes.length);
   const api = new ManagerApi(world.env("operator"), site.apiAddresses);
   const pool = {
@@ -129,6 +130,7 @@ async function build(site: SimSite): Promise<void> {
   const limits = { deadlineMs: 20_000, hedgeMs: 3_000 };
   for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= (site.plan.featureLevel ?? 0); featureLevel++)
     await world.run(api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
+  if (needsLevel) for (const one of site.agents) site.startAgent(one);
   await world.run(api.apply(api.newSession(), [...demoObjects(site), pool, vip], limits));
   api.close();
 }

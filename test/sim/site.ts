@@ -114,7 +114,8 @@ export class SimSite {
     this.plan = plan;
     this.#observer = observer;
     const all = planSite(7_400);
-    this.layout = { ...all, muxes: sized(all.muxes, plan.muxes, muxLike), hosts: all.hosts.slice(0, plan.hosts) };
+    const hosts = all.hosts.slice(0, plan.hosts).map((host) => (plan.sharesLocators === true ? sharing(host) : host));
+    this.layout = { ...all, muxes: sized(all.muxes, plan.muxes, muxLike), hosts };
     for (let id = 1; id <= plan.managers; id++) this.managers.push(managerProcess(id, false));
     this.#nextNode = plan.managers + 1;
     this.muxes = this.layout.muxes.map(({ name }) => process(name));
@@ -215,7 +216,7 @@ export class SimSite {
         clusterId: CLUSTER_ID,
         managers: this.apiAddresses,
         dataFolder: `/data/${one.name}`,
-        dips: planned.machines.map((machine) => ({ address: machine.dip, nic: machine.nic })),
+        dips: planned.machines.map(({ dip, locator = dip, nic }) => ({ address: dip, locator, nic })),
         io: { kind: "fabric", listen: planned.wire, router: this.layout.router, vmListen: planned.vmListen },
         timings: { reserveAheadMs: RESERVE_AHEAD_MS },
       }),
@@ -375,6 +376,14 @@ function process<Unit>(name: string): Process<Unit> {
 
 function managerProcess(id: number, joined: boolean): ManagerProcess {
   return { ...process<Manager>(`manager-${id}`), id, joined, damaged: null, retired: false };
+}
+
+type HostPlan = SitePlan["hosts"][number];
+
+/** All machines are reached at the address of the first, as pods are at their node's. */
+function sharing(host: HostPlan): HostPlan {
+  const locator = host.machines[0]!.dip; // a host has machines
+  return { ...host, machines: host.machines.map((machine) => ({ ...machine, locator })) };
 }
 
 type MuxPlan = SitePlan["muxes"][number];

@@ -39,6 +39,8 @@ export interface WorldPlan {
   };
   /** True adds the workload of `bursts.ts`, which needs the feature level of standing reserves. */
   readonly hasBursts?: boolean;
+  /** True gives all machines of a host one locator, which needs the feature level for that. */
+  readonly sharesLocators?: boolean;
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];
@@ -50,6 +52,8 @@ export interface WorldPlan {
 const BEYOND_ONE_IN = 20;
 /** One world in this number runs at the first feature level, and the others at the highest. */
 const OLDEST_ONE_IN = 4;
+/** One of those others in this number has shared locators. */
+const SHARING_ONE_IN = 3;
 
 export function drawPlan(seed: number): WorldPlan {
   const random = createRandom(seed);
@@ -96,7 +100,7 @@ export function drawPlan(seed: number): WorldPlan {
     faults: drawScript(random.fork(), { faultMs, budget }),
     ...(random.below(OLDEST_ONE_IN) === 0
       ? { featureLevel: FEATURE_LEVEL_FIRST }
-      : { featureLevel: FEATURE_LEVEL_MAX, hasBursts: true }),
+      : { featureLevel: FEATURE_LEVEL_MAX, hasBursts: true, sharesLocators: seed % SHARING_ONE_IN === 0 }),
   };
 }
 

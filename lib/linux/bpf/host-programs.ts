@@ -49,7 +49,14 @@ const CHOICE_MAPS = ["choices", "slot_owners"] as const;
 /** Maps of host-outbound.h. Each process has its own, so the ports that it has lent end with it. */
 const OUTBOUND_MAPS = ["destinations", "port_tables", "log_tickets"] as const;
 /** Maps that other objects share. */
-export const SHARED_MAPS = [...FLOW_MAPS, ...ROUTE_MAPS, ...LOG_MAPS, ...YOUNG_MAPS, ...CHOICE_MAPS, ...OUTBOUND_MAPS] as const;
+export const SHARED_MAPS = [
+  ...FLOW_MAPS,
+  ...ROUTE_MAPS,
+  ...LOG_MAPS,
+  ...YOUNG_MAPS,
+  ...CHOICE_MAPS,
+  ...OUTBOUND_MAPS,
+] as const;
 const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS]);
 
 const BPF_F_IPV6 = 1 << 7;
