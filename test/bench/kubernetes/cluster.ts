@@ -1,13 +1,21 @@
 /** A real API server and etcd on loopback, without kubelets, and the controller beside them. */
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { HttpsApi } from "../../../kubernetes/api/https-api.js";
+import type { BackendKind } from "../../../kubernetes/translate/backends.js";
 import { controlPlane } from "../../lab/kubernetes/control-plane.js";
 import { until } from "../../lab/site/commands.js";
 import { atExit, temporaryFolder } from "../measure/cleanup.js";
 import { freePortBlock } from "../measure/ports.js";
+
+interface RunningController {
+  /** Largest resident memory so far, in MB. */
+  megabytes(): number;
+  stop(): Promise<void>;
+}
 
 export class Cluster {
   readonly #folder = temporaryFolder("kubernetes");
@@ -30,13 +38,24 @@ export class Cluster {
     return api;
   }
 
-  /** Returns a function that reads the largest resident memory of the controller so far, in MB. */
-  startController(managers: readonly string[]): () => number {
+  /** With `profile`, the controller writes a CPU profile to the current folder when it is stopped. */
+  startController(managers: readonly string[], backends: BackendKind, profile: boolean): RunningController {
     const program = fileURLToPath(new URL("../../../kubernetes/main.js", import.meta.url));
-    const options = ["--kubeconfig", this.#kubeconfig, "--lease-namespace", "default"];
-    const command = [process.execPath, program, ...options, "--managers", JSON.stringify(managers)];
-    const { pid = 0 } = this.#spawn("controller", command);
-    return () => (Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "latin1"))?.[1]) * 1_024) / 1e6;
+    const profiling = profile ? ["--cpu-prof", "--cpu-prof-name", "controller.cpuprofile"] : [];
+    const options = ["--kubeconfig", this.#kubeconfig, "--lease-namespace", "default", "--backends", backends];
+    const command = [process.execPath, ...profiling, program, ...options, "--managers", JSON.stringify(managers)];
+    const child = this.#spawn("controller", command);
+    const status = (): string => readFileSync(`/proc/${child.pid ?? 0}/status`, "latin1");
+    return {
+      megabytes: () => (Number(/VmHWM:\s*(\d+)/.exec(status())?.[1]) * 1_024) / 1e6,
+      stop: async () => {
+        this.#children.delete(child);
+        const killer = setTimeout(() => child.kill("SIGKILL"), 30_000);
+        child.kill("SIGTERM");
+        await once(child, "exit");
+        clearTimeout(killer);
+      },
+    };
   }
 
   stop(): void {

@@ -31,7 +31,7 @@ export interface AgentOptions {
   readonly host: string;
   /** Index of the first replica to use. */
   readonly first: number;
-  readonly dips: readonly { readonly tenant: string; readonly address: string }[];
+  readonly dips: readonly ananta.v1.HostDip.$Properties[];
 }
 
 const open = (channel: Channel) => channel.open(LIGHT_FOLLOW);
@@ -147,7 +147,7 @@ export class LightAgent {
     stream.send({
       hello: {
         identity: { clusterId, clusterEpoch: this.#epoch, node: host, incarnation: 0, bootId: this.#bootId },
-        dips: dips.map(({ tenant, address }) => ({ tenant, address, locator: "" })),
+        dips: [...dips],
         heldRanges: [],
         origin: this.#origin(++this.#sequence),
       },
