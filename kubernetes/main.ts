@@ -5,6 +5,7 @@
  */
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
+import { setFlagsFromString } from "node:v8";
 import { connect } from "../lib/client/index.js";
 import { createRandom } from "../lib/core/random.js";
 import { type Running, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
@@ -32,6 +33,9 @@ const envOf = (name: string, level: LogLevel = "info"): ControllerEnv => ({
   random: createRandom(randomBytes(4).readUInt32LE()),
   log: createNodeLog({ name, level }),
 });
+
+// By default V8 lets the heap grow to four times what is in use. A list of 20,000 pods then costs 120 MB more.
+setFlagsFromString("--heap-growing-percent=30");
 
 async function start(): Promise<Running> {
   const [verb, ...rest] = process.argv.slice(2);
