@@ -9,6 +9,7 @@ import {
   kernelFinding,
   libraryFinding,
   mtuFinding,
+  nftFinding,
   offloadFinding,
   routerFinding,
   tunFinding,
@@ -74,6 +75,11 @@ it("a server without libbpf, /dev/net/tun or the program ip prevents the start",
     expect(judge(server()).level).toBe("ok");
     expect(judge(bare)).toMatchObject({ stopsStart: true });
   }
+});
+
+it("a server without the program nft gets a warning: inbound flows do not need it", () => {
+  expect(nftFinding(server()).level).toBe("ok");
+  expect(nftFinding(server({}, { hasNft: () => false })).level).toBe("warning");
 });
 
 it("capabilities are read from the process's status, and missing ones are listed", () => {
