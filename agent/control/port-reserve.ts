@@ -86,6 +86,8 @@ export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
 const JITTER = 0.25;
 /** Maximum number of ranges in one release, which names at most as many blocks. Half a VIP returns in 4 s. */
 const RELEASE_MAX = 1_024;
+/** Number of accounts without a demand above which they are removed. Each new pod opens some. */
+const SPARE_ACCOUNTS = 1_024;
 /** Longest delay after a pause that has ended early, as a multiple of the first one. */
 const RESUME_SLOWEST = 25;
 
@@ -170,7 +172,14 @@ export class PortReserve {
       account.groupId = demand.groupId ?? 0;
       actions.push(action);
     }
+    if (this.#accounts.size > demands.length + SPARE_ACCOUNTS) this.#forgetAllBut([...demands, ...recalled]);
     return actions;
+  }
+
+  /** Removes the accounts of DIPs that have gone, unless they wait for an answer. */
+  #forgetAllBut(present: readonly Pick<PortDemand, "dipId" | "protocol">[]): void {
+    const names = new Set(present.map(({ dipId, protocol }) => name(dipId, protocol)));
+    for (const [key, { open }] of this.#accounts) if (!open && !names.has(key)) this.#accounts.delete(key);
   }
 
   /** Notes that a request or release has succeeded. */

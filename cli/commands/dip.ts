@@ -9,6 +9,7 @@ import { protocolText } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, SOCKETS_UNKNOWN_EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { createTable, type Cell } from "../terminal/table.js";
+import { dipListCommand } from "./dip-list.js";
 
 interface SocketsOptions {
   readonly output: Format;
@@ -16,7 +17,7 @@ interface SocketsOptions {
 }
 
 export function dipCommand(context: Context): Command {
-  const dip = new Command("dip").description("machines behind VIPs");
+  const dip = new Command("dip").description("machines behind VIPs").addCommand(dipListCommand(context));
   dip
     .command("sockets")
     .description("listening sockets of a machine, and the rules that lead to them; exits 3 when one is missing")

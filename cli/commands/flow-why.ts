@@ -200,9 +200,11 @@ function textOf({ paint }: Context, answer: Answer): string {
     return `${fields}\n${createTable(["STEP", "FOUND"], paint).render(steps)}${missing}`;
   }
   const { firstPacketAtMs } = record;
+  const machine = [record.machine, record.identity].filter((text) => text !== "").join(", ");
   const fields = renderFields(
     [
       ["Flow", formatFlow(record.flow)],
+      ...(machine === "" ? [] : [["Machine", machine] as const]),
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
       ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),
       ...(timer === null ? [] : [["Pattern", timer.text] as const]),

@@ -78,7 +78,10 @@ async function reportOwner(context: Context, command: Command, portText: string)
     context.print(serialize(listDocument(intervals.map(intervalDocument), { index, ageMs }, stale), output));
   } else if (intervals.length > 0) {
     const header = ["VIP", "PROTOCOL", "PORTS", "TENANT", "DIP", "FROM", "UNTIL", "STATE"];
-    context.print(createTable(header, context.paint).render(intervals.map(intervalRow)));
+    const isNamed = intervals.some(({ name, identity }) => name !== "" || identity !== "");
+    const machine = ({ name, identity }: Interval): string[] => (isNamed ? [name || "-", identity || "-"] : []);
+    const table = createTable(isNamed ? [...header, "NAME", "IDENTITY"] : header, context.paint);
+    context.print(table.render(intervals.map((interval) => [...intervalRow(interval), ...machine(interval)])));
   } else context.notify(atMs === 0 ? "no DIP owns it" : `no owner is known at ${timeText(atMs)}`);
   for (const gap of gaps) {
     const from = gap.fromMs === 0 ? "its beginning" : timeText(gap.fromMs);
@@ -110,7 +113,7 @@ function intervalRow(interval: Interval): readonly string[] {
 }
 
 function intervalDocument(interval: Interval): Document {
-  const { tenant, dip, fromMs, untilMs, fromIndex, untilIndex, state } = interval;
+  const { tenant, dip, fromMs, untilMs, fromIndex, untilIndex, state, name, identity } = interval;
   const block = blockOf(interval);
   return {
     apiVersion: API_VERSION,
@@ -120,6 +123,8 @@ function intervalDocument(interval: Interval): Document {
     ports: portsOf(interval),
     tenant,
     dip,
+    ...(name === "" ? {} : { name }),
+    ...(identity === "" ? {} : { identity }),
     from: fromMs === 0 ? null : timeText(fromMs),
     until: untilMs === 0 ? null : timeText(untilMs),
     fromIndex,

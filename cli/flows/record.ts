@@ -25,6 +25,9 @@ export interface FlowRecord {
   readonly host: string;
   readonly tenant: string;
   readonly dip: string;
+  /** Name and identity of the machine; empty: it has none. */
+  readonly machine: string;
+  readonly identity: string;
   readonly vip: string;
   /** MUX that sent the first packet; empty: none, or unknown. */
   readonly mux: string;
@@ -73,6 +76,8 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   host: wire.host,
   tenant: wire.tenant,
   dip: wire.dip,
+  machine: wire.machine,
+  identity: wire.identity,
   vip: wire.vip,
   mux: wire.mux || wire.muxAddress,
   state: wire.state,
@@ -119,6 +124,8 @@ export const recordDocument = (record: FlowRecord): Readonly<Record<string, unkn
   vip: record.vip,
   tenant: record.tenant,
   dip: record.dip,
+  ...(record.machine === "" ? {} : { machine: record.machine }),
+  ...(record.identity === "" ? {} : { identity: record.identity }),
   host: record.host,
   mux: record.mux,
   state: record.state,

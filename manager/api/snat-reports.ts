@@ -171,13 +171,16 @@ async function ownersNow(
   if (block === undefined) return [];
   if (block.state === "quarantined") {
     const [last] = await pastOwners(history, space, range);
-    if (last?.dip === block.dip.address) return [{ ...last, state: "quarantined" }];
+    if (last?.dip === block.dip.address && last.identity === (block.dip.identity ?? ""))
+      return [{ ...last, state: "quarantined" }];
   }
   return [
     {
       block: encodeBlock(block),
       tenant: block.dip.tenant,
       dip: block.dip.address,
+      name: block.dip.name ?? "",
+      identity: block.dip.identity ?? "",
       fromMs: (await history.wallOf(block.grantedIndex)) ?? 0,
       fromIndex: block.grantedIndex,
       state: block.state,
@@ -191,6 +194,8 @@ async function pastOwners(history: OwnershipHistory, space: Space, range: number
     block: encodeBlock({ ...space, range: owner.first, count: owner.count }),
     tenant: owner.tenant,
     dip: owner.dip,
+    name: owner.name ?? "",
+    identity: owner.identity ?? "",
     fromMs: owner.fromMs ?? 0,
     untilMs: owner.untilMs,
     fromIndex: owner.fromIndex,

@@ -75,6 +75,9 @@ export function alignedBlocks(first: number, count: number): readonly AlignedBlo
 export interface EndedRecord {
   readonly tenant: string;
   readonly dip: IpAddress;
+  /** Name and identity of the machine when the interval ended. Absent: it had none. */
+  readonly name?: string;
+  readonly identity?: string;
   readonly fromIndex: LogIndex;
   /** Wall clock in ms of the grant, up to a second early; null: before the start of the history. */
   readonly fromMs: number | null;

@@ -13,6 +13,7 @@
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { given } from "../../lib/core/present.js";
 import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { Dip } from "../state/objects.js";
@@ -254,7 +255,8 @@ export class OwnershipHistory {
     const bucket = this.#bucket({ wallMs: untilMs, index: untilIndex }, blocks.length);
     const { grantedIndex } = ended;
     // The time of the grant is added when the record is written, because the marks are in the store.
-    const record = { tenant: dip?.tenant ?? "", dip: dip?.address ?? "", fromIndex: grantedIndex, untilMs };
+    const machine = given({ name: dip?.name, identity: dip?.identity });
+    const record = { tenant: dip?.tenant ?? "", dip: dip?.address ?? "", ...machine, fromIndex: grantedIndex, untilMs };
     for (const block of blocks)
       this.#put({ key: endedKey(bucket.id, ended, block, untilIndex), value: JSON.stringify(record) });
   }

@@ -368,6 +368,7 @@ export class FakeSite {
       }),
       handle(operator.getTraffic, ({ windowMs }) => ({ windowMs })),
       handle(operator.dipSockets, () => this.dipSockets),
+      handle(operator.listDips, () => ({ dips: [{ host: "host-1", dip: { address: "10.1.0.4" } }] })),
       handle(operator.checkMembers, () => this.memberChecks),
       handle(operator.explainFlow, () => this.explanation),
       handle(operator.findFlows, ({ flow, untilMs }) => ({

@@ -101,6 +101,23 @@ it("a new machine does not leave with the VIP of the earlier one, also while no 
   expect(owners()).toEqual(["shop/stays"]);
 });
 
+it("snat who, flow why and dip list name the machine, and not a later one with its address", async () => {
+  await start("names of machines");
+  const run = async (words: string) => (await ananta(site, site.clients[0]!, words)).out;
+  expect(await seenOfSecond()).toBe(VIP);
+  const { items } = JSON.parse(await run(`flow list --dip ${REUSED} -o json`)) as { items: { flow: string }[] };
+  const [own = "", server = ""] = items[0]!.flow.slice("tcp:".length).split("->");
+  expect(await run(`snat who ${own}/tcp`)).toMatch(/owned +shop\/first +first/);
+  await site.advance(2_000);
+  runs("second");
+  await until("the new identity", () => identityAt(REUSED) === "second");
+  expect(await run(`snat who ${own}/tcp`)).toMatch(/quarantined +shop\/first +first/);
+  expect(await run(`snat who ${own}/tcp --at 1s`)).toMatch(/ended +shop\/first +first/);
+  expect(await run(`flow why tcp ${own} ${server}`)).toMatch(/Machine:? +shop\/first, first/);
+  expect(await run("dip list")).toMatch(/10\.0\.1\.2 +host-1 +10\.0\.1\.2 +shop\/second +second/);
+  expect(await run("dip list -t other")).toBe("");
+});
+
 it("a machine that returns does not use ports that the Managers may have taken from it", async () => {
   await start("returning machine", "first");
   for (const { nodeId } of site.managers.replicas)

@@ -20,6 +20,8 @@ export const OTHERS: readonly Other[] = [
   { begins: "...: write an address, a name or a number", why: "shown beside the form of the console" },
   { begins: "port ... cannot be used: ...", why: "a port of `ananta console`, with the reason that the system gives" },
   { begins: "the first message of a stream is hello", why: "a program that does not keep to the protocol of agents" },
+  { begins: "...: write at most ... ASCII characters without", why: "the settings of an agent say it first" },
+  { begins: "the DIPs of host ... are at revision", why: "a replica that was behind makes its command again" },
   { begins: "dip_id: ... is not a DIP of this host", why: "an agent that does not keep to its welcome" },
   {
     begins: "origin: it belongs to an earlier request of another kind",

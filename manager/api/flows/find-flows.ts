@@ -149,6 +149,8 @@ function named(replica: ReplicaView, flow: FlowRecord, hostId: HostId): FlowReco
     host: hostName(replica, hostId),
     tenant: dip?.tenant ?? "",
     dip: dip?.address ?? "",
+    machine: dip?.name ?? "",
+    identity: dip?.identity ?? "",
     vip: vip?.ref.name ?? "",
     mux: muxAddress ? (mux?.name ?? "") : "",
   };

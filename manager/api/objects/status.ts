@@ -87,9 +87,10 @@ export function warningsOf(objects: readonly ApplyObject[], state: StateMachine)
       return first.map((port) => `${name}: ${waitingText(object.spec.address, port, state.clusterTimeMs)}`);
     }
     if (object.kind !== "BackendPool") return [];
-    const withoutHost = object.spec.members.filter(
-      ({ dip }) => (state.dipAt(ref.tenant, dip)?.hostId ?? null) === null,
-    );
+    const withoutHost = object.spec.members.filter((member) => {
+      const dip = state.dipAt(ref.tenant, member.dip);
+      return dip === null || dip.hostId === null || !isMeant(member, dip);
+    });
     if (withoutHost.length === 0) return [];
     const dips = listed(withoutHost.map(({ dip }) => dip));
     return [`BackendPool ${ref.tenant}/${ref.name}: no host runs ${dips}: no traffic until one registers with it`];

@@ -16,6 +16,7 @@ import { findFlows } from "../flows/find-flows.js";
 import { hostConnections } from "../flows/host-connections.js";
 import { resetFlows } from "../flows/reset-flows.js";
 import { getGeneration, rollback } from "../generation-service.js";
+import { listDips } from "../list-dips.js";
 import { applyObjects, checkDelete, deleteObjects, getObject, listObjects } from "../operator-service.js";
 import { onceVipIsKnown, onNewestState } from "../read-state.js";
 import { getTraffic } from "../traffic/get-traffic.js";
@@ -79,6 +80,7 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
     read: onNewestState,
     handle: dipSockets,
   },
+  listDips: { does: "list machines", rights: READERS_AND_TENANTS, own: ofTenant, handle: listDips },
   findFlows: {
     does: "find flows",
     rights: READERS_AND_TENANTS,

@@ -30,6 +30,7 @@ export const POOL_EDITS: readonly Edit[] = [
     to: { "members.0.adminState": "down", "members.1.adminState": "down" },
     udp: { open: "move" },
   },
+  { field: "members.identity", to: { "members.0.identity": "another-machine" }, movesSlots: true },
   { field: "maxMembers", to: { maxMembers: 16 }, movesSlots: true },
   { field: "failoverPercent", to: { failoverPercent: 50 } },
   { field: "allDown", to: { allDown: "drop" } },

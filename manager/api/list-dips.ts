@@ -1,0 +1,24 @@
+/** `ananta dip list`: the machines that hosts run, with their names and identities. */
+import type { ananta } from "../../proto/gen/wire.js";
+import type { Parts } from "./parts.js";
+
+/** Number of DIPs from which a page ends with its host. The largest page has less than 2 MB. */
+const PAGE_DIPS = 2_000;
+
+export function listDips(
+  { replica: { state } }: Parts,
+  { tenant, afterHostId }: ananta.v1.ListDipsRequest,
+): Promise<ananta.v1.ListDipsResponse.$Properties> {
+  const dips: ananta.v1.RunningDip.$Properties[] = [];
+  for (const host of state.hosts()) {
+    if (host.hostId <= afterHostId) continue;
+    for (const dip of host.dips.flatMap((id) => state.dip(id) ?? [])) {
+      if (tenant !== "" && dip.tenant !== tenant) continue;
+      const { address, identity = "", name = "" } = dip;
+      const locator = state.dipAt(dip.tenant, address)?.locator ?? "";
+      dips.push({ host: host.name, dip: { tenant: dip.tenant, address, locator, identity, name } });
+    }
+    if (dips.length >= PAGE_DIPS) return Promise.resolve({ dips, lastHostId: host.hostId });
+  }
+  return Promise.resolve({ dips });
+}
