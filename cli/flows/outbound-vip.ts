@@ -12,7 +12,7 @@ export async function whyThisVip(
   { isOutbound, tenant, vip, flow }: FlowRecord,
 ): Promise<string | null> {
   if (!isOutbound || vip === "") return null;
-  const outbound = await client.read(operator.get, { ref: { kind: "Vip", tenant, name: vip } }).then(
+  const outbound = await client.read(operator.get, { ref: { kind: "Vip", tenant, name: vip }, stale: true }).then(
     ({ response }) => response.object?.vip?.outbound,
     (caught: unknown) => {
       if (AnantaError.from(caught).code === "NOT_FOUND") return null;
