@@ -51,18 +51,18 @@ export async function explainFlow(
     steps: [...steps, ...hop],
     dip: dip?.address ?? "",
     host: host?.name ?? "",
-    muxes: live.map(({ name }) => named(replica, views.get(name) ?? silent(name))),
+    muxes: live.map(({ name }) => views.get(name) ?? silent(name)),
   };
 }
 
-/** Replaces a locator by the address of its DIP. MUXes and replicas of older builds answer with no more than that. */
-function named(replica: ReplicaView, view: MuxView): MuxView {
-  const locator = parseIpAddress(view.dip ?? "");
-  return locator === null ? view : { ...view, dip: replica.state.dipAtLocator(locator)?.address ?? locator };
+/** Address of the DIP in a MUX's answer. A MUX of an older build names only its locator. */
+function addressOf({ state }: ReplicaView, { dip, dipId }: ananta.v1.MuxFlowAnswer): string {
+  const locator = parseIpAddress(dip);
+  return (state.dip(dipId as DipId) ?? (locator === null ? null : state.dipAtLocator(locator)))?.address ?? dip;
 }
 
 async function askMuxes(
-  { state }: ReplicaView,
+  replica: ReplicaView,
   muxStreams: Parts["muxStreams"],
   flow: ananta.v1.FiveTuple.$Properties,
 ): Promise<Answers<MuxView>> {
@@ -72,7 +72,7 @@ async function askMuxes(
       mux,
       answered: true,
       inFlowTable: answer.inFlowTable,
-      dip: state.dip(answer.dipId as DipId)?.address ?? answer.dip,
+      dip: addressOf(replica, answer),
       reason: answer.reason,
       packets: answer.packets,
       countsAll: answer.countsAll,

@@ -12,6 +12,7 @@ import { parseIpHeader } from "../../../lib/packet/parse.js";
 import { address, batchOf, encapsulate, read, tcp, udp } from "../../packet/packet-kit.js";
 import * as kit from "./agent-kit.js";
 import { AgentBench, dipItem, endpointItem, MUX, remove, upsert, VIP } from "./agent-kit.js";
+import { Kernel } from "./fake-kernel.js";
 
 const NODE = "10.0.0.100";
 const CLIENT = "198.51.100.7";
@@ -101,6 +102,18 @@ describe("a connection at a shared locator", () => {
     expect(answer(bench, 3, "R"), "the client gets no reset").toEqual([]);
     expect(fromMux(bench, segment("A"))).toEqual([2]);
     expect(answer(bench, 2, "A").map((packet) => read(packet).source)).toEqual([VIP]);
+  });
+
+  it("is taken over from the kernel by the next agent, also if another tenant has the machine's address", () => {
+    const kernel = new Kernel();
+    const items = [{ ...dipItem(7, "10.0.0.2", NODE), tenant: "other" }, ...ITEMS];
+    const former = new AgentBench(items, { kernel });
+    fromMux(former, segment("S"));
+    answer(former, 2, "SA");
+    fromMux(former, segment("A"));
+    former.agent.addKnownFlows(former.nowMs);
+    expect(kernel.flows).toHaveLength(1);
+    expect(fromMux(new AgentBench([...items, table(2, 3)], { kernel }), segment("A"))).toEqual([2]);
   });
 
   it("is passed on once to another host that has several owners, and never to this one", () => {

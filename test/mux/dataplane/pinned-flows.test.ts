@@ -6,11 +6,11 @@ import { beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
-import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import { STRAY_FLOWS_PORT, writeStrayFlows } from "../../../lib/dataplane/stray-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
-import { address, encapsulate, read, readEncapsulated, tcp } from "../../packet/packet-kit.js";
+import { address, encapsulate, read, readEncapsulated, tcp, udp } from "../../packet/packet-kit.js";
 import {
   dipItem,
   equalMembers,
@@ -32,15 +32,15 @@ const MUX_KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
 const ofHost = (n: number): MuxItem => ({ ...dipItem(n), hostId: n }) as MuxItem;
 
 /** Message from the host of DIP `dipId` about the client's connection to port 80 of the VIP. */
-function message(dipId: number, signedBy = dipId): Uint8Array {
+function message(dipId: number, signedBy = dipId, { protocol = 6, isDisowned = false } = {}): Uint8Array {
   const flow = {
     remote: [0, 0, MAPPED_WORD, address("198.51.100.7")] as const,
     vip: [0, 0, MAPPED_WORD, address(VIP)] as const,
-    ...{ remotePort: 40_000, vipPort: 80, protocol: 6 },
+    ...{ remotePort: 40_000, vipPort: 80, protocol },
   };
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: STRAY_FLOWS_PORT, destinationPort: STRAY_FLOWS_PORT };
-  const payload = writeStrayFlows(dipId, [flow], fastpathHostKey(MUX_KEY, signedBy));
+  const payload = writeStrayFlows(dipId, [flow], fastpathHostKey(MUX_KEY, signedBy), isDisowned);
   const inner = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   return encapsulate(inner, locatorOf(dipId), MUX_ADDRESS);
 }
@@ -166,4 +166,35 @@ it("a segment of an open connection reaches a member while no member accepts new
   bench.change(upsert({ ...pool, members }));
   expect(segmentTo(80, "S")).toEqual([]);
   expect(segmentTo(80)).toHaveLength(1);
+});
+
+describe("a flow to one of two DIPs with one locator", () => {
+  const pool = (...members: readonly MuxPoolMember[]) => upsert(poolItem(...members));
+  const [one, two, three] = equalMembers(1, 2, 3) as [MuxPoolMember, MuxPoolMember, MuxPoolMember];
+  beforeEach(() => {
+    bench.change(upsert({ ...ofHost(1), dipId: 2 } as MuxItem), pool(one));
+  });
+
+  it.each([
+    { over: "the member that the MUX has chosen", members: [{ ...one, state: MEMBER_ENDED }, two], isReset: false },
+    { over: "the member that its host reports", members: [one, { ...two, state: MEMBER_ENDED }], isReset: true },
+  ] as const)("is reset: $isReset, when the drain of $over is over", ({ members, isReset }) => {
+    segmentTo(80, "S");
+    segmentTo(80);
+    bench.change(pool(one, two));
+    bench.send(message(2, 1));
+    bench.change(pool(...members));
+    const [sent] = bench.send(tcp(CLIENT, `${VIP}:80`, "A"));
+    expect(read(sent!).flags === "R").toBe(isReset);
+  });
+
+  it("leaves a former member when the host disowns it in the name of the other DIP", () => {
+    bench.change(upsert(ruleItem(1, 80, 17)));
+    const datagram = (): string => readEncapsulated(bench.send(udp(CLIENT, `${VIP}:80`))[0]!).outer.destination;
+    datagram();
+    bench.change(pool(three));
+    expect(datagram()).toBe(locatorOf(1));
+    bench.send(message(2, 1, { protocol: 17, isDisowned: true }));
+    expect(datagram()).toBe(locatorOf(3));
+  });
 });
