@@ -6,14 +6,14 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { MACHINE_NAME_LENGTH_MAX } from "../../lib/core/machine.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { given } from "../../lib/core/present.js";
+import { containerName } from "../../lib/linux/containers/names.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
+import { WatchedFile } from "../../lib/runtime/node/watched-file.js";
 import { DIPS_MAX, type DipConfig, type DiscoveryConfig } from "../config.js";
-import { containerName } from "./container-names.js";
 import { type Container, Containers } from "./containers.js";
-import { RosterFile } from "./roster-file.js";
-import type { Roster } from "./roster.js";
+import { parseRoster, type Roster } from "./roster.js";
 
 /** The part of the settings that may change while the agent runs. */
 export interface Listed {
@@ -41,7 +41,7 @@ export class Discovery {
   readonly #options: DiscoveryOptions;
   readonly #network: HostNetwork;
   readonly #containers: Containers;
-  readonly #rosterFile: RosterFile | null;
+  readonly #rosterFile: WatchedFile<Roster> | null;
   #listed: Listed;
   #dips: readonly DipConfig[] = [];
   /** Names by identity. A pod keeps its name when it leaves the roster, for the history of its ports. */
@@ -55,7 +55,8 @@ export class Discovery {
     this.#options = options;
     this.#network = network;
     this.#listed = listed;
-    this.#rosterFile = config.roster === null ? null : new RosterFile(config.roster, env);
+    this.#rosterFile =
+      config.roster === null ? null : new WatchedFile({ env, path: config.roster, parse: parseRoster });
     const networks = config.networks.flatMap((text) => parsePrefix(text) ?? []);
     this.#containers = new Containers({
       clock: env.clock,
@@ -72,13 +73,15 @@ export class Discovery {
 
   /** Null: there is none, or none has been read yet. */
   get roster(): Roster | null {
-    return this.#rosterFile?.roster ?? null;
+    return this.#rosterFile?.content ?? null;
   }
 
   /** Faults that an operator must mend, one sentence each. */
   warnings(): readonly string[] {
     const problem = this.#rosterFile?.problem ?? null;
-    return problem === null ? this.#leftOut : [problem, ...this.#leftOut];
+    if (problem === null) return this.#leftOut;
+    const stays = this.roster === null ? "" : ", and the last one stays in force";
+    return [`the roster cannot be used${stays}: ${problem}`, ...this.#leftOut];
   }
 
   /** Reports the present DIPs at once, and then every change, until `stop`. */

@@ -3,6 +3,7 @@
  * leave only through a VIP.
  */
 import { z } from "zod";
+import { AnantaError } from "../../lib/core/errors.js";
 import { isPrefix } from "../../lib/core/prefix.js";
 
 const prefixes = z.array(z.string().refine(isPrefix, "is not a prefix")).readonly();
@@ -18,3 +19,11 @@ export const rosterSchema = z.object({
 });
 
 export type Roster = z.infer<typeof rosterSchema>;
+
+/** Throws if the text is no roster. The message names the first wrong field. */
+export function parseRoster(text: string): Roster {
+  const parsed = rosterSchema.safeParse(JSON.parse(text));
+  if (parsed.success) return parsed.data;
+  const [first = ""] = parsed.error.issues.map(({ path, message }) => `${path.join(".")}: ${message}`);
+  throw new AnantaError("INVALID_ARGUMENT", first);
+}
