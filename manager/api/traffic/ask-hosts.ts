@@ -9,6 +9,7 @@ import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
 import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
+import { byText } from "../../state/order.js";
 import { askReplica } from "../other-replicas.js";
 import type { Parts } from "../parts.js";
 
@@ -65,7 +66,7 @@ export async function askHosts(parts: Asking, hosts: readonly Host[], query: Que
       missing.push({ host: host.name, cause, reason: REASONS[cause] });
     }
   }
-  return { counted, missing };
+  return { counted, missing: missing.sort((a, b) => byText(a.host, b.host)) };
 }
 
 function questions(parts: Asking, hosts: readonly Host[], query: Query): readonly Promise<Iterable<Answer>>[] {
