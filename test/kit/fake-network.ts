@@ -280,14 +280,15 @@ export class FakeNetwork {
   }
 
   #breakSilentConnections(): void {
-    const limitMs = this.clock.nowMs - this.options.brokenAfterMs;
+    const { nowMs } = this.clock;
+    const { brokenAfterMs } = this.options;
     for (const connection of [...this.#connections]) {
       const quiet = ([from, to]: readonly [End, End]): boolean =>
         [
           this.links.cutSinceMs(connection.name(from), connection.name(to)),
           connection.ends[from].process.pausedSinceMs,
           connection.silentSinceMs[from],
-        ].some((sinceMs) => sinceMs !== null && sinceMs <= limitMs);
+        ].some((sinceMs) => sinceMs !== null && sinceMs + brokenAfterMs <= nowMs); // rounds as the timer does
       if (!quiet([CLIENT, SERVER]) && !quiet([SERVER, CLIENT])) continue;
       for (const end of [CLIENT, SERVER] as const) {
         connection.ends[end].process.deliver(() =>

@@ -157,11 +157,12 @@ describe("the virtual world", () => {
     expect(heard).toEqual(["0", "1", "2", "3", "4"]);
   });
 
-  it("breaks streams on both sides after a long cut, without a refusal", async () => {
+  // 1,234.567 + 10,000 - 10,000 is less than 1,234.567.
+  it.each([5, 1_234.567])("breaks streams on both sides after a long cut at %d ms, without a refusal", async (atMs) => {
     const w = world("long cut");
     const { heard, chat, open } = await chatting(w);
     const stream = chat();
-    await w.advance(5);
+    await w.advance(atMs - w.clock.nowMs);
     const atServer: string[] = [];
     open[0]?.listen({ message: () => {}, closed: (error) => void atServer.push(String(error?.code)) });
     w.cut("client", "server", "one-way");
