@@ -74,12 +74,12 @@ export class Controller {
   }
 
   async #work(signal: AbortSignal): Promise<void> {
-    const { tenant, loadBalancerClass } = this.#options;
+    const { tenant, loadBalancerClass, leaseNamespace: namespace } = this.#options;
     setMaxListeners(0, signal); // every watch and every writer that pauses listens to it
     const cluster = this.#options.cluster ?? (await this.#clusterIdentity(signal));
     if (cluster === null) return;
     const owner = { tenant, cluster, loadBalancerClass };
-    this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner }, signal);
+    this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner, namespace }, signal);
     await this.#reconciler.run();
     this.#reconciler = null;
   }

@@ -1,17 +1,18 @@
 /** A kind whose definition may not be installed. It then has no resources, and is listed again now and then. */
 import { type ControllerEnv, pause } from "../pause.js";
-import { ApiError, GONE, hasStatus, type KubernetesApi, NOT_FOUND } from "./api.js";
+import { ApiError, FORBIDDEN, GONE, hasStatus, type KubernetesApi, NOT_FOUND } from "./api.js";
 
 /** Time in ms between two lists of a kind that is missing. */
 const AGAIN_MS = 5_000;
 
-/** Returns the API for the `Reflector` of one such kind. */
-export function emptyIfMissing({ clock }: ControllerEnv, api: KubernetesApi): KubernetesApi {
+/** Returns the API for the `Reflector` of one such kind. Calls `forbidden` when a list fails for lack of the right. */
+export function emptyIfMissing({ clock }: ControllerEnv, api: KubernetesApi, forbidden: () => void): KubernetesApi {
   let isMissing = false;
   return {
     request: (method, path) => {
       isMissing = false;
       return api.request(method, path).catch((caught: unknown) => {
+        if (hasStatus(caught, FORBIDDEN)) forbidden();
         if (!hasStatus(caught, NOT_FOUND)) throw caught;
         isMissing = true;
         return { metadata: { resourceVersion: "" }, items: [] };

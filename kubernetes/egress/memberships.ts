@@ -1,12 +1,13 @@
 /** The pods of each rule, as a BackendPool. A change of one pod costs only the pools of its own rules. */
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
-import type { PodView } from "../reconcile/pod-view.js";
+import { isEqual } from "../../lib/core/equal.js";
 import type { Outbound } from "../translate/frontend.js";
 import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "../translate/owner.js";
-import { PODS_LABEL } from "../translate/pod-backends.js";
+import type { Problem } from "../translate/placement.js";
 import type { Pod } from "../translate/pod.js";
-import type { Policy, Rule } from "./policy.js";
+import type { EarlyAddresses } from "./early-addresses.js";
+import { FAMILIES, type Policy, type Rule } from "./policy.js";
 import type { EgressView } from "./view.js";
 
 /** All EgressAddresses are one group. The name of a group of Services ends in a hash, so none has this one. */
@@ -20,8 +21,6 @@ const PLANNED_MEMBERS = 1;
 export interface Membership {
   readonly pool: ApiObject;
   readonly pods: readonly Pod[];
-  /** A member whose address is in no known pod network. */
-  readonly stray: Pod | null;
 }
 
 export const poolNameOf = (owner: Owner, key: string, family: AddressFamily): string =>
@@ -35,39 +34,63 @@ export const labelsOf = (name: string): Readonly<Record<string, string>> => ({
 export class Memberships {
   readonly #owner: Owner;
   readonly #view: EgressView;
-  readonly #pods: PodView;
+  readonly #pods: EarlyAddresses;
   /** Policy by which `#selected` was made; null: it is out of date, and so are all groups with rules. */
   #policy: Policy | null = null;
   readonly #selected = new Map<Rule, Set<Pod>>();
   readonly #made = new Map<Rule, Membership>();
+  /**
+   * Problems of the pods outside the pod networks of their node, by UID. Pods without a rule count, too: they
+   * show that the next selected pod will not be held, and calls to them would leave with a VIP.
+   */
+  readonly #strays = { ipv4: new Map<string, Problem>(), ipv6: new Map<string, Problem>() };
+  /** Groups of the Services with a rule, as `outdate` last saw them. */
+  #groups: readonly string[] = [];
 
   /** Calls `changed` with the group of each rule that a changed pod has, or had. */
-  constructor(owner: Owner, view: EgressView, pods: PodView, changed: (group: string) => void) {
+  constructor(owner: Owner, view: EgressView, pods: EarlyAddresses, changed: (group: string) => void) {
     this.#owner = owner;
     this.#view = view;
     this.#pods = pods;
     pods.subscribe((before, after) => {
       const rules = [...this.#rulesOf(before), ...this.#rulesOf(after)];
+      const strays = this.#firstStrays();
       if (before !== null) for (const rule of rules) this.#selected.get(rule)?.delete(before);
+      if (before !== null && before.uid !== after?.uid)
+        for (const family of FAMILIES) this.#strays[family].delete(before.uid);
       if (after !== null) this.#add(after);
-      for (const rule of rules) {
-        this.#made.delete(rule);
-        const service = view.service(rule.key);
-        changed(service === null ? EGRESS_GROUP : groupOf(owner, service));
-      }
+      for (const rule of rules) this.#made.delete(rule);
+      const concerned = isEqual(strays, this.#firstStrays()) ? rules : view.policy.rules;
+      for (const { key } of concerned) changed(this.groupOf(key));
     });
   }
 
-  /** Call this when the view has changed. Returns the groups to mark. */
+  /** Call this when the view has changed. Returns the groups to mark, also those that have lost their rule. */
   outdate(): readonly string[] {
     this.#policy = null;
-    return [EGRESS_GROUP, ...this.#view.services.map((service) => groupOf(this.#owner, service))];
+    const before = this.#groups;
+    this.#groups = this.#view.services.map((service) => groupOf(this.#owner, service));
+    return [EGRESS_GROUP, ...before, ...this.#groups];
+  }
+
+  /** Returns the group of the rules with this key. */
+  groupOf(key: string): string {
+    const service = this.#view.service(key);
+    return service === null ? EGRESS_GROUP : groupOf(this.#owner, service);
+  }
+
+  /** Says if the known pod networks are too few for the rules with this key. */
+  networkProblemOf(key: string): Problem | null {
+    const rules = this.#view.policy.rules.filter((rule) => rule.key === key);
+    if (rules.length > 0 && this.#policy === null) this.#selectAll();
+    const strays = this.#firstStrays();
+    return rules.flatMap(({ family }) => strays[family] ?? [])[0] ?? null;
   }
 
   /** `rule` is one of the view's present policy. */
   of(rule: Rule): Membership {
-    const policy = this.#policy ?? this.#selectAll();
-    const made = this.#made.get(rule) ?? this.#make(rule, policy);
+    if (this.#policy === null) this.#selectAll();
+    const made = this.#made.get(rule) ?? this.#make(rule);
     this.#made.set(rule, made);
     return made;
   }
@@ -83,17 +106,30 @@ export class Memberships {
     return { pools, outbound: { pools: names, destinations: [...destinations], except: [...except], priority } };
   }
 
-  #selectAll(): Policy {
+  #selectAll(): void {
     const policy = (this.#policy = this.#view.policy);
     this.#selected.clear();
     this.#made.clear();
+    for (const family of FAMILIES) this.#strays[family].clear();
     for (const rule of policy.rules) this.#selected.set(rule, new Set());
-    for (const pod of this.#pods.pods.values()) this.#add(pod);
-    return policy;
+    for (const pod of this.#pods.pods) this.#add(pod);
   }
 
   #add(pod: Pod): void {
     for (const rule of this.#rulesOf(pod)) this.#selected.get(rule)?.add(pod);
+    const { uid, node, addresses, isHostNetwork } = pod;
+    for (const family of FAMILIES) {
+      const address = isHostNetwork ? undefined : addresses[family];
+      if (address !== undefined && this.#policy?.isOnNode(node, address) === false) {
+        const message = `the pod at ${address} is outside the podCIDRs of node ${node ?? ""}, so new pods are not held; set podNetworks`;
+        this.#strays[family].set(uid, { reason: "UnknownPodNetwork", message });
+      } else this.#strays[family].delete(uid);
+    }
+  }
+
+  #firstStrays(): Readonly<Record<AddressFamily, Problem | undefined>> {
+    const [[ipv4], [ipv6]] = [this.#strays.ipv4.values(), this.#strays.ipv6.values()];
+    return { ipv4, ipv6 };
   }
 
   #rulesOf(pod: Pod | null): readonly Rule[] {
@@ -101,7 +137,7 @@ export class Memberships {
     return (this.#policy?.rulesOf(pod) ?? []).filter(({ family }) => pod.addresses[family] !== undefined);
   }
 
-  #make(rule: Rule, { isInPodNetwork }: Policy): Membership {
+  #make(rule: Rule): Membership {
     const { key, family } = rule;
     // A pod that terminates may have left its address to a new one.
     const newest = new Map<string, Pod>();
@@ -113,7 +149,7 @@ export class Memberships {
     const byDip = [...newest].sort(([a], [b]) => (a < b ? -1 : 1));
     const service = this.#view.service(key);
     const labels =
-      service === null ? { ...labelsOf(key), [PODS_LABEL]: "" } : { "ananta/namespace": service.namespace };
+      service === null ? labelsOf(key) : { "ananta/namespace": service.namespace, [GROUP_LABEL]: this.groupOf(key) };
     const members = byDip.map(([dip, { identity }]) => ({ dip, identity }));
     return {
       pool: {
@@ -121,7 +157,6 @@ export class Memberships {
         backendPool: { members, maxMembers: PLANNED_MEMBERS },
       },
       pods: byDip.map(([, pod]) => pod),
-      stray: byDip.find(([dip]) => !isInPodNetwork(dip))?.[1] ?? null,
     };
   }
 }

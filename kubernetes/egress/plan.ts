@@ -7,7 +7,7 @@ import { metadataOf, nameOf, type Owner } from "../translate/owner.js";
 import { type Addresses, place, type Problem, type Requester } from "../translate/placement.js";
 import { EGRESS_GROUP, labelsOf, type Memberships, poolNameOf } from "./memberships.js";
 import { FAMILIES, type Rule } from "./policy.js";
-import type { EgressAddress, EgressSpec } from "./resources.js";
+import { type EgressAddress, type EgressSpec, KIND } from "./resources.js";
 import type { EgressReport } from "./status-writer.js";
 import type { EgressView } from "./view.js";
 
@@ -16,6 +16,8 @@ export interface PlanInput {
   readonly view: EgressView;
   readonly memberships: Memberships;
   readonly site: SiteView;
+  /** Says what keeps the pods of the rules with this key from leaving with their address. */
+  readonly problemOf: (key: string) => Problem | null;
 }
 
 export interface EgressPlan {
@@ -57,26 +59,20 @@ export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): E
     trials,
     result: () => {
       let isSettled = trials.every((trial) => obsoleteOf(trial).length === 0);
-      const reports = plans.map(({ address: { uid, spec }, pools, members, trials: own }): [string, EgressReport] => {
+      const reports = plans.map(({ address: { uid, spec }, members, trials: own }): [string, EgressReport] => {
         // After a refusal the stored Vip serves as before.
         const vips = own.map(({ accepted, stored }) =>
           stored().find(({ name }) => name === (accepted?.vipName ?? name)),
         );
         const problems = own.flatMap((trial, at) => trial.problem ?? problemOf(trial, vips[at]) ?? []);
         isSettled &&= problems.length === 0;
-        const [stray] = members.flatMap((membership) => membership.stray ?? []);
-        const strayProblem = stray && {
-          reason: "UnknownPodNetwork",
-          message: `pod ${stray.namespace}/${stray.name} is in no node's podCIDRs, so its first packets are not held; set podNetworks`,
-        };
         const hasVips = leftOver().some((vip) => FAMILIES.some((f) => isOf(vip, poolNameOf(owner, spec.name, f))));
         const report = {
           generation: spec.generation,
           isReleased: spec.isDeleting && !hasVips,
           addresses: vips.flatMap((vip) => vip?.address ?? []),
-          pools,
           pods: new Set(members.flatMap(({ pods }) => pods)).size,
-          problem: prefixProblem(spec) ?? problems[0] ?? strayProblem ?? (own.length === 0 ? NO_FAMILY : null),
+          problem: prefixProblem(spec) ?? problems[0] ?? (own.length === 0 ? NO_FAMILY : input.problemOf(spec.name)),
         };
         return [uid, report];
       });
@@ -112,7 +108,8 @@ function trialOf(
   const { wanted, fallback, problem } = place(requester, family, {
     stored: stored(),
     isInPool,
-    nameFor: ({ address, addressPool }) => nameOf(owner, `egress/${key}`, family, address, addressPool),
+    // The kind tells it from the Vip of a Service with this name in the namespace "egress".
+    nameFor: ({ address, addressPool }) => nameOf(owner, `egress/${key}`, KIND, family, address, addressPool),
   });
   const { pools = [], outbound = null } = memberships.outboundOf([key], family) ?? {};
   const attempts = [...wanted, ...(fallback === null ? [] : [fallback])].map(({ name, address, addressPool }, at) => ({

@@ -22,11 +22,14 @@ export interface PolicyInput {
   readonly services: readonly EgressService[];
   /** Labels by name. */
   readonly namespaces: ReadonlyMap<string, Labels>;
-  readonly nodes: readonly NodeNetworks[];
+  /** By name. */
+  readonly nodes: ReadonlyMap<string, NodeNetworks>;
   /** Pod networks that the nodes do not name. */
   readonly podNetworks: readonly string[];
   /** Further destinations that pods reach as if there were no rules. */
   readonly internalNetworks: readonly string[];
+  /** Namespace of Ananta's own pods. No rule selects them: a held controller could not reach its Managers for ports. */
+  readonly namespace: string;
 }
 
 export interface Rule {
@@ -51,13 +54,16 @@ export interface Policy {
   readonly rules: readonly Rule[];
   /** Prefixes that no rule covers: the cluster's own. */
   readonly internal: readonly string[];
-  readonly isInPodNetwork: (address: string) => boolean;
+  /** True for an address of the node's own pod networks, the only ones that it holds. Null: the node is not known. */
+  isOnNode(node: string | null, address: string): boolean | null;
   /**
    * Rules of the pod, without those that an earlier one with the same destinations overrides. Null: its namespace is
    * not known yet.
    */
   rulesOf(pod: Pick<Pod, "namespace" | "labels" | "isHostNetwork">): readonly Rule[] | null;
 }
+
+const APPLICATION = "app.kubernetes.io/name";
 
 export const FAMILIES = ["ipv4", "ipv6"] as const;
 
@@ -78,8 +84,12 @@ const oldestFirst = <Item>(items: readonly Item[], rankOf: (item: Item) => strin
   [...items].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
 
 export function policyOf(input: PolicyInput): Policy {
-  const podNetworks = merged([...input.podNetworks, ...input.nodes.flatMap((node) => node.podNetworks)]);
-  const internal = merged([...podNetworks, ...input.internalNetworks, ...input.nodes.flatMap((n) => n.addresses)]);
+  const nodes = [...input.nodes.values()];
+  const podNetworks = merged([...input.podNetworks, ...nodes.flatMap((node) => node.podNetworks)]);
+  const internal = merged([...podNetworks, ...input.internalNetworks, ...nodes.flatMap((node) => node.addresses)]);
+  const byNode = new Map<string | null, (address: string) => boolean>(
+    [...input.nodes].map(([name, node]) => [name, containedIn([...input.podNetworks, ...node.podNetworks])]),
+  );
   const scopeOf = (family: AddressFamily, destinations: readonly string[], own: readonly string[]) => {
     const except = overlapping(merged([...internal, ...own]), destinations);
     return { family, destinations, except, scope: `${destinations.join()} ${except.join()}` };
@@ -110,9 +120,9 @@ export function policyOf(input: PolicyInput): Policy {
   return {
     rules,
     internal,
-    isInPodNetwork: containedIn(podNetworks),
+    isOnNode: (node, address) => byNode.get(node)?.(address) ?? null,
     rulesOf: ({ namespace, labels, isHostNetwork }) => {
-      if (isHostNetwork) return [];
+      if (isHostNetwork || (namespace === input.namespace && labels[APPLICATION] === "ananta")) return [];
       const selecting = byNamespace.get(namespace)?.filter(({ podSelector }) => matches(podSelector, labels));
       return selecting?.filter((rule) => selecting.find(({ scope }) => scope === rule.scope) === rule) ?? null;
     },

@@ -6,6 +6,7 @@ import type { Resource } from "../api/reflector.js";
 import { type Condition, familyNamed, type RawNode } from "../translate/resources.js";
 
 export const API_VERSION = "ananta.dev/v1alpha1";
+export const KIND = "EgressAddress";
 export const EGRESS_ADDRESSES = `/apis/${API_VERSION}/egressaddresses`;
 
 /** A label selector of Kubernetes. An empty one selects everything. */

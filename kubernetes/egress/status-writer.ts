@@ -3,13 +3,11 @@
  * them with the last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
  */
 import { isEqual } from "../../lib/core/equal.js";
-import { listed } from "../../lib/core/listed.js";
 import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND } from "../api/api.js";
 import { postEvent } from "../api/events.js";
 import { type ControllerEnv, pause, timestampOf } from "../pause.js";
-import type { PoolStatuses } from "../reconcile/pool-statuses.js";
 import type { Problem } from "../translate/placement.js";
-import { API_VERSION, EGRESS_ADDRESSES, type EgressAddress, type EgressStatus } from "./resources.js";
+import { API_VERSION, EGRESS_ADDRESSES, type EgressAddress, type EgressStatus, KIND } from "./resources.js";
 import type { EgressView } from "./view.js";
 
 export interface EgressReport {
@@ -18,32 +16,24 @@ export interface EgressReport {
   /** True if the resource is being deleted, and its Vips are gone. */
   readonly isReleased: boolean;
   readonly addresses: readonly string[];
-  /** Names of its BackendPools. */
-  readonly pools: readonly string[];
   readonly pods: number;
   readonly problem: Problem | null;
 }
 
 const FINALIZER = "ananta.dev/cleanup";
 const ROUND_MS = 500;
-/** Time in ms for which a member may have no host. Agents learn before the controller that a pod has gone. */
-const MISSING_MS = 15_000;
 
 export class EgressStatusWriter {
   readonly #env: ControllerEnv;
   readonly #api: KubernetesApi;
   readonly #view: EgressView;
-  readonly #pools: PoolStatuses;
   #reports: ReadonlyMap<string, EgressReport> = new Map();
   #failure: Problem | null = null;
-  /** Times since which no agent has the members, by address. */
-  #missingSinceMs: ReadonlyMap<string, number> = new Map();
 
-  constructor(env: ControllerEnv, api: KubernetesApi, view: EgressView, pools: PoolStatuses) {
+  constructor(env: ControllerEnv, api: KubernetesApi, view: EgressView) {
     this.#env = env;
     this.#api = api;
     this.#view = view;
-    this.#pools = pools;
   }
 
   /** Takes the reports of all EgressAddresses, by UID. */
@@ -59,9 +49,6 @@ export class EgressStatusWriter {
 
   async run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      const nowMs = this.#env.clock.nowMs();
-      const missing = [...this.#reports.values()].flatMap((report) => this.#missingIn(report));
-      this.#missingSinceMs = new Map(missing.map((dip) => [dip, this.#missingSinceMs.get(dip) ?? nowMs]));
       for (const address of this.#view.addresses) {
         if (signal.aborted) return;
         await this.#write(address).catch((caught: unknown) => {
@@ -94,12 +81,7 @@ export class EgressStatusWriter {
     const { reason, message } = after;
     if (after.status === "False")
       this.#env.log.warn("an EgressAddress is not ready", { resource: spec.name, reason, message });
-    await postEvent(
-      this.#env,
-      this.#api,
-      { apiVersion: API_VERSION, kind: "EgressAddress", name: spec.name, uid },
-      after,
-    );
+    await postEvent(this.#env, this.#api, { apiVersion: API_VERSION, kind: KIND, name: spec.name, uid }, after);
   }
 
   /** Returns null if there is nothing to say. */
@@ -107,7 +89,7 @@ export class EgressStatusWriter {
     const [before] = status.conditions;
     if (report === undefined && (before !== undefined || this.#failure === null)) return null;
     const { addresses = [], pods = 0, generation = spec.generation } = report ?? {};
-    const problem = report === undefined ? this.#failure : (report.problem ?? this.#searchProblem(report));
+    const problem = report === undefined ? this.#failure : report.problem;
     const state = problem
       ? { status: "False", ...problem }
       : { status: "True", reason: "InForce", message: `the selected pods leave with ${addresses.join(" and ")}` };
@@ -115,16 +97,5 @@ export class EgressStatusWriter {
       before?.status === state.status ? before.lastTransitionTime : timestampOf(this.#env.clock);
     const condition = { type: "Ready", ...state, observedGeneration: generation, lastTransitionTime };
     return { addresses, pods, conditions: [condition] };
-  }
-
-  #missingIn({ pools }: EgressReport): readonly string[] {
-    return pools.flatMap((pool) => this.#pools.missingIn(pool) ?? []);
-  }
-
-  #searchProblem(report: EgressReport): Problem | null {
-    const beforeMs = this.#env.clock.nowMs() - MISSING_MS;
-    const missing = this.#missingIn(report).filter((dip) => (this.#missingSinceMs.get(dip) ?? Infinity) <= beforeMs);
-    const message = `no agent has found the pods at ${listed(missing)}; the agent of each node needs discovery and the roster`;
-    return missing.length === 0 ? null : { reason: "PodsNotFound", message };
   }
 }

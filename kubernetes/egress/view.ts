@@ -7,7 +7,7 @@ import { Reflector, type Resource, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
 import type { ControllerSettings } from "../settings.js";
 import { isServed, type RawService, readService, type Service, wantsEgress } from "../translate/resources.js";
-import { type EgressService, type Policy, policyOf } from "./policy.js";
+import { type EgressService, type Policy, type PolicyInput, policyOf } from "./policy.js";
 import type { EgressAddress, NodeNetworks, RawEgressAddress, RawNodeNetworks } from "./resources.js";
 import { EGRESS_ADDRESSES, readEgressAddress, readNodeNetworks } from "./resources.js";
 
@@ -15,7 +15,8 @@ import { EGRESS_ADDRESSES, readEgressAddress, readNodeNetworks } from "./resourc
 export type EgressSettings = Pick<
   ControllerSettings,
   "loadBalancerClass" | "defaultClass" | "podNetworks" | "internalNetworks"
->;
+> &
+  Pick<PolicyInput, "namespace">;
 
 type ViewedService = EgressService & Pick<Service, "name" | "sharingKey">;
 
@@ -25,17 +26,22 @@ export class EgressView {
   readonly #services: Reflector<RawService, ViewedService>;
   readonly #namespaces: Reflector<Resource, Labels>;
   readonly #nodes: Reflector<RawNodeNetworks, NodeNetworks>;
+  readonly #changed: () => void;
   #policy: Policy | null = null;
+  #knowsAddresses = false;
+  #forbidden = (): void => undefined;
 
   /** Calls `changed` when the policy or the spec of an EgressAddress may have changed. */
   constructor(env: ControllerEnv, api: KubernetesApi, settings: EgressSettings, changed: () => void) {
     this.#settings = settings;
+    this.#changed = changed;
     const { loadBalancerClass, defaultClass } = settings;
     const outdate = (): void => {
       this.#policy = null;
       changed();
     };
-    this.#addresses = new Reflector(env, emptyIfMissing(env, api), {
+    const ofAddresses = emptyIfMissing(env, api, () => this.#forbidden());
+    this.#addresses = new Reflector(env, ofAddresses, {
       path: EGRESS_ADDRESSES,
       read: (raw: RawEgressAddress) => readEgressAddress(raw, loadBalancerClass),
       changed: (before, after) => {
@@ -60,9 +66,22 @@ export class EgressView {
     this.#nodes = new Reflector(env, api, { path: "/api/v1/nodes", read: readNodeNetworks, changed: outdate });
   }
 
-  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds. */
+  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds that it may read. */
   run(signal: AbortSignal, complete: () => void): Promise<void> {
-    return runAll([this.#addresses, this.#services, this.#namespaces, this.#nodes], signal, complete);
+    const run = (_: AbortSignal, listed: () => void): Promise<void> => {
+      this.#forbidden = listed;
+      return this.#addresses.run(signal, () => {
+        if (!this.#knowsAddresses) this.#changed();
+        this.#knowsAddresses = true;
+        listed();
+      });
+    };
+    return runAll([{ run }, this.#services, this.#namespaces, this.#nodes], signal, complete);
+  }
+
+  /** False while the right to list EgressAddresses is missing. There may be some, so nothing follows about them. */
+  get knowsAddresses(): boolean {
+    return this.#knowsAddresses;
   }
 
   /** The same object until something changes. */
@@ -72,7 +91,7 @@ export class EgressView {
       addresses: this.addresses.map(({ spec }) => spec),
       services: this.services,
       namespaces: this.#namespaces.items,
-      nodes: [...this.#nodes.items.values()],
+      nodes: this.#nodes.items,
     }));
   }
 

@@ -50,6 +50,7 @@ export async function keepRoster(
   let written: Roster | null = null;
   const update = async (): Promise<void> => {
     isDue = false;
+    if (!view.knowsAddresses) return; // (K1)
     const roster = rosterOf(view.policy, pods.items.values(), view.podNetworksOf(node));
     if (isEqual(roster, written)) return;
     await write(roster);

@@ -80,7 +80,7 @@ export class ClusterView implements Cluster {
       read: readNode,
       changed: () => {
         this.#nodeAddresses = null;
-        for (const group of this.#servicesByGroup.keys()) changed(group);
+        for (const group of this.groups) changed(group);
       },
     });
     this.pods = new PodView(env, api, gateType(owner.loadBalancerClass));
@@ -102,6 +102,10 @@ export class ClusterView implements Cluster {
 
   get services(): Iterable<Service> {
     return this.#services.items.values();
+  }
+
+  get groups(): Iterable<string> {
+    return this.#servicesByGroup.keys();
   }
 
   get nodes(): ReadonlyMap<string, Node> {

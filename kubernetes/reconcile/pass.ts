@@ -6,9 +6,9 @@ import type { AddressFamily } from "../../lib/core/address.js";
 import { listed } from "../../lib/core/listed.js";
 import type { Choice } from "../translate/backends.js";
 import { type Backends, type Frontend, type FrontendInput, translate } from "../translate/frontend.js";
-import { nodeBackends } from "../translate/node-backends.js";
+import { nodeBackends, nodesProblem } from "../translate/node-backends.js";
 import type { Owner } from "../translate/owner.js";
-import type { Addresses } from "../translate/placement.js";
+import type { Addresses, Problem } from "../translate/placement.js";
 import { podBackends } from "../translate/pod-backends.js";
 import type { Service } from "../translate/resources.js";
 import { type Outcome, releaseOf, type Report, reportOf } from "../translate/status.js";
@@ -24,6 +24,8 @@ export interface PassInput {
   readonly pools: PoolStatuses;
   readonly choiceOf: (service: Service) => Choice;
   readonly outboundOf: FrontendInput["outboundOf"];
+  /** Gets the key of a Service. */
+  readonly egressProblemOf: (key: string) => Problem | null;
   /** Port of kube-proxy's /healthz; null: no probe. */
   readonly nodeHealthPort: number | null;
 }
@@ -76,21 +78,27 @@ export async function reconcile(
           frontends.filter((each) => each.family === family).map((each) => outcomeOf(each, service)),
         );
         isSettled &&= outcomes.every(({ problem }) => problem === null);
-        const pools = choice.kind === "pods" ? frontends.flatMap(({ served }) => served.get(service.key) ?? []) : [];
-        const missing = pools.map((pool) => input.pools.missingIn(pool));
-        // The first status of a pool causes another pass.
-        if (missing.includes(null) && outcomes.every(({ problem }) => problem === null)) return [];
-        return [[service, reportOf(service, choice, [...outcomes, searchOf(missing.flatMap((each) => each ?? []))])]];
+        const problems = [input.egressProblemOf(service.key)];
+        for (const { family, served } of frontends.filter((each) => each.served.has(service.key))) {
+          const statuses = (served.get(service.key) ?? []).map((pool) => input.pools.missingIn(pool));
+          // The first status of a pool causes another pass.
+          if (statuses.includes(null) && outcomes.every(({ problem }) => problem === null)) return [];
+          const missing = statuses.flatMap((each) => each ?? []);
+          problems.push(
+            choice.kind === "pods" ? podsProblem(missing) : nodesProblem(cluster, service, family, missing),
+          );
+        }
+        return [[service, reportOf(service, choice, outcomes, problems)]];
       });
       return [group, { reports, isSettled }];
     }),
   );
 }
 
-/** Outcome of the agents' search for the pods. `missing` has the addresses of those that they have not found. */
-function searchOf(missing: readonly string[]): Outcome {
+/** `missing` has the addresses of the pods that the agents have not found. */
+function podsProblem(missing: readonly string[]): Problem | null {
   const message = `no agent has found the pods at ${listed([...new Set(missing)])}, so they get no traffic; the agent of each node needs discovery`;
-  return { address: null, problem: missing.length === 0 ? null : { reason: "PodsNotFound", message } };
+  return missing.length === 0 ? null : { reason: "PodsNotFound", message };
 }
 
 function outcomeOf(frontend: Progress, service: Service): Outcome {

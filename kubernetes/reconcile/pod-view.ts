@@ -5,7 +5,7 @@ import type { ControllerEnv } from "../pause.js";
 import { type Pod, type RawPod, readPod } from "../translate/pod.js";
 
 /** Null: the pod did not, or does not, exist. The two differ in their UID if a pod has replaced one of its name. */
-type PodListener = (before: Pod | null, after: Pod | null) => void;
+export type PodListener = (before: Pod | null, after: Pod | null) => void;
 
 export class PodView {
   readonly #reflector: Reflector<RawPod, Pod>;

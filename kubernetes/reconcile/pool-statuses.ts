@@ -1,12 +1,11 @@
 /**
- * The status of the pools of pods: which members the agents have found, and which ones the MUXes use. A watch reports
- * changes at once. Listings correct it, because a replica that is cut off from its leader keeps a watch open.
+ * The status of the pools: which members the agents have, and which ones the MUXes use. A watch reports changes at
+ * once. Listings correct it, because a replica that is cut off from its leader keeps a watch open.
  */
 import type { EditableObject, ObjectClient } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import { GROUP_LABEL, type Owner, ownerSelector } from "../translate/owner.js";
-import { PODS_LABEL } from "../translate/pod-backends.js";
 import type { Member } from "../translate/pools.js";
 
 interface PoolStatus {
@@ -23,17 +22,17 @@ export class PoolStatuses {
   readonly #client: ObjectClient;
   readonly #tenant: string;
   readonly #selector: string;
-  readonly #changed: (group: string) => void;
+  readonly #changed: (group: string | null) => void;
   readonly #pools = new Map<string, PoolStatus>();
   /** Pools with an event since the listing under way began. It may be wrong about them. */
   #heard: Set<string> | null = null;
 
-  /** Calls `changed` with the group of each pool whose status has changed. */
-  constructor(env: ControllerEnv, client: ObjectClient, owner: Owner, changed: (group: string) => void) {
+  /** Calls `changed` with the group of each pool whose status has changed; null for a pool of all groups. */
+  constructor(env: ControllerEnv, client: ObjectClient, owner: Owner, changed: (group: string | null) => void) {
     this.#env = env;
     this.#client = client;
     this.#tenant = owner.tenant;
-    this.#selector = `${ownerSelector(owner)},${PODS_LABEL}`;
+    this.#selector = ownerSelector(owner);
     this.#changed = changed;
   }
 
@@ -51,7 +50,7 @@ export class PoolStatuses {
   /** Watches the pools until the signal ends it. */
   async run(signal: AbortSignal): Promise<void> {
     const request = { kind: "BackendPool", tenant: this.#tenant, selector: this.#selector, signal };
-    await persist(this.#env, signal, "cannot watch the pools of pods", () =>
+    await persist(this.#env, signal, "cannot watch the pools", () =>
       this.#client.watch(request, {
         event: ({ type, object }) => {
           const name = object?.metadata?.name;
@@ -85,6 +84,8 @@ export class PoolStatuses {
     };
     if (isEqual(before, after)) return;
     this.#pools.set(name, after);
-    this.#changed(metadata?.labels?.[GROUP_LABEL] ?? "");
+    const group = metadata?.labels?.[GROUP_LABEL] ?? null;
+    // The health of one node is no reason for a pass over all Services.
+    if (group !== null || !isEqual(before?.missing, after.missing)) this.#changed(group);
   }
 }

@@ -10,7 +10,9 @@
 import type { ObjectClient } from "../../lib/client/index.js";
 import { type KubernetesApi, messageOf } from "../api/api.js";
 import { runAll } from "../api/reflector.js";
+import { EarlyAddresses } from "../egress/early-addresses.js";
 import { EGRESS_GROUP, Memberships } from "../egress/memberships.js";
+import { MissingPods } from "../egress/missing-pods.js";
 import { type PlanInput, planEgress } from "../egress/plan.js";
 import { EgressStatusWriter } from "../egress/status-writer.js";
 import { type EgressSettings, EgressView } from "../egress/view.js";
@@ -59,6 +61,8 @@ export class Reconciler {
   readonly #gates: ReadinessGates;
   readonly #egress: PlanInput;
   readonly #egressStatuses: EgressStatusWriter;
+  /** Loops that run beside the passes. */
+  readonly #beside: readonly (() => Promise<void>)[];
   readonly #marked = new Set<string>();
   readonly #unsettled = new Set<string>();
   /** Ends the wait for marked groups. */
@@ -79,11 +83,22 @@ export class Reconciler {
       changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
     });
     const site = new SiteView(client, owner, env.log, signal);
-    const pools = new PoolStatuses(env, client, owner, (group) => this.#mark([group]));
+    const pools = new PoolStatuses(env, client, owner, (group) =>
+      this.#mark(group === null ? cluster.groups : [group]),
+    );
     const view: EgressView = new EgressView(env, api, options, () => this.#mark(memberships.outdate()));
-    const memberships = new Memberships(owner, view, cluster.pods, (group) => this.#mark([group]));
-    this.#egress = { owner, view, memberships, site };
-    this.#egressStatuses = new EgressStatusWriter(env, api, view, pools);
+    const pods = new EarlyAddresses(env, view, cluster.pods);
+    const memberships = new Memberships(owner, view, pods, (group) => this.#mark([group]));
+    const missing = new MissingPods(env, owner, view, pools);
+    const problemOf = (key: string) => memberships.networkProblemOf(key) ?? missing.problemOf(key);
+    this.#egress = { owner, view, memberships, site, problemOf };
+    this.#egressStatuses = new EgressStatusWriter(env, api, view);
+    this.#beside = [
+      () => pools.run(signal),
+      () => pods.run(client, owner.tenant, signal),
+      () => missing.run(signal, (key) => this.#mark([memberships.groupOf(key)])),
+      () => this.#egressStatuses.run(signal),
+    ];
     this.#input = {
       owner,
       cluster,
@@ -92,6 +107,7 @@ export class Reconciler {
       nodeHealthPort,
       choiceOf: (service) => chooseBackends(cluster, service, backends),
       outboundOf: (keys, family) => memberships.outboundOf(keys, family),
+      egressProblemOf: problemOf,
     };
     this.#gates = new ReadinessGates(env, api, this.#input, signal);
     this.#conditionType = conditionType(owner.loadBalancerClass);
@@ -104,8 +120,7 @@ export class Reconciler {
     let working: Promise<unknown> = Promise.resolve();
     await runAll([this.#input.cluster, this.#egress.view], this.#signal, () => {
       this.#gates.start();
-      const beside = [this.#input.pools, this.#egressStatuses].map((part) => part.run(this.#signal));
-      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...beside]); // (R1)
+      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...this.#beside.map((run) => run())]); // (R1)
     });
     await working;
   }
@@ -157,7 +172,8 @@ export class Reconciler {
   async #pass(groups: readonly string[]): Promise<void> {
     const isInPool = await this.#input.site.addressPools();
     const ofServices = groups.filter((group) => group !== EGRESS_GROUP);
-    const egress = ofServices.length < groups.length ? planEgress(this.#egress, isInPool) : null;
+    const hasEgress = ofServices.length < groups.length && this.#egress.view.knowsAddresses; // (R1)
+    const egress = hasEgress ? planEgress(this.#egress, isInPool) : null;
     for (const [group, { reports, isSettled }] of await reconcile(
       this.#input,
       ofServices,

@@ -11,9 +11,10 @@ import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import type { Cluster } from "./backends.js";
 import type { Backend, Backends } from "./frontend.js";
-import { metadataOf, nameOf, type Owner } from "./owner.js";
+import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js";
+import type { Problem } from "./placement.js";
 import { type Member, plannedMembers, type PoolSpec } from "./pools.js";
-import type { Node, Service } from "./resources.js";
+import { EXCLUDED, type Node, type Service } from "./resources.js";
 
 const WEIGHT_MAX = 1_000;
 
@@ -31,7 +32,10 @@ export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: num
     };
   };
   const nodesOf = (service: Service, family: AddressFamily): ApiObject => ({
-    metadata: metadataOf(owner, nameOf(owner, service.key, family), { "ananta/namespace": service.namespace }),
+    metadata: metadataOf(owner, nameOf(owner, service.key, family), {
+      "ananta/namespace": service.namespace,
+      [GROUP_LABEL]: groupOf(owner, service),
+    }),
     backendPool: {
       ...poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort),
       maxMembers: plannedMembers(service),
@@ -41,6 +45,28 @@ export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: num
     const pool = service.isLocal ? nodesOf(service, family) : (shared[family] ??= allNodes(family));
     return ({ nodePort }): Backend => ({ pool, backendPort: nodePort });
   };
+}
+
+/** Says if no node can serve the Service. `missing` has the members of its pool that no agent has registered. */
+export function nodesProblem(
+  cluster: Cluster,
+  service: Service,
+  family: AddressFamily,
+  missing: readonly string[],
+): Problem | null {
+  const ready = service.isLocal ? cluster.endpointsOf(service, family).filter(({ state }) => state === "ready") : null;
+  if (ready?.length === 0) return null; // it has no pods
+  const absent = new Set(missing);
+  let hasDips = false;
+  for (const node of ready?.map((endpoint) => cluster.nodes.get(endpoint.node ?? "")) ?? cluster.nodes.values()) {
+    const dip = dipOf(node, family);
+    if (dip !== undefined && !absent.has(dip)) return null;
+    hasDips ||= dip !== undefined;
+  }
+  const lack = hasDips
+    ? "lacks a Host Agent in the controller's tenant"
+    : `lacks an ${family} address, or has the label ${EXCLUDED}`;
+  return { reason: "NoNodes", message: `every node${service.isLocal ? " with a ready pod" : ""} ${lack}` };
 }
 
 /**

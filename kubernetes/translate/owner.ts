@@ -15,7 +15,7 @@ export interface Owner {
   readonly loadBalancerClass: string;
 }
 
-/** Label of a Vip, or a pool of pods, with its group: the Services that have one address. */
+/** Label of a Vip or a pool with its group: the Services that have one address. */
 export const GROUP_LABEL = "ananta/group";
 
 /** 48 bits: two of 30,000 names with equal text collide with a probability below one in 500,000. */

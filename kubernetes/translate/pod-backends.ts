@@ -17,15 +17,12 @@ import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js
 import { type Member, plannedMembers } from "./pools.js";
 import type { Endpoint, Service, ServicePort } from "./resources.js";
 
-/** Label of the pools of pods. */
-export const PODS_LABEL = "ananta/pods";
-
 /** A UDP client may keep its port for ever. As with kube-proxy, it moves when its pod leaves the endpoints. */
 const UDP_DRAIN_SECONDS = 1;
 
 export function podBackends(owner: Owner, cluster: Cluster): Backends {
   return (service, family) => {
-    const labels = { "ananta/namespace": service.namespace, [GROUP_LABEL]: groupOf(owner, service), [PODS_LABEL]: "" };
+    const labels = { "ananta/namespace": service.namespace, [GROUP_LABEL]: groupOf(owner, service) };
     const endpoints = cluster.endpointsOf(service, family);
     const pools = new Map<string, ApiObject>();
     return (port): Backend => {

@@ -14,7 +14,7 @@ export const ANNOTATIONS = {
 } as const;
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
-const EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers";
+export const EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers";
 const LEAVING = "ToBeDeletedByClusterAutoscaler";
 export const SERVICE_NAME = "kubernetes.io/service-name";
 

@@ -15,6 +15,11 @@ interface GuardedPort {
 }
 
 const EVERYONE = { ipv4: "0.0.0.0/0", ipv6: "::/0" } as const;
+/**
+ * The Managers refuse a group with this many rules besides the last one. No more are made, because ports times ranges
+ * can be more than the controller's memory holds.
+ */
+const REFUSED_RULES = 256;
 
 /** Returns the prefixes of one family that may reach a Service. Ranges of the other family alone admit no client. */
 export function peersOf({ sourceRanges }: Service, family: AddressFamily): readonly string[] {
@@ -29,11 +34,16 @@ export function securityRules(ports: readonly GuardedPort[], family: AddressFami
   const common = ports[0]?.peers ?? [];
   const allowed = ports.every(({ peers }) => isEqual(peers, common))
     ? common.map((peer) => ({ protocol: "all", peer }))
-    : ports.flatMap(({ protocol, port, peers }) =>
-        peers.map((peer) => ({ protocol: protocol.toLowerCase(), ports: [String(port)], peer })),
-      );
+    : ports
+        .filter(({ peers }) => peers.length > 0)
+        .slice(0, REFUSED_RULES)
+        .flatMap(({ protocol, port, peers }) =>
+          peers
+            .slice(0, REFUSED_RULES)
+            .map((peer) => ({ protocol: protocol.toLowerCase(), ports: [String(port)], peer })),
+        );
   // A group without any inbound rule would be open.
   const rest = { protocol: "all", peer: EVERYONE[family], action: "deny" };
-  const rules = [...allowed.map((rule) => ({ ...rule, action: "allow" })), rest];
+  const rules = [...allowed.slice(0, REFUSED_RULES).map((rule) => ({ ...rule, action: "allow" })), rest];
   return rules.map((rule, at) => ({ direction: "in", ...rule, priority: at + 1 }));
 }

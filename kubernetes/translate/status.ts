@@ -31,8 +31,13 @@ export const conditionType = (loadBalancerClass: string): string => `${loadBalan
 export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
 
-/** `outcomes` are in the order of the Service's families. */
-export function reportOf(service: Service, choice: Choice, outcomes: readonly Outcome[]): Report {
+/** `outcomes` are in the order of the Service's families. `others` count if the Service itself is right. */
+export function reportOf(
+  service: Service,
+  choice: Choice,
+  outcomes: readonly Outcome[],
+  others: readonly (Problem | null)[],
+): Report {
   const addresses = outcomes.flatMap(({ address }) => address ?? []);
   const modeProblem = ipModeProblem(service);
   const ipMode = modeProblem === null ? service.ipMode : "VIP";
@@ -47,6 +52,7 @@ export function reportOf(service: Service, choice: Choice, outcomes: readonly Ou
     modeProblem,
     choice.problem,
     egressProblem(service),
+    ...others,
   ];
   const problem = problems.find(Boolean);
   const way = choice.kind === "pods" ? "to its pods" : "through the nodes";

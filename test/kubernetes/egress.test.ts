@@ -6,7 +6,7 @@ import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress
 import { Call } from "../site/call.js";
 import { destination } from "../site/whole-site.js";
 import { egressAddress, namespace, NAMESPACES, pod, POD_NETWORK } from "./egress-resources.js";
-import { PODS, service, SERVICES } from "./resources.js";
+import { NODES, PODS, service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
 
 const [A, B, C] = ["10.0.1.11", "10.0.1.12", "10.0.2.11"];
@@ -50,6 +50,8 @@ function end(address: string): void {
   running.delete(address);
   discover();
 }
+
+const asking = (name: string) => service(name, { selector: { app: "web" } }, { "ananta/egress": "true" });
 
 async function create(...resources: readonly { metadata: object }[]): Promise<void> {
   for (const resource of resources) {
@@ -127,7 +129,6 @@ it("the longest prefix wins, then a Service, then the older resource", async () 
   );
   const all = async () => [await seen(A), await seen(A, PARTNER), await seen(B)];
   expect(await all()).toEqual([FIRST, THIRD, FIRST]);
-  const asking = (name: string) => service(name, { selector: { app: "web" } }, { "ananta/egress": "true" });
   await scene.create(asking("front"));
   await scene.create(asking("back"));
   expect(await all()).toEqual(["203.0.113.13", THIRD, FIRST]);
@@ -201,7 +202,6 @@ it("a resource has both families, and keeps its address until a request for anot
 it("the condition says what keeps a resource from working", async () => {
   await start("problems of egress", [`${FIRST}-${SECOND}`]);
   scene.api.create(PODS, pod("shop/unseen", { addresses: [A] }));
-  scene.api.create(PODS, pod("bank/stray", { addresses: ["172.16.0.1"] }));
   await create(
     egressAddress("shop", "shop"),
     egressAddress("bank", "bank"),
@@ -212,7 +212,7 @@ it("the condition says what keeps a resource from working", async () => {
   );
   expect(["shop", "bank", "third", "mixed", "octal"].map(statusOf)).toEqual([
     `InForce ${FIRST}, 1 pods`,
-    `UnknownPodNetwork ${SECOND}, 1 pods`,
+    `InForce ${SECOND}, 0 pods`,
     "Refused, 0 pods",
     "NoDestination, 0 pods",
     "InvalidPrefix, 0 pods",
@@ -228,4 +228,106 @@ it("without the definition of the resource, Services are served", async () => {
   await startController();
   await scene.create(service("web"));
   expect(scene.statusOf("web")).toBe(`InForce ${FIRST}`);
+});
+
+it("without the right to list the resources, Services are served, and no address of a resource is pruned", async () => {
+  await start("no right");
+  await create(egressAddress("shop", "shop"));
+  await scene.stopController();
+  scene.api.forbiddenKinds.add("egressaddresses");
+  await startController();
+  await scene.create(service("web"));
+  expect([scene.statusOf("web"), await scene.addresses()]).toEqual([`InForce ${SECOND}`, [FIRST, SECOND]]);
+  scene.api.patch(`${EGRESS_ADDRESSES}/shop`, { metadata: { finalizers: [], deletionTimestamp: "now" } });
+  scene.api.forbiddenKinds.clear();
+  await scene.site.advance(6_000);
+  expect(await scene.addresses()).toEqual([SECOND]);
+});
+
+it("a Service in the namespace egress does not take the Vip of the resource with its name", async () => {
+  await start("equal names");
+  run("shop/web", A);
+  await create(egressAddress("shop", "shop"));
+  const { metadata, ...rest } = service("shop");
+  await scene.create({ ...rest, metadata: { ...metadata, namespace: "egress" } });
+  expect([scene.statusOf("shop"), await seen(A)]).toEqual([`InForce ${SECOND}`, FIRST]);
+});
+
+it("a Service loses its egress also if the two watches of Services hear of that at different times", async () => {
+  await start("two watches");
+  await scene.stopController();
+  const api = scene.api.client(scene.site.world.env("controller").clock);
+  let watches = 0;
+  const watch: typeof api.watch = (path, signal, listener) => {
+    const isLate = path.startsWith("/api/v1/services") && ++watches === 2;
+    const { clock } = scene.site.world.env("controller");
+    return api.watch(path, signal, isLate ? (event) => void clock.setTimer(600, () => listener(event)) : listener);
+  };
+  await scene.startController("controller", { podNetworks: [POD_NETWORK], api: { ...api, watch } });
+  run("default/web", A, { app: "web" });
+  await scene.create(asking("front"));
+  expect(await seen(A)).toBe(FIRST);
+  await scene.patch("front", { metadata: { annotations: { "ananta/egress": null } } });
+  expect(await seen(A)).toBeNull();
+});
+
+it("the condition of a Service says that no agent has a pod that is to leave with its address", async () => {
+  await start("missing pods of a Service");
+  scene.api.create(PODS, pod("default/web", { addresses: [A], labels: { app: "web" } }));
+  await scene.create(asking("front"));
+  const until = (reason: string) =>
+    scene.site.world.runUntil(() => scene.statusOf("front") === `${reason} ${FIRST}`, 20_000, reason);
+  await until("PodsNotFound");
+  running.set(A, "default/web");
+  discover();
+  await until("InForce");
+});
+
+it("any pod outside the podCIDRs of its own node shows that new pods are not held", async () => {
+  await start("pod networks");
+  await scene.stopController();
+  for (const n of [1, 2]) scene.api.patch(`${NODES}/node${n}`, { spec: { podCIDRs: [`10.0.${n}.0/24`] } });
+  await scene.startController();
+  await create(egressAddress("shop", "shop"));
+  await scene.create(asking("front"));
+  const reasons = async (): Promise<readonly string[]> => {
+    await scene.settle();
+    return [statusOf("shop"), scene.statusOf("front")].map((status) => status.split(" ")[0]!);
+  };
+  scene.api.create(PODS, pod("bank/regular", { addresses: [A] }));
+  scene.api.create(PODS, pod("bank/daemon", { addresses: ["192.168.0.1"], hostNetwork: true }));
+  expect(await reasons()).toEqual(["InForce", "InForce"]);
+  scene.api.create(PODS, pod("bank/stray", { node: "node2", addresses: [B] }));
+  expect(await reasons()).toEqual(["UnknownPodNetwork", "UnknownPodNetwork"]);
+  scene.api.delete(`${PODS}/stray`);
+  expect(await reasons()).toEqual(["InForce", "InForce"]);
+});
+
+it("a pod leaves with its address before its kubelet has told the pod's own", async () => {
+  await start("early addresses");
+  await create(egressAddress("shop", "shop"));
+  const found = async (key: string | null): Promise<void> => {
+    if (key === null) running.delete(A);
+    else running.set(A, key);
+    discover();
+    await scene.site.advance(400);
+  };
+  scene.api.create(PODS, pod("shop/web"));
+  await scene.site.advance(1_000);
+  await found("shop/web");
+  expect(await seen(A)).toBe(FIRST);
+  scene.api.patch(`${PODS}/web`, { metadata: { labels: { app: "web" } } });
+  await scene.site.advance(100);
+  scene.api.patch(`${PODS}/web`, { status: { podIPs: [{ ip: A }] } });
+  await scene.site.advance(100);
+  expect([await seen(A), ports()]).toEqual([FIRST, { "shop/web": 64 }]);
+
+  // The network of this pod is taken down again, so it must not keep the address from the next one.
+  end(A);
+  scene.api.create(PODS, pod("shop/failing"));
+  await found("shop/failing");
+  expect(await membersOf()).toEqual(["failing"]);
+  await found(null);
+  await scene.site.advance(6_000);
+  expect(await membersOf()).toEqual([]);
 });

@@ -54,6 +54,8 @@ export class FakeApi {
   #refuses: (path: string) => boolean = () => false;
   /** Kinds whose definition is not installed, as in a path: "egressaddresses". */
   readonly missingKinds = new Set<string>();
+  /** Kinds for which clients have no rights. */
+  readonly forbiddenKinds = new Set<string>();
   /** Number of PATCH requests of controllers. */
   patches = 0;
 
@@ -99,6 +101,7 @@ export class FakeApi {
     const arrive = async (path: string): Promise<void> => {
       await new Promise<void>((resolve) => clock.setTimer(1, resolve));
       if (this.#refuses(path)) throw new Error("connection refused");
+      if (this.forbiddenKinds.has(parse(path).kind)) throw new ApiError(403, "forbidden");
       if (this.missingKinds.has(parse(path).kind)) throw new ApiError(404, "no such kind");
     };
     return {

@@ -37,7 +37,7 @@ class Node {
     const env = this.world.env("node1");
     const settings = { loadBalancerClass: "ananta", defaultClass: false, podNetworks: [], internalNetworks: [] };
     const write = async (roster: Roster) => void this.rosters.push(rosterSchema.parse(roster));
-    const all = { ...settings, node: "node1", write, ...options };
+    const all = { ...settings, node: "node1", namespace: "ananta", write, ...options };
     this.#running = keepRoster(env, this.api.client(env.clock), all, this.#end.signal);
     await this.world.advance(100);
   }
@@ -158,6 +158,28 @@ describe("the roster", () => {
     api.recover();
     await world.runUntil(() => host.holdOf("job") !== undefined, 20_000, "the new pod");
     expect(host.holdOf("web")).toEqual([EVERYWHERE]);
+  });
+
+  it("is not written without the right to list EgressAddresses", async () => {
+    const { api, world } = create([PODS, pod("shop/web")]);
+    api.forbiddenKinds.add("egressaddresses");
+    await host.start();
+    await world.advance(10_000);
+    expect(host.rosters).toEqual([]);
+    api.forbiddenKinds.clear();
+    await world.runUntil(() => host.rosters.length > 0, 20_000, "the first roster");
+  });
+
+  it("never holds Ananta's own pods, but those that have their label in another namespace", async () => {
+    const labels = { "app.kubernetes.io/name": "ananta" };
+    await create(
+      [NAMESPACES, namespace("ananta")],
+      [EGRESS_ADDRESSES, egressAddress("all", "", { namespaceSelector: {} })],
+      [PODS, pod("ananta/controller", { labels })],
+      [PODS, pod("ananta/guest")],
+      [PODS, pod("shop/web", { labels })],
+    ).start();
+    expect(["controller", "guest", "web"].map((name) => host.holdOf(name))).toEqual([[], [EVERYWHERE], [EVERYWHERE]]);
   });
 
   it("is written again after a failure", async () => {

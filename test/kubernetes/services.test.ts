@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { BACKEND_PORT } from "../../cli/start/site.js";
 import type { Resource } from "../../kubernetes/api/reflector.js";
+import { securityRules } from "../../kubernetes/translate/source-ranges.js";
 import { FINALIZER } from "../../kubernetes/translate/status.js";
 import { destination } from "../site/whole-site.js";
 import { NODES, service, SERVICES, slice, SLICES } from "./resources.js";
@@ -175,5 +176,39 @@ test("a Service for which no address is left holds up no other one, and can be d
   expect(scene.api.patches).toBe(patches);
   await scene.delete(refused[0]!);
   expect(scene.api.all(SERVICES)).toHaveLength(4);
+  await scene.stop();
+});
+
+test("a Service that no node can serve says so", async () => {
+  const scene = await start("no nodes");
+  const messageOf = (name: string): string => scene.service(name)?.conditions[0]?.message ?? "";
+  const exclude = async (value: string | null, ...nodes: readonly string[]): Promise<void> => {
+    const labels = { "node.kubernetes.io/exclude-from-external-load-balancers": value };
+    for (const name of nodes) scene.api.patch(`${NODES}/${name}`, { metadata: { labels } });
+    await scene.settle();
+  };
+  const reasons = () => ["web", "local", "idle"].map((name) => scene.service(name)?.conditions[0]?.reason);
+  const local = { externalTrafficPolicy: "Local" };
+  scene.api.create(SLICES, slice("local", [{ node: "node1", address: "10.244.1.1" }]));
+  await scene.create(service("web"), service("local", local), service("idle", local));
+  await exclude("", "node1");
+  expect(reasons()).toEqual(["InForce", "NoNodes", "InForce"]);
+  await exclude("", "node2");
+  expect([reasons(), messageOf("web")]).toEqual([["NoNodes", "NoNodes", "InForce"], expect.stringMatching(/label/)]);
+  await exclude(null, "node1", "node2");
+  expect(reasons()).toEqual(["InForce", "InForce", "InForce"]);
+  await scene.create(service("six", { ipFamilies: ["IPv6"] })); // the agents have only the nodes' IPv4 addresses
+  expect(messageOf("six")).toMatch(/^every node lacks a Host Agent/);
+  await scene.stop();
+});
+
+test("a Service with thousands of ports and source ranges is refused, and does not fill the memory", async () => {
+  const peers = Array.from({ length: 1_000 }, (_, n) => `10.${n >> 8}.${n & 255}.0/24`);
+  const ports = Array.from({ length: 1_000 }, (_, port) => ({ protocol: "TCP", port, peers: port === 0 ? [] : peers }));
+  expect(securityRules(ports, "ipv4")?.length).toBe(257);
+  const scene = await start("many ranges");
+  await scene.create(service("most", { loadBalancerSourceRanges: peers.slice(0, 255) }));
+  await scene.create(service("more", { loadBalancerSourceRanges: peers }));
+  expect([scene.statusOf("most"), scene.statusOf("more")]).toEqual([`InForce ${FIRST}`, "Refused"]);
   await scene.stop();
 });

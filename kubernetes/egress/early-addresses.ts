@@ -1,0 +1,111 @@
+/**
+ * The pods of the cluster, with addresses that their kubelets have not told yet. An agent finds a pod when its network
+ * exists. The kubelet tells the address only after it has pulled the images and started all containers, and a
+ * `postStart` hook that calls the outside would wait for itself. So the Managers are asked while a selected pod has none.
+ */
+import { type ObjectClient, operator } from "../../lib/client/index.js";
+import { familyOf, parseIpAddress } from "../../lib/core/address.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { messageOf } from "../api/api.js";
+import { type ControllerEnv, pause } from "../pause.js";
+import type { PodListener, PodView } from "../reconcile/pod-view.js";
+import type { Pod } from "../translate/pod.js";
+import type { EgressView } from "./view.js";
+
+/** Time in ms between two listings. It is a tenth of the time for which the newest pod has waited. */
+const GAP = { minMs: 100, maxMs: 5_000, ofWait: 0.1 };
+/** A listing has all DIPs of the tenant. The gap is at least this multiple of its time, which spares large sites. */
+const GAP_PER_LISTING = 10;
+
+interface Waiting {
+  /** With the addresses that its agent has found. */
+  readonly pod: Pod;
+  readonly sinceMs: number;
+}
+
+export class EarlyAddresses {
+  readonly #env: ControllerEnv;
+  readonly #view: EgressView;
+  readonly #told: PodView;
+  /** Pods on a node whose status has no address, by UID. */
+  readonly #waiting = new Map<string, Waiting>();
+  readonly #listeners: PodListener[] = [];
+
+  constructor(env: ControllerEnv, view: EgressView, told: PodView) {
+    this.#env = env;
+    this.#view = view;
+    this.#told = told;
+    told.subscribe((before, after) => {
+      const known = before && this.#completed(before);
+      const { pod, sinceMs = env.clock.nowMs() } = this.#waiting.get(after?.uid ?? "") ?? {};
+      this.#waiting.delete(before?.uid ?? "");
+      if (after !== null && after.node !== null && Object.keys(after.addresses).length === 0)
+        this.#waiting.set(after.uid, { pod: { ...after, addresses: pod?.addresses ?? {} }, sinceMs });
+      this.#tell(known, after && this.#completed(after));
+    });
+  }
+
+  get pods(): readonly Pod[] {
+    return [...this.#told.pods.values()].map((pod) => this.#completed(pod));
+  }
+
+  subscribe(listener: PodListener): void {
+    this.#listeners.push(listener);
+  }
+
+  /** Asks the Managers until the signal ends it. */
+  async run(client: ObjectClient, tenant: string, signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#env;
+    for (let listedMs = -Infinity; !signal.aborted;) {
+      const startMs = clock.nowMs();
+      if (startMs - listedMs > this.#gapMs()) {
+        await this.#list(client, tenant).catch((caught: unknown) => {
+          log.debug("cannot list the DIPs", { error: messageOf(caught) }); // the kubelets tell the addresses later
+        });
+        listedMs = clock.nowMs();
+      }
+      await pause(clock, Math.min(GAP.maxMs, Math.max(GAP.minMs, GAP_PER_LISTING * (listedMs - startMs))), signal);
+    }
+  }
+
+  #completed(pod: Pod): Pod {
+    return this.#waiting.get(pod.uid)?.pod ?? pod;
+  }
+
+  #tell(before: Pod | null, after: Pod | null): void {
+    for (const listener of this.#listeners) listener(before, after);
+  }
+
+  /** An address that was found is checked now and then, because the kubelet may make the pod's network anew. */
+  #gapMs(): number {
+    let gapMs = Infinity;
+    for (const { pod, sinceMs } of this.#waiting.values()) {
+      const rules = this.#view.policy.rulesOf(pod) ?? [];
+      if (rules.length > 0) gapMs = Math.min(gapMs, GAP.maxMs);
+      if (rules.some(({ family }) => pod.addresses[family] === undefined))
+        gapMs = Math.min(gapMs, GAP.ofWait * (this.#env.clock.nowMs() - sinceMs));
+    }
+    return gapMs;
+  }
+
+  async #list(client: ObjectClient, tenant: string): Promise<void> {
+    const found = new Map<string, string[]>();
+    let afterHostId = 0;
+    do {
+      const { response } = await client.read(operator.listDips, { tenant, afterHostId });
+      for (const { dip } of response.dips)
+        if (dip?.identity) found.set(dip.identity, [...(found.get(dip.identity) ?? []), dip.address]);
+      afterHostId = response.lastHostId;
+    } while (afterHostId > 0);
+    const { policy } = this.#view;
+    for (const [uid, { pod, sinceMs }] of this.#waiting) {
+      // A pod may have further interfaces. A pod that no rule selects is not checked again, so it gets no address.
+      const own = policy.rulesOf(pod)?.length ? (found.get(pod.identity) ?? []) : [];
+      const valid = own.flatMap((text) => parseIpAddress(text) ?? []).filter((ip) => policy.isOnNode(pod.node, ip));
+      const after = { ...pod, addresses: Object.fromEntries(valid.map((ip) => [familyOf(ip), ip])) };
+      if (isEqual(pod.addresses, after.addresses)) continue;
+      this.#waiting.set(uid, { pod: after, sinceMs });
+      this.#tell(pod, after);
+    }
+  }
+}
