@@ -1,7 +1,8 @@
 /**
  * The pods of the cluster, with addresses that their kubelets have not told yet. An agent finds a pod when its network
  * exists. The kubelet tells the address only after it has pulled the images and started all containers, and a
- * `postStart` hook that calls the outside would wait for itself. So the Managers are asked while a selected pod has none.
+ * `postStart` hook that calls the outside would wait for itself. The Managers are therefore asked while a
+ * selected pod has none.
  */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
