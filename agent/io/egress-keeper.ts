@@ -5,12 +5,10 @@
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
-import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { forgetConnections } from "../../lib/linux/netfilter/conntrack.js";
 import { type Chain, NftTable } from "../../lib/linux/netfilter/nft-table.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { networkOf, NEVER_OUTSIDE } from "../../lib/linux/network/local-destinations.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
@@ -22,9 +20,9 @@ import {
   type EgressMachine,
   type EgressPolicy,
   isTranslated,
-  type Scope,
+  stranded,
 } from "./egress-rules.js";
-import { LOCAL_ADDRESSES } from "./routed-packets.js";
+import { type EgressServer, isRouted, wantedEgress } from "./wanted-egress.js";
 
 /** Delay in ms between a change and the write. It joins the steps of one change. */
 const SETTLE_MS = 5;
@@ -32,7 +30,8 @@ const SETTLE_MS = 5;
 const RETRY_MS = 1_000;
 /** Pause in ms between two searches in the kernel's connections. Each takes some ms, in which packets wait. */
 const SEARCH_PAUSE_MS = 20;
-const EVERYWHERE = ["0.0.0.0/0", "::/0"];
+/** Time in ms after which a held machine without a VIP is a fault. A new one gets its VIP within a second. */
+const HELD_MS_MAX = 30_000;
 const NO_ROSTER: Roster = { hold: { sources: [], destinations: [], except: [] }, machines: {} };
 const NO_POLICY: EgressPolicy = { inside: [], translated: [], held: null };
 
@@ -46,17 +45,10 @@ export interface EgressKeeperOptions {
   readonly log: Log;
 }
 
-export interface EgressServer {
-  readonly dips: readonly DipConfig[];
-  /** Indexes of the cards that have the programs, and that of the uplink. */
-  readonly cards: readonly number[];
-  readonly uplink: number;
-}
-
 interface Plan {
   /** The objects that it was made from. Most changes of the tables leave them as they are. */
   readonly inputs: readonly unknown[];
-  readonly machines: readonly EgressMachine[];
+  readonly egress: Egress;
   readonly chains: readonly Chain[] | null;
 }
 
@@ -78,7 +70,9 @@ export class EgressKeeper {
   /** The machines with an outbound VIP as they are in force, by address. */
   #inForce: ReadonlyMap<IpAddress, EgressMachine> = new Map();
   /** Former policies of the addresses whose tracked connections may be outdated. */
-  readonly #outdated = new Map<IpAddress, EgressPolicy>();
+  readonly #outdated = new Map<IpAddress, readonly EgressPolicy[]>();
+  /** The machines that are held and have no VIP, by address. */
+  #waiting: ReadonlyMap<IpAddress, { readonly mac: string | undefined; readonly sinceMs: number }> = new Map();
   #failure: string | null = null;
   #timer: Timer | null = null;
   #search: Timer | null = null;
@@ -92,6 +86,15 @@ export class EgressKeeper {
   /** Why machines may leave with a wrong address, or cannot leave; null: all is well. */
   get problem(): string | null {
     return this.#roster === null ? "the roster has not been read yet" : this.#failure;
+  }
+
+  /** Names the machines that have waited too long for a VIP or their release. */
+  warnings(): readonly string[] {
+    const { clock } = this.#options;
+    const late = [...this.#waiting].filter(([, { sinceMs }]) => clock.nowMs() - sinceMs >= HELD_MS_MAX);
+    if (late.length === 0) return [];
+    const who = `${late[0]![0]}${late.length === 1 ? "" : ` and ${late.length - 1} more`}`; // not empty
+    return [`the roster holds connections of ${who}, for which there is no outbound VIP`];
   }
 
   setRoster(roster: Roster): void {
@@ -138,14 +141,14 @@ export class EgressKeeper {
     // Holds need no view of the Managers. Without holds, the earlier rules are the better ones until a view has come.
     if (server === null || roster === null || (roster === NO_ROSTER && !this.#hasView)) return;
     const plan = this.#planFor(server, roster);
-    const { machines, chains } = plan;
+    const { egress, chains } = plan;
     if (this.#table.has(chains)) {
       this.#mayExist = chains !== null;
       this.#confirm(plan);
       return;
     }
     this.#mayExist = true;
-    this.mayMark ||= machines.some(hasVip);
+    this.mayMark ||= egress.machines.some(hasVip);
     this.#table.write(chains, (failure) => {
       if (failure === null) this.#confirm(plan);
       else this.#failed(failure);
@@ -161,58 +164,34 @@ export class EgressKeeper {
     const before = this.#plan;
     if (before?.inputs.length === inputs.length && inputs.every((input, at) => input === before.inputs[at]))
       return before;
-    const egress = this.#wanted(server, roster);
-    this.#plan = { inputs, machines: egress.machines, chains: egressChains(egress) };
+    const egress = wantedEgress({ ...server, roster, dipIds, items: this.#items, addresses: network.view.addresses });
+    this.#plan = { inputs, egress, chains: egressChains(egress) };
     return this.#plan;
-  }
-
-  #wanted({ dips, cards, uplink }: EgressServer, roster: Roster): Egress {
-    const { dipIds, network } = this.#options;
-    const outbound = new Map<DipId | undefined, readonly HostOutboundItem[]>();
-    for (const item of this.#items)
-      if (item.kind === "outbound") outbound.set(item.dipId, [...(outbound.get(item.dipId) ?? []), item]);
-    const internal = this.#items.filter((item) => item.kind === "internal");
-    const routed = dips.filter(isRouted);
-    const machines = routed.map((dip): EgressMachine => {
-      const { address, mac, identity = "" } = dip;
-      const vips = (outbound.get(dipIds.get(dip)) ?? []).filter(({ vip }) => familyOf(vip) === familyOf(address));
-      const inside = internal.filter(({ tenant = dip.tenant }) => tenant === dip.tenant).map(({ prefix }) => prefix);
-      const held = Object.hasOwn(roster.machines, identity) ? roster.machines[identity]!.hold : null;
-      return {
-        address,
-        mac,
-        policy: { inside, translated: vips.sort((a, b) => a.vipId - b.vipId).map(scopeOf), held },
-      };
-    });
-    // With br_netfilter the rules also see the frames between the machines of a bridge.
-    const subnets = new Set(
-      network.view.addresses
-        .filter(({ link }) => link !== uplink)
-        .flatMap(({ address, prefixLength }) => networkOf(`${address}/${prefixLength}`) ?? []),
-    );
-    const ofMachines = [...subnets].filter((subnet) => {
-      const prefix = parsePrefix(subnet)!; // `networkOf` returns prefixes
-      return routed.some(({ address }) => prefixContains(prefix, address));
-    });
-    const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
-    const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
-    return { machines, unknown: roster.hold, inside, cards };
   }
 
   /** Notes that the kernel has these rules. */
   #confirm(plan: Plan): void {
     if (this.#failure !== null) this.#options.log.info("the nftables table is in force again");
     this.#failure = null;
-    this.mayMark = plan.machines.some(hasVip);
+    const { machines } = plan.egress;
+    this.mayMark = machines.some(hasVip);
     if (plan === this.#confirmed) return;
     this.#confirmed = plan;
     const before = this.#inForce;
-    this.#inForce = new Map(plan.machines.filter(hasVip).map((machine) => [machine.address, machine]));
+    this.#inForce = new Map(machines.filter(hasVip).map((machine) => [machine.address, machine]));
     for (const address of new Set([...before.keys(), ...this.#inForce.keys()])) {
       const was = before.get(address);
-      if (JSON.stringify(was) === JSON.stringify(this.#inForce.get(address)) || this.#outdated.has(address)) continue;
-      this.#outdated.set(address, was?.policy ?? NO_POLICY);
+      if (JSON.stringify(was) === JSON.stringify(this.#inForce.get(address))) continue;
+      this.#outdated.set(address, [...(this.#outdated.get(address) ?? []), was?.policy ?? NO_POLICY]);
     }
+    const nowMs = this.#options.clock.nowMs();
+    const waited = this.#waiting;
+    this.#waiting = new Map(
+      stranded(plan.egress).map(({ address, mac }) => {
+        const known = waited.get(address);
+        return [address, known !== undefined && known.mac === mac ? known : { mac, sinceMs: nowMs }];
+      }),
+    );
     this.#searchSoon();
   }
 
@@ -228,18 +207,20 @@ export class EgressKeeper {
    * as long as it sends, so its entry is deleted. TCP then gets a reset, and UDP goes on with the right address.
    */
   #searchSoon(): void {
-    const [next] = this.#outdated;
-    if (next === undefined || this.#search !== null) return;
-    const [address, before] = next;
+    const [address] = this.#outdated.keys();
+    if (address === undefined || this.#search !== null) return;
     this.#search = this.#options.clock.setTimer(SEARCH_PAUSE_MS, () => {
-      const now = this.#inForce.get(address)?.policy ?? NO_POLICY;
       this.#search = null;
-      this.#outdated.delete(address);
+      // A search for one IPv6 address reads the connections of all.
+      const isDue = (other: IpAddress): boolean => other === address || [address, other].every(isIpv6);
+      const due = new Map([...this.#outdated].filter(([other]) => isDue(other)));
+      for (const other of due.keys()) this.#outdated.delete(other);
       try {
-        forgetConnections(address, ({ destination, protocol, hasSourceNat, hasDestinationNat }) => {
-          if (hasDestinationNat) return false;
-          if (isTranslated(now, destination)) return hasSourceNat;
-          return protocol === PROTOCOL_UDP && isTranslated(before, destination);
+        forgetConnections(address, ({ source, destination, protocol, hasSourceNat, hasDestinationNat }) => {
+          const former = due.get(source);
+          if (former === undefined || hasDestinationNat) return false;
+          if (isTranslated(this.#inForce.get(source)?.policy ?? NO_POLICY, destination)) return hasSourceNat;
+          return protocol === PROTOCOL_UDP && former.some((policy) => isTranslated(policy, destination));
         });
       } catch (caught) {
         const problem = AnantaError.from(caught).message;
@@ -250,8 +231,18 @@ export class EgressKeeper {
   }
 }
 
-const isRouted = ({ routed }: DipConfig): boolean => routed === true;
+/**
+ * Holds the machines if the kernel has no table, as after a boot. It takes some ms, whereas the start of an agent takes
+ * seconds and may fail. A failure here is repeated and reported by the keeper.
+ */
+export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Promise<void> {
+  const table = new NftTable(EGRESS_TABLE);
+  const nothing = { cards: [], uplink: 0, dipIds: new Map(), items: [], addresses: [] };
+  const chains = egressChains(wantedEgress({ ...nothing, dips, roster }));
+  if (chains === null || !table.has(null)) return;
+  await new Promise((resolve) => table.write(chains, resolve)).catch(() => undefined);
+}
+
+const isIpv6 = (address: IpAddress): boolean => familyOf(address) === "ipv6";
 
 const hasVip = ({ policy }: EgressMachine): boolean => policy.translated.length > 0;
-
-const scopeOf = ({ destinations = EVERYWHERE, except = [] }: HostOutboundItem): Scope => ({ destinations, except });

@@ -93,6 +93,16 @@ export function isTranslated({ inside, translated }: EgressPolicy, destination: 
   return !isIn(inside) && translated.some(({ destinations, except }) => isIn(destinations) && !isIn(except));
 }
 
+/** Returns the machines that have a hold and no VIP. */
+export function stranded({ machines, unknown }: Egress): readonly EgressMachine[] {
+  const sources = unknown.sources.flatMap((text) => parsePrefix(text) ?? []);
+  return machines.filter(({ address, policy: { translated, held } }) => {
+    if (translated.length > 0) return false;
+    const holds = held ?? (sources.some((prefix) => prefixContains(prefix, address)) ? [unknown] : []);
+    return holds.some(({ destinations }) => destinations.some((prefix) => familyOf(prefix) === familyOf(address)));
+  });
+}
+
 /** Machines with the same policy share their rules. */
 interface Group {
   /** Expression that is true for their packets. */

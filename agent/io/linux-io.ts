@@ -186,6 +186,10 @@ export class LinuxIo implements PacketIo {
     return { badFrames: 0, unknownNic: this.#unknownNic, lost: { ...this.#lost } };
   }
 
+  warnings(): readonly string[] {
+    return this.#sideWays.egress.warnings();
+  }
+
   connect(dip: DipConfig, dipId: DipId): void {
     this.#dipIds.set(dip, dipId);
     this.#connect(dip, dipId);
@@ -363,7 +367,8 @@ export class LinuxIo implements PacketIo {
     const plan = uplink && attempt(config.interface, "the routes cannot be set", () => this.#updateRoutes(uplink));
     const own = this.#dips.filter(({ nic }) => nic === null);
     attempt(config.interface, "this server itself cannot be served", () => this.#sideWays.keepServer(own, uplink));
-    const wanted = wantedInterfaces(config.interface, plan?.otherWires ?? this.#otherWires(), this.#dips);
+    const wires = plan?.otherWires ?? this.#interfaces.all.filter(({ side }) => side === "wire");
+    const wanted = wantedInterfaces(config.interface, wires, this.#dips);
     for (const [name, refusal] of this.#interfaces.keep(wanted)) refusals.set(name, refusal);
     attempt("bridges", "a bridge cannot be served", () => this.#sideWays.keepBridges(this.#interfaces.all, this.#dips));
     this.#connectAll();
@@ -380,10 +385,6 @@ export class LinuxIo implements PacketIo {
     this.problem = `the agent's device ${gone} was deleted`;
     this.#options.failed?.(new AnantaError("FAILED_PRECONDITION", this.problem));
     return false;
-  }
-
-  #otherWires(): readonly Pick<Link, "name">[] {
-    return this.#interfaces.all.filter(({ side }) => side === "wire");
   }
 
   #updateAddresses(uplink: Link | null): void {

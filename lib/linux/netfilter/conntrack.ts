@@ -26,18 +26,22 @@ const IPS_DST_NAT = 1 << 5;
 
 /** A connection, as its first packet was before any NAT. */
 export interface TrackedConnection {
+  readonly source: IpAddress;
   readonly destination: IpAddress;
   readonly protocol: number;
   readonly hasSourceNat: boolean;
   readonly hasDestinationNat: boolean;
 }
 
-/** Deletes those connections that `source` has begun and that `isMeant` selects. */
-export function forgetConnections(source: IpAddress, isMeant: (connection: TrackedConnection) => boolean): void {
-  const isIpv6 = source.includes(":");
+/**
+ * Deletes those connections that `isMeant` selects. It is asked about all that `from` has begun, and about others of
+ * the family if the kernel cannot leave them out, as with IPv6.
+ */
+export function forgetConnections(from: IpAddress, isMeant: (connection: TrackedConnection) => boolean): void {
+  const isIpv6 = from.includes(":");
   const header = netfilterHeader(isIpv6 ? AF_INET6 : AF_INET);
   const types = isIpv6 ? CTA_IP.ipv6 : CTA_IP.ipv4;
-  const tuple = attribute(CTA_TUPLE.addresses | NESTED, attribute(types.source, addressBytes(source)));
+  const tuple = attribute(CTA_TUPLE.addresses | NESTED, attribute(types.source, addressBytes(from)));
   const filter = attribute(CTA_FILTER_ORIG_FLAGS, new Uint8Array(Uint32Array.of(FILTER_BY_SOURCE).buffer));
   const query = [attribute(CTA.original | NESTED, tuple), attribute(CTA.filter | NESTED, filter)];
   // In many kernels the filter inverts its comparison of IPv6 addresses.
@@ -47,12 +51,12 @@ export function forgetConnections(source: IpAddress, isMeant: (connection: Track
     const original = partsOf(found.get(CTA.original));
     const addresses = partsOf(original.get(CTA_TUPLE.addresses));
     const textOf = (type: number): IpAddress | null => (addresses.has(type) ? addressText(addresses.get(type)!) : null);
-    const destination = textOf(types.source) === source ? textOf(types.destination) : null;
-    if (destination === null) continue;
+    const [source, destination] = [textOf(types.source), textOf(types.destination)];
+    if (source === null || destination === null) continue;
     const protocol = partsOf(original.get(CTA_TUPLE.transport)).get(CTA_PROTO_NUM)?.getUint8(0) ?? 0;
     const status = found.get(CTA.status)?.getUint32(0) ?? 0;
     const [hasSourceNat, hasDestinationNat] = [(status & IPS_SRC_NAT) !== 0, (status & IPS_DST_NAT) !== 0];
-    if (!isMeant({ destination, protocol, hasSourceNat, hasDestinationNat })) continue;
+    if (!isMeant({ source, destination, protocol, hasSourceNat, hasDestinationNat })) continue;
     // A request without the tuple would delete all entries. This one has it, since it had a destination.
     const key = [CTA.original | NESTED, CTA.zone, CTA.id].flatMap((type) => {
       const value = found.get(type & ~NESTED);

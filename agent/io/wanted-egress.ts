@@ -1,0 +1,65 @@
+/** Joins the routed machines, their outbound VIPs and the roster to the input of `egress-rules.ts`. */
+import { familyOf } from "../../lib/core/address.js";
+import type { DipId } from "../../lib/core/brands.js";
+import { hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
+import { networkOf, NEVER_OUTSIDE } from "../../lib/linux/network/local-destinations.js";
+import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
+import type { DipConfig } from "../config.js";
+import type { Roster } from "../discovery/roster.js";
+import type { Egress, EgressMachine, Scope } from "./egress-rules.js";
+import { LOCAL_ADDRESSES } from "./routed-packets.js";
+
+const EVERYWHERE = ["0.0.0.0/0", "::/0"];
+
+export interface EgressServer {
+  readonly dips: readonly DipConfig[];
+  /** Indexes of the cards that have the programs, and that of the uplink. */
+  readonly cards: readonly number[];
+  readonly uplink: number;
+}
+
+export interface EgressInput extends EgressServer {
+  readonly roster: Roster;
+  readonly dipIds: ReadonlyMap<DipConfig, DipId>;
+  readonly items: readonly HostItem[];
+  /** Addresses of the server. */
+  readonly addresses: readonly LinkAddress[];
+}
+
+export function wantedEgress(input: EgressInput): Egress {
+  const { dips, cards, uplink, roster, dipIds, items } = input;
+  const outbound = new Map<DipId | undefined, readonly HostOutboundItem[]>();
+  for (const item of items)
+    if (item.kind === "outbound") outbound.set(item.dipId, [...(outbound.get(item.dipId) ?? []), item]);
+  const internal = items.filter((item) => item.kind === "internal");
+  const routed = dips.filter(isRouted);
+  const machines = routed.map((dip): EgressMachine => {
+    const { address, mac, identity = "" } = dip;
+    const vips = (outbound.get(dipIds.get(dip)) ?? []).filter(({ vip }) => familyOf(vip) === familyOf(address));
+    const inside = internal.filter(({ tenant = dip.tenant }) => tenant === dip.tenant).map(({ prefix }) => prefix);
+    const held = Object.hasOwn(roster.machines, identity) ? roster.machines[identity]!.hold : null;
+    return {
+      address,
+      mac,
+      policy: { inside, translated: vips.sort((a, b) => a.vipId - b.vipId).map(scopeOf), held },
+    };
+  });
+  // With br_netfilter the rules also see the frames between the machines of a bridge.
+  const subnets = new Set(
+    input.addresses
+      .filter(({ link }) => link !== uplink)
+      .flatMap(({ address, prefixLength }) => networkOf(`${address}/${prefixLength}`) ?? []),
+  );
+  const ofMachines = [...subnets].filter((subnet) => {
+    const prefix = parsePrefix(subnet)!; // `networkOf` returns prefixes
+    return routed.some(({ address }) => prefixContains(prefix, address));
+  });
+  const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
+  const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
+  return { machines, unknown: roster.hold, inside, cards };
+}
+
+export const isRouted = ({ routed }: DipConfig): boolean => routed === true;
+
+const scopeOf = ({ destinations = EVERYWHERE, except = [] }: HostOutboundItem): Scope => ({ destinations, except });
