@@ -6,7 +6,7 @@ import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { familyOf } from "../../lib/core/address.js";
 import type { Destinations } from "../../lib/core/destinations.js";
 import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
-import type { LocalRules } from "../../lib/linux/bpf/host-ways.js";
+import type { LocalRules, OutboundScope } from "../../lib/linux/bpf/host-ways.js";
 import { networkOf } from "../../lib/linux/network/local-destinations.js";
 
 /**
@@ -32,13 +32,21 @@ export function localRules(
     else if (item.kind === "outbound") outbound.push(item);
     if (item.kind === "endpoint" || item.kind === "outbound" || item.kind === "rule") vips.add(item.vip);
   }
-  const leaving = new Map<IpAddress, readonly Destinations[]>();
+  const leaving = new Map<IpAddress, readonly HostOutboundItem[]>();
   for (const item of outbound) {
     const dip = addressOf.get(item.dipId);
     if (dip !== undefined && familyOf(dip) === familyOf(item.vip))
       leaving.set(dip, [...(leaving.get(dip) ?? []), item]);
   }
-  const scopes = new Map([...leaving].flatMap(([dip, all]) => (routed.has(dip) ? [] : scopesOf(dip, all))));
+  const scopes = new Map<IpAddress, OutboundScope>();
+  const byVips = new Map<string, OutboundScope>();
+  for (const [dip, all] of leaving) {
+    if (routed.has(dip) || all.some(({ destinations, except }) => (destinations ?? except) === undefined)) continue;
+    const key = all.map(({ vipId }) => vipId).join();
+    const scope = byVips.get(key) ?? scopeOf(dip, all);
+    byVips.set(key, scope);
+    scopes.set(dip, scope);
+  }
   const prefixes = internal
     .filter(({ tenant }) => tenant === undefined || tenants.has(tenant))
     .map(({ prefix }) => prefix);
@@ -46,8 +54,7 @@ export function localRules(
 }
 
 /** Turns the destinations of a DIP's VIPs into entries of which the longest prefix decides. */
-function scopesOf(dip: IpAddress, vips: readonly Destinations[]): readonly (readonly [string, boolean])[] {
-  if (vips.some(({ destinations, except }) => destinations === undefined && except === undefined)) return [];
+function scopeOf(dip: IpAddress, vips: readonly Destinations[]): OutboundScope {
   const everything = familyOf(dip) === "ipv6" ? "::/0" : "0.0.0.0/0";
   const lists = vips.map(
     ({ destinations = [everything], except = [] }) => [new Set(destinations), new Set(except)] as const,
@@ -55,12 +62,13 @@ function scopesOf(dip: IpAddress, vips: readonly Destinations[]): readonly (read
   const named = new Set([everything, ...lists.flatMap(([destinations, except]) => [...destinations, ...except])]);
   const prefixes = [...named].filter((prefix) => prefix.includes(":") === dip.includes(":"));
   const lengths = [...new Set(prefixes.map((prefix) => Number(prefix.split("/")[1])))];
-  return prefixes.map((prefix) => {
+  const entries = prefixes.map((prefix) => {
     const [address = "", bits] = prefix.split("/");
     const around = lengths.flatMap((length) =>
       length > Number(bits) ? [] : (networkOf(`${address}/${length}`) ?? []),
     );
     const isIn = (list: ReadonlySet<string>): boolean => list.has(prefix) || around.some((wider) => list.has(wider));
-    return [`${dip} ${prefix}`, lists.some(([destinations, except]) => isIn(destinations) && !isIn(except))];
+    return [prefix, lists.some(([destinations, except]) => isIn(destinations) && !isIn(except))] as const;
   });
+  return new Map(entries);
 }

@@ -4,7 +4,10 @@
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";
-import type { IpAddress } from "../../lib/core/brands.js";
+import { localRules } from "../../agent/io/local-rules.js";
+import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
+import { EXCEPTIONS_MAX } from "../../lib/core/destinations.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { addressKey, loadHostObject, SERVER } from "../../lib/linux/bpf/host-programs.js";
 import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
@@ -102,6 +105,25 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
   const directly = (packet: Uint8Array): void => {
     expect(runTc(local.program("ananta_calling"), packet).action).toBe("next");
   };
+
+  it("follow the longest list of exceptions and its change, also if a hundred machines have it", () => {
+    const [{ server, vip }] = FAMILIES as [Family];
+    const addresses = [server, ...Array.from({ length: 99 }, (_, at) => `10.1.1.${at + 1}`)] as IpAddress[];
+    const exceptFrom = (first: number): void => {
+      const numbers = Array.from({ length: EXCEPTIONS_MAX }, (_, at) => first + at);
+      const except = numbers.map((number) => `198.18.${number >> 8}.${number & 255}/32`);
+      const items = addresses.flatMap((address, at): HostItem[] => [
+        { kind: "dip", dipId: (at + 1) as DipId, address, locator: address, tenant: "default" },
+        { kind: "outbound", dipId: (at + 1) as DipId, vipId: 1 as VipId, vip: vip as IpAddress, except },
+      ]);
+      maps.replace(localRules(items, new Set(addresses.map((address) => `default/${address}`)), []));
+    };
+    const ways = () => ["198.18.0.0", "198.18.4.0"].map((to) => sends(tcp(server, port, to, 443, "SYN")));
+    exceptFrom(0);
+    expect(ways()).toEqual(["next", "agent"]);
+    exceptFrom(1);
+    expect(ways()).toEqual(["agent", "next"]);
+  });
 
   describe.each(FAMILIES)("$server", ({ server, client, vip, neighbour, prober }) => {
     it("go to the agent in a connection through a VIP, and to the client in a direct one", () => {

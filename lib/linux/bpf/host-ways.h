@@ -38,10 +38,10 @@ struct fragment {
   struct address remote;
   __u32 id;
 };
-// Key of a trie: a whole DIP, and a prefix of its destinations.
+// Key of a trie: the whole number of a scope, and a prefix of its destinations.
 struct scope {
-  __u32 bits;
-  struct address dip, remote;
+  __u32 bits, number;
+  struct address remote;
 };
 
 LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
@@ -50,9 +50,9 @@ LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
 LRU_MAP(callers, struct connection, __u32, 65536);
 // Packets whose first fragment was sent to the agent.
 LRU_MAP(fragments, struct fragment, __u32, 4096);
-// DIPs whose flows to the outside use a VIP as source.
+// DIPs whose flows to the outside use a VIP as source, each with the number of its scope.
 HASH_MAP(outbound, struct address, __u32, 1024);
-// For those whose VIPs are only for some destinations. The longest prefix decides; 1: a VIP covers it.
+// The longest prefix of a scope decides; 1: a VIP covers it. A scope without entries has all destinations.
 PREFIX_MAP(scopes, struct scope, __u32, 65536);
 // Destinations to which the server nevertheless sends with its own address.
 PREFIX_MAP(inside, struct prefix, __u32, 16384);
@@ -239,8 +239,9 @@ static __always_inline bool is_of_mux(const struct packet *packet) {
 
 // True if an outbound VIP of the packet's machine covers its destination.
 static __always_inline bool has_outbound_vip(const struct packet *packet) {
-  if (!bpf_map_lookup_elem(&outbound, &packet->source)) return false;
-  struct scope scope = {2 * WHOLE_ADDRESS, packet->source, packet->destination};
+  __u32 *number = bpf_map_lookup_elem(&outbound, &packet->source);
+  if (!number) return false;
+  struct scope scope = {32 + WHOLE_ADDRESS, *number, packet->destination};
   __u32 *is_covered = bpf_map_lookup_elem(&scopes, &scope);
   return !is_covered || *is_covered;
 }

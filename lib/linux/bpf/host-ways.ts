@@ -15,16 +15,18 @@ import type { HookKind } from "./tc-hook.js";
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
 const KEPT_MAPS = ["connections", "callers", "fragments"];
 const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
+/** Number of the scope without entries. */
+const EVERYWHERE = 1;
+
+/** Whether a VIP covers a prefix. The longest prefix decides. DIPs with the same VIPs share one object. */
+export type OutboundScope = ReadonlyMap<string, boolean>;
 
 /** Rules for a machine's packets that belong to no VIP's connection. */
 export interface LocalRules {
   /** DIPs whose flows to the outside leave with a VIP as source. */
   readonly outbound: ReadonlySet<IpAddress>;
-  /**
-   * For those whose VIPs are only for some destinations: whether a VIP covers a prefix, by "DIP prefix". The longest
-   * prefix decides.
-   */
-  readonly scopes?: ReadonlyMap<string, boolean>;
+  /** For those whose VIPs are only for some destinations. */
+  readonly scopes?: ReadonlyMap<IpAddress, OutboundScope>;
   readonly vips: ReadonlySet<IpAddress>;
   /** Prefixes, such as "10.0.0.0/8", that the machine reaches with its own address. */
   readonly inside: ReadonlySet<string>;
@@ -130,56 +132,89 @@ export class WayPrograms {
 
 /** Maps with the rules, as the programs of one object read them. */
 export class LocalMaps {
-  readonly #outbound: FlagMap;
-  readonly #scopes: FlagMap;
-  readonly #vips: FlagMap;
-  readonly #inside: FlagMap;
+  readonly #outbound: NumberMap;
+  readonly #scopes: NumberMap;
+  readonly #vips: NumberMap;
+  readonly #inside: NumberMap;
+  /** Numbers of the scopes in force, by their content. */
+  #numbers = new Map<string, number>();
+  #lastNumber = EVERYWHERE;
 
   constructor(object: BpfObject) {
     const keyOfAddress = (address: string): DataView => addressKey(addressWords(address)!); // the Managers checked it
-    this.#outbound = new FlagMap(object.map("outbound"), keyOfAddress);
-    this.#scopes = new FlagMap(object.map("scopes"), scopeKey);
-    this.#vips = new FlagMap(object.map("vips"), keyOfAddress);
-    this.#inside = new FlagMap(object.map("inside"), prefixKey);
+    this.#outbound = new NumberMap(object.map("outbound"), keyOfAddress);
+    this.#scopes = new NumberMap(object.map("scopes"), scopeKey);
+    this.#vips = new NumberMap(object.map("vips"), keyOfAddress);
+    this.#inside = new NumberMap(object.map("inside"), prefixKey);
   }
 
   replace({ outbound, scopes = new Map(), vips, inside }: LocalRules): void {
+    const numbers = this.#number(new Set(scopes.values()));
+    const entries = new Map<string, number>();
+    for (const [scope, number] of numbers)
+      for (const [prefix, isCovered] of scope) entries.set(`${number} ${prefix}`, Number(isCovered));
+    const numberOf = (scope: OutboundScope | undefined): number => (scope && numbers.get(scope)) ?? EVERYWHERE;
     this.#inside.replace(allOf(inside)); // first, so that no internal destination counts as external
-    this.#scopes.replace(scopes);
+    this.#scopes.add(entries);
     this.#vips.replace(allOf(vips));
-    this.#outbound.replace(allOf(outbound));
+    this.#outbound.replace(new Map([...outbound].map((dip) => [dip, numberOf(scopes.get(dip))])));
+    this.#scopes.replace(entries);
+  }
+
+  /** A scope that has changed gets a new number, so that each DIP changes over in one step. */
+  #number(scopes: ReadonlySet<OutboundScope>): ReadonlyMap<OutboundScope, number> {
+    const before = this.#numbers;
+    this.#numbers = new Map();
+    return new Map(
+      [...scopes].map((scope) => {
+        const text = [...scope].join();
+        const number = this.#numbers.get(text) ?? before.get(text) ?? ++this.#lastNumber;
+        this.#numbers.set(text, number);
+        return [scope, number];
+      }),
+    );
   }
 }
 
-const allOf = (keys: ReadonlySet<string>): ReadonlyMap<string, boolean> => new Map([...keys].map((key) => [key, true]));
+const allOf = (keys: ReadonlySet<string>): ReadonlyMap<string, number> => new Map([...keys].map((key) => [key, 1]));
 
-/** Key of "DIP prefix" (`struct scope`). */
+/** Key of "number prefix" (`struct scope`). */
 function scopeKey(text: string): DataView {
-  const [dip = "", prefix = ""] = text.split(" ");
+  const [number, prefix = ""] = text.split(" ");
   const [address = "", bits = "0"] = prefix.split("/");
   const { scope: SCOPE } = LOCAL_BPF.structs;
   const key = new DataView(new ArrayBuffer(SCOPE.sizeof));
-  key.setUint32(SCOPE.bits, 128 + Number(bits) + (address.includes(":") ? 0 : 96), true);
-  writeAddress(key, SCOPE.dip, addressWords(dip)!); // the Managers checked both
-  writeAddress(key, SCOPE.remote, addressWords(address)!);
+  key.setUint32(SCOPE.bits, 32 + Number(bits) + (address.includes(":") ? 0 : 96), true);
+  key.setUint32(SCOPE.number, Number(number), true);
+  writeAddress(key, SCOPE.remote, addressWords(address)!); // the Managers checked it
   return key;
 }
 
-/** Map of the kernel with the values 0 and 1. Only its changes are written. */
-class FlagMap {
+/** Map of the kernel with numbers as values. Only its changes are written. */
+class NumberMap {
   readonly #map: BpfMap;
   readonly #keyOf: (text: string) => DataView;
-  #content: ReadonlyMap<string, boolean> = new Map();
+  readonly #content = new Map<string, number>();
 
   constructor(map: BpfMap, keyOf: (text: string) => DataView) {
     this.#map = map;
     this.#keyOf = keyOf;
   }
 
-  replace(content: ReadonlyMap<string, boolean>): void {
-    for (const [text, flag] of content)
-      if (this.#content.get(text) !== flag) this.#map.set(this.#keyOf(text), Uint32Array.of(flag ? 1 : 0));
-    for (const text of this.#content.keys()) if (!content.has(text)) this.#map.delete(this.#keyOf(text));
-    this.#content = content;
+  add(content: ReadonlyMap<string, number>): void {
+    for (const [text, value] of content) {
+      if (this.#content.get(text) === value) continue;
+      this.#map.set(this.#keyOf(text), Uint32Array.of(value));
+      this.#content.set(text, value);
+    }
+  }
+
+  replace(content: ReadonlyMap<string, number>): void {
+    this.add(content);
+    for (const text of this.#content.keys()) {
+      if (content.has(text)) continue;
+      this.#map.delete(this.#keyOf(text));
+      this.#content.delete(text);
+    }
   }
 }

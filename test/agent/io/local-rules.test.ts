@@ -60,12 +60,12 @@ describe("rules of a server that is a DIP itself", () => {
       { ...outbound(1, "203.0.113.2"), destinations: ["192.0.2.128/25"] },
     ];
     const own = new Set(["default/10.9.0.2"]);
-    expect(Object.fromEntries(localRules(items, own, []).scopes ?? [])).toEqual({
-      "10.9.0.2 0.0.0.0/0": false,
-      "10.9.0.2 192.0.0.0/8": true,
-      "10.9.0.2 192.0.2.0/24": false,
-      "10.9.0.2 192.0.2.8/32": false,
-      "10.9.0.2 192.0.2.128/25": true,
+    expect(Object.fromEntries(localRules(items, own, []).scopes?.get(ip("10.9.0.2")) ?? [])).toEqual({
+      "0.0.0.0/0": false,
+      "192.0.0.0/8": true,
+      "192.0.2.0/24": false,
+      "192.0.2.8/32": false,
+      "192.0.2.128/25": true,
     });
     expect(localRules([...items, outbound(1, "203.0.113.3")], own, []).scopes).toEqual(new Map());
     expect(localRules(items, own, [], new Set([ip("10.9.0.2")])).scopes, "a routed machine").toEqual(new Map());
