@@ -79,8 +79,11 @@ export class RoutedSite extends HostSite {
     });
   }
 
-  /** Each call makes another machine, also with an earlier one's `host` part of the address. */
-  plug(kind: "bridge" | "veth", host: number): Pod {
+  /**
+   * Each call makes another machine, also with an earlier one's `host` part of the address. The default locators are
+   * those that discovery takes.
+   */
+  plug(kind: "bridge" | "veth", host: number, locators = both(NODE.ipv4, NODE.ipv4)): Pod {
     const number = ++this.#made;
     const subnet = kind === "bridge" ? 1 : 2;
     const [addresses, gateways] = [host, 1].map((last) =>
@@ -106,7 +109,7 @@ export class RoutedSite extends HostSite {
     });
     const vips = both(`203.0.113.${100 + number}`, `2001:db8:113::${100 + number}`);
     const dips = FAMILIES.map((family) => {
-      const locator = NODE[family];
+      const locator = locators[family];
       this.lead(vips[family], locator);
       return { tenant: "default", address: addresses[family], locator, nic: null, routed: true, identity, mac };
     });

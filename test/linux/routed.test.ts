@@ -209,7 +209,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
       const endOf = (pod: Pod, port: number) => ({
         vip: pod.vips[family],
         port,
-        dip: NODE[family],
+        dip: NODE.ipv4,
         dipId: podDipId(pod, family),
       });
       const mux = { muxId: MUX_ID, address: CONFIG.router!, addressIpv6: CONFIG.routerIpv6! };
@@ -278,7 +278,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
   });
 
   it.each(["bridge", "veth"] as const)("are held until they have a VIP or are released, behind a %s", async (kind) => {
-    const first = site.plug(kind, 7);
+    const first = site.plug(kind, 7, NODE);
     await start([], [], rosterOf([]));
     await tableHas("drop");
     await expectHeld(first); // not found yet
