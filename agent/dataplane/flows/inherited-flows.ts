@@ -111,8 +111,12 @@ export class InheritedFlows {
     if (first === NOT_FOUND) return NOT_FOUND;
     const slots = tables.locators.sharers(first).filter((slot) => tables.address[slot] === dip);
     if (slots.length === 0 && dip === vip && !tables.locators.isShared(first)) return first;
-    if (slots.length < 2) return slots[0] ?? NOT_FOUND;
-    // Tenants may have equal addresses.
+    // Tenants may have equal addresses. A machine with an identity may have got the address of another one meanwhile,
+    // unless the rules are those from before the restart.
+    const [only = NOT_FOUND] = slots;
+    const mayBeNew =
+      only !== NOT_FOUND && tables.index() > 0 && tables.dipItem(tables.dipId(only))?.identity !== undefined;
+    if (slots.length < 2 && (!mayBeNew || dip === vip)) return only;
     const usesVip = (dipId: number): boolean =>
       tables.leavesBy(dipId, vip) || tables.endpoints.find(vip, protocol, vipPort, dipId) !== NOT_FOUND;
     return slots.find((slot) => usesVip(tables.dipId(slot))) ?? NOT_FOUND;

@@ -375,6 +375,22 @@ describe("the next agent process", () => {
     expect(kernel.flows).toEqual([]);
   });
 
+  it("leaves a new machine at a former one's address no flows of VIPs that it does not have", () => {
+    const pod = (dipId: number) => ({ ...dipItem(dipId, DIP), identity: `pod-${dipId}` }) as HostItem;
+    for (const [vip, count] of [
+      [VIP, 2],
+      ["203.0.113.99", 0],
+    ] as const) {
+      const kernel = new Kernel();
+      const before = benchOf(kernel, OUTBOUND);
+      connect(before);
+      callOut(before);
+      before.agent.addKnownFlows(before.nowMs);
+      const bench = benchOf(kernel, [muxItem(), pod(2), endpointItem(80, 8_080, 2, vip), outboundItem(2, vip)]);
+      expect([kernel.flows.length, bench.agent.telemetry.gauges().flows]).toEqual([count, count]);
+    }
+  });
+
   it("have the kernel's packets in their records", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel);
