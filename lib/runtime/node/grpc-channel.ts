@@ -15,6 +15,7 @@ import { BACKOFF } from "../../core/retry.js";
 import type { Channel, Clock, ConnectOptions, MessageStream, Method, StreamListener } from "../env.js";
 import { decodeMessage, encodeMessage } from "../serving.js";
 import { StreamInbox } from "../stream-inbox.js";
+import { connectTimeout } from "./grpc-connect.js";
 import { Outflow, asBuffer, asIs } from "./grpc-outflow.js";
 import { announceOrderedEnd, errorOf } from "./grpc-status.js";
 import { TlsCredentials } from "./tls/tls-credentials.js";
@@ -22,6 +23,8 @@ import { TlsCredentials } from "./tls/tls-credentials.js";
 /** Interval in ms of the pings that detect a dead machine. Peers detect each other sooner by their own messages. */
 const KEEPALIVE_MS = 10_000;
 const KEEPALIVE_TIMEOUT_MS = 5_000;
+/** Time limit in ms of a TCP handshake. Linux has sent its SYN at least three times by then. */
+const CONNECT_MS = 5_000;
 
 export const KEEPALIVE_OPTIONS = {
   "grpc.keepalive_time_ms": KEEPALIVE_MS,
@@ -45,6 +48,7 @@ export class GrpcChannel implements Channel {
     this.#clock = clock;
     const grpcOptions: ClientOptions = {
       ...KEEPALIVE_OPTIONS,
+      ...connectTimeout(CONNECT_MS),
       "grpc.initial_reconnect_backoff_ms": BACKOFF.channel.minMs,
       "grpc.max_reconnect_backoff_ms": options.reconnectMaxMs ?? BACKOFF.channel.maxMs,
       // Connections to peers must not use a proxy from the environment.
