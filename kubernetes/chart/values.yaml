@@ -11,6 +11,15 @@ addresses: []
 loadBalancerClass: ananta
 # True also serves Services without a class.
 defaultClass: false
+# DIPs of the Services that do not choose: nodes or pods.
+backends: nodes
+
+# False: the agents need fewer rights, and there are neither pods as DIPs nor egress addresses.
+findPods: true
+# Networks of the pods, besides the nodes' spec.podCIDRs. docs/egress.md explains this value and the next.
+podNetworks: []
+# Destinations that pods never reach with an egress address, besides pods, Services and nodes.
+internalNetworks: []
 
 # Interface of the nodes towards the router. Empty: the one that has the node's address.
 interface: ""

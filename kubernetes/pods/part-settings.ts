@@ -8,6 +8,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { readServerFile, writeServerFile } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { managerAddresses, processName } from "../../lib/runtime/setting-parts.js";
 import { CONFLICT, hasStatus, type KubernetesApi } from "../api/api.js";
+import { controllerSettings } from "../settings.js";
 import { nodeIdOf, type Part, serverNameOf } from "./identities.js";
 
 /** The chart sets them as variables of the environment. */
@@ -20,7 +21,16 @@ export const podSettings = z.object({
   managers: managerAddresses,
   /** Default: the one with the node's address. */
   interface: z.string().optional(),
-  tenant: processName.default("default"),
+  /** The controller and the agents get these from the same variables. */
+  ...controllerSettings.pick({
+    tenant: true,
+    loadBalancerClass: true,
+    defaultClass: true,
+    podNetworks: true,
+    internalNetworks: true,
+  }).shape,
+  /** True: the agent discovers the pods of its node. */
+  findPods: z.boolean().default(false),
   /** Token of a site outside the cluster. */
   joinToken: z.string().trim().optional(),
 });
@@ -29,6 +39,8 @@ export type PodSettings = z.infer<typeof podSettings>;
 
 /** Folder of the node, or the volume of a Manager. */
 export const DATA_FOLDER = "/var/lib/ananta";
+/** File in the data folder. It outlives the pod, so the next agent holds pods also without the API server. */
+export const ROSTER_FILE = "roster.json";
 const RAFT_PORT = 7_100;
 
 export async function settingsOf(part: Part, pod: PodSettings, clusterId: string, api: KubernetesApi): Promise<object> {
@@ -45,13 +57,16 @@ export async function settingsOf(part: Part, pod: PodSettings, clusterId: string
     return { clusterId, dataFolder, nodeId: nodeIdOf(pod.pod), replicas, bootstrap };
   }
   const server = { clusterId, dataFolder, name: serverNameOf(pod.node) };
-  const uplink = { interface: pod.interface ?? interfaceWith(pod.nodeAddresses[0] ?? "") };
+  const uplink = { interface: uplinkOf(pod) };
   if (part === "mux") return { ...server, io: { kind: "xdp", ...uplink } };
   const dips = pod.nodeAddresses.map((address) => ({ tenant: pod.tenant, address }));
-  return { ...server, io: { kind: "linux", ...uplink }, dips };
+  const discovery = { tenant: pod.tenant, roster: join(DATA_FOLDER, ROSTER_FILE) };
+  return { ...server, io: { kind: "linux", ...uplink }, dips, ...(pod.findPods ? { discovery } : {}) };
 }
 
-function interfaceWith(wanted: string): string {
+/** Returns the name of the node's interface towards the router. */
+export function uplinkOf({ interface: given, nodeAddresses: [wanted] }: PodSettings): string {
+  if (given !== undefined) return given;
   for (const [name, addresses = []] of Object.entries(networkInterfaces()))
     if (addresses.some(({ address }) => address === wanted)) return name;
   throw new AnantaError(

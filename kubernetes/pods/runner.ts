@@ -1,22 +1,26 @@
 /**
  * `ananta-kubernetes run PART [FLAG...]`: the first process of a pod. It gets the pod's certificate, completes the
- * settings, and starts the part with the flags. It ends when the part does.
+ * settings, and starts the part with the flags. It ends when the part does. Beside an agent it keeps the roster, and
+ * beside a MUX the guard.
  *
  * An agent that ends leaves its programs on the node, so that connections outlive an upgrade. When its DaemonSet has
  * gone, the runner removes them.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { AnantaError } from "../../lib/core/errors.js";
 import { fail, type Running } from "../../lib/runtime/lifecycle.js";
 import { writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
+import { keepRoster } from "../node/roster-keeper.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import { IDENTITY_FOLDER, type Part, PARTS } from "./identities.js";
 import { hostOutside, insideSite, operatorOutside } from "./membership.js";
-import { podSettings, settingsOf } from "./part-settings.js";
+import { guardMux, removeGuard } from "./mux-guard.js";
+import { DATA_FOLDER, podSettings, ROSTER_FILE, settingsOf, uplinkOf } from "./part-settings.js";
 import { isRemoved } from "./removal.js";
 import { apiOfPod } from "./service-account.js";
 
@@ -32,6 +36,9 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
   const outside = (token: string) => (part === "agent" ? hostOutside(pod, token) : operatorOutside(api, pod, token));
   const site = pod.joinToken === undefined ? insideSite(env, api, pod, signal) : outside(pod.joinToken);
   let child: ChildProcess | null = null;
+  let guarding = Promise.resolve();
+  const write = (roster: object): Promise<void> => writeServerJson(DATA_FOLDER, ROSTER_FILE, roster);
+  const listing = pod.findPods ? keepRoster(env, api, { ...pod, write }, signal) : null;
 
   const start = async (): Promise<void> => {
     const member = await persist(env, signal, "cannot join the site", () => site.join());
@@ -41,6 +48,7 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
     );
     await writeServerJson(IDENTITY_FOLDER, SETTINGS_FILE, { ...own, ...member.tls });
     if (signal.aborted) return;
+    if (part === "mux") guarding = guardMux(env, uplinkOf(pod), pod.nodeAddresses, signal);
     child = run(part, ["--config", join(IDENTITY_FOLDER, SETTINGS_FILE), ...flags]).on("exit", (code, cause) => {
       if (!signal.aborted) fail(new AnantaError("UNAVAILABLE", `the ${part} has ended with ${cause ?? code}`));
     });
@@ -53,10 +61,11 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
       end.abort();
       const ended = child?.kill("SIGTERM") === true ? once(child, "exit") : null;
       const isForGood = (part === "mux" || part === "agent") && (await isRemoved(api, pod.namespace, part));
-      await ended;
+      await Promise.all([ended, guarding, listing]);
       if (!isForGood) return;
       await once(run(part, ["--remove"]), "exit");
-      await site.leave();
+      // Also the agent's pod does, for a node that has had a MUX in the past.
+      await Promise.all([removeGuard(), site.leave(), rm(join(DATA_FOLDER, ROSTER_FILE), { force: true })]);
     },
   };
 }

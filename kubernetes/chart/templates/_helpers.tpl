@@ -102,6 +102,15 @@ env:
   - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
   - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
   - { name: ANANTA_MANAGERS, value: {{ include "ananta.managers" .root | squote }} }
+  {{- if has .part (list "controller" "agent") }}
+  - { name: ANANTA_LOAD_BALANCER_CLASS, value: {{ quote $values.loadBalancerClass }} }
+  - { name: ANANTA_DEFAULT_CLASS, value: {{ quote $values.defaultClass }} }
+  - { name: ANANTA_POD_NETWORKS, value: {{ toJson $values.podNetworks | squote }} }
+  - { name: ANANTA_INTERNAL_NETWORKS, value: {{ toJson $values.internalNetworks | squote }} }
+  {{- end }}
+  {{- if eq .part "agent" }}
+  - { name: ANANTA_FIND_PODS, value: {{ quote $values.findPods }} }
+  {{- end }}
   {{- if $values.site.managers }}
   - { name: ANANTA_TENANT, value: {{ quote $values.site.tenant }} }
   - name: ANANTA_JOIN_TOKEN
@@ -125,6 +134,11 @@ spec:
     spec:
       {{- include "ananta.pod" . | nindent 6 }}
       hostNetwork: true
+      {{- if .hostPID }}
+      hostPID: true
+      # A runtime's usual profile would hide the namespaces of pods that have another one.
+      securityContext: { appArmorProfile: { type: Unconfined } }
+      {{- end }}
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-node-critical
       nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}

@@ -1,7 +1,15 @@
+{{- define "ananta.agentClusterRules" }}
+{{- if .Values.findPods }}
+- { apiGroups: [""], resources: [pods, namespaces, nodes, services], verbs: [list, watch] }
+- { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch] }
+{{- end }}
+{{- include "ananta.requestRule" . }}
+{{- end }}
 {{- $agent := dict "root" $ "part" "agent" -}}
-{{- $rules := dict "cluster" (include "ananta.requestRule" $) "namespace" (include "ananta.daemonSetRule" "agent") -}}
+{{- $rules := dict "cluster" (include "ananta.agentClusterRules" $) "namespace" (include "ananta.daemonSetRule" "agent") -}}
 {{ include "ananta.account" (merge $rules $agent) }}
 ---
-{{- /* Every node is a DIP, whatever its taints. */}}
-{{- $more := dict "capabilities" "NET_ADMIN, NET_RAW, BPF, SYS_ADMIN" "tolerations" (list (dict "operator" "Exists")) }}
+{{- /* Every node is a DIP, whatever its taints. The agent finds pods by their processes. */}}
+{{- $more := dict "tolerations" (list (dict "operator" "Exists")) "hostPID" .Values.findPods }}
+{{- $_ := set $more "capabilities" (print "NET_ADMIN, NET_RAW, BPF, SYS_ADMIN" (ternary ", SYS_PTRACE" "" .Values.findPods)) }}
 {{ include "ananta.daemonSet" (merge $more $agent) }}

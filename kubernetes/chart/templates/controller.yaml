@@ -1,7 +1,9 @@
 {{- define "ananta.controllerClusterRules" }}
-- { apiGroups: [""], resources: [services, nodes, pods], verbs: [list, watch] }
+- { apiGroups: [""], resources: [services, nodes, pods, namespaces], verbs: [list, watch] }
 - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
 - { apiGroups: [""], resources: [services/status, pods/status], verbs: [patch] }
+- { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch, patch] }
+- { apiGroups: [ananta.dev], resources: [egressaddresses/status], verbs: [patch] }
 - { apiGroups: [""], resources: [events], verbs: [create] }
 - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
 {{- include "ananta.requestRule" . }}
@@ -12,8 +14,8 @@
 {{- end }}
 {{- $controller := dict "root" $ "part" "controller" -}}
 {{- $rules := dict "cluster" (include "ananta.controllerClusterRules" $) "namespace" (include "ananta.controllerRules" $) -}}
-{{- $settings := pick .Values "loadBalancerClass" "defaultClass" -}}
-{{- $own := dict "port" 7490 "settings" $settings -}}
+{{- if and (eq .Values.backends "pods") (not .Values.findPods) }}{{ fail "backends: pods needs findPods: true" }}{{ end -}}
+{{- $own := dict "port" 7490 "settings" (pick .Values "backends") -}}
 {{ include "ananta.account" (merge $rules $controller) }}
 ---
 apiVersion: apps/v1

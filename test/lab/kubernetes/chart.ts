@@ -64,6 +64,22 @@ export async function uninstall(): Promise<void> {
 export const rolledOut = (): Promise<string> =>
   kubectl(`rollout status deployment,statefulset,daemonset --namespace ${NAMESPACE} --timeout 280s`, 600);
 
+/** Stops all replicas of the controller for the time of `work`. */
+export async function withoutController(work: () => Promise<unknown>): Promise<void> {
+  const controller = `deployment ananta-controller --namespace ${NAMESPACE}`;
+  const replicas = await kubectl(`get ${controller} -o jsonpath={.spec.replicas}`);
+  await kubectl(`scale ${controller} --replicas 0`);
+  try {
+    await kubectl(
+      `wait pod -l app.kubernetes.io/component=controller --namespace ${NAMESPACE} --for delete --timeout 60s`,
+    );
+    await work();
+  } finally {
+    await kubectl(`scale ${controller} --replicas ${replicas}`);
+    await rolledOut();
+  }
+}
+
 /** Runs the command line `ananta` as the operator of the site inside the cluster. */
 export const ananta = (words: string): Promise<string> =>
   kubectl(`exec --namespace ${NAMESPACE} deploy/ananta-keeper -- ananta ${words}`);
@@ -78,7 +94,7 @@ export async function manifests(): Promise<ReadonlyMap<string, string>> {
   const texts = new Map<string, string>();
   for (const [name, { title, set }] of Object.entries(MANIFESTS)) {
     const rendered = await shell(
-      `${HELM} template ananta ${CHART} --namespace ${NAMESPACE} --kube-version 1.34 --set '${set}'`,
+      `${HELM} template ananta ${CHART} --namespace ${NAMESPACE} --kube-version 1.34 --include-crds --set '${set}'`,
     );
     const head = `# ${title} (docs/kubernetes.md).
 # \`npm run lab -- kubernetes manifests\` makes this file from the chart.

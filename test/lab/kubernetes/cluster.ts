@@ -1,5 +1,5 @@
 /** Kubernetes in the lab's namespaces: a control plane on ctl, and nodes with containerd, kubelet and kube-proxy. */
-import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { on, shell, until } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
@@ -23,6 +23,17 @@ export const read = async <Resource>(what: string): Promise<Resource> =>
   JSON.parse(await kubectl(`get ${what} -o json`)) as Resource;
 export const apply = (...items: readonly object[]): Promise<string> =>
   kubectl(`apply --validate=false -f - <<'END'\n${JSON.stringify({ apiVersion: "v1", kind: "List", items })}\nEND`);
+
+/** Returns why the nodes cannot have the cgroups that a kubelet needs, or null. The lab changes none but its own. */
+export function cgroupProblem(): string | null {
+  const file = "/sys/fs/cgroup/cgroup.subtree_control";
+  if (!existsSync(file)) return null; // v1
+  const enabled = readFileSync(file, "utf8").trim().split(" ");
+  const missing = ["cpu", "cpuset", "memory", "pids"].filter((name) => !enabled.includes(name));
+  return missing.length === 0
+    ? null
+    : `kubelets need more controllers of cgroups: echo +${missing.join(" +")} >${file}`;
+}
 
 export async function startCluster(say: (line: string) => void): Promise<void> {
   mkdirSync(FOLDER, { recursive: true });
@@ -50,6 +61,9 @@ export async function startNode(n: number): Promise<void> {
     writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
   startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
   await kubectl(`wait node/${name} --for create --timeout 180s`);
+  await kubectl(
+    `patch node ${name} -p '${JSON.stringify({ spec: { podCIDRs: podNetworksOf(n), podCIDR: podNetworksOf(n)[0] } })}'`,
+  );
   await kubectl(`wait node/${name} --for condition=Ready --timeout 180s`);
 }
 
@@ -76,7 +90,8 @@ function nodeFiles(n: number, folder: string): Readonly<Record<string, string | 
   const plugin = n === 1 ? { type: "bridge", bridge: "cni0", isGateway: true, hairpinMode: true } : { type: "ptp" };
   const ipam = {
     type: "host-local",
-    ranges: podNetworksOf(n).map((subnet) => [{ subnet }]),
+    // Few addresses, so that new pods soon get those of deleted ones.
+    ranges: podNetworksOf(n).map((subnet) => [{ subnet, rangeEnd: subnet.replace(/0?\/\d+$/, "24") }]),
     routes: [{ dst: "0.0.0.0/0" }, { dst: "::/0" }],
   };
   return {

@@ -95,7 +95,7 @@ export async function buildImages(): Promise<void> {
   await Promise.all([
     build(
       ANANTA_IMAGE,
-      `${withPrograms([process.execPath, "ip"], libbpf)}\n${commands.join("\n")}`,
+      `${withPrograms([process.execPath, "ip", "nft"], libbpf)}\n${commands.join("\n")}`,
       `-C "$PWD" ${left.join(" ")} --transform 's,^[a-z],ananta/&,S' ${files.join(" ")}`,
     ),
     build(

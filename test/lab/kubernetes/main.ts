@@ -12,7 +12,7 @@ import { inFolder, SITE } from "../site/plan.js";
 import { createVolumes, install, manifests, NAMESPACE } from "./chart.js";
 import { ALL_CHECKS, SHORT_CHECKS } from "./checks/index.js";
 import { recordNetworks } from "./checks/installation.js";
-import { CNI_PLUGINS, KUBECTL, kubectl, removeCluster, startCluster } from "./cluster.js";
+import { cgroupProblem, CNI_PLUGINS, KUBECTL, kubectl, removeCluster, startCluster } from "./cluster.js";
 import { figures } from "./figures.js";
 import { clearUp } from "./workloads.js";
 
@@ -22,7 +22,7 @@ const OPTIONS = ["--short", "--all"];
 const PACKAGES: Packages = {
   "bind9-dnsutils": ["dig"],
   bird2: ["bird"],
-  busybox: ["busybox"],
+  "busybox-static": ["busybox"],
   containerd: ["containerd", "ctr"],
   curl: ["curl"],
   "dnsmasq-base": ["dnsmasq"],
@@ -120,7 +120,7 @@ function obstacle(): string | null {
   const needed = verb === "manifests" ? ["helm"] : verb === "down" ? [] : KUBERNETES;
   const missing = needed.filter((program) => spawnSync("which", [program]).status !== 0);
   if (missing.length > 0) return `${missing.join(", ")} missing; "Tests" in docs/kubernetes.md says where to get them`;
-  return verb === "manifests" ? null : whyNot(PACKAGES, {});
+  return verb === "manifests" ? null : (whyNot(PACKAGES, {}) ?? cgroupProblem());
 }
 
 const wrong = words.find((word) => word.startsWith("-"));

@@ -18,7 +18,11 @@ mount_hierarchies() {
   mount -t tmpfs none /sys/fs/cgroup
   while read -r options _; do
     mkdir -p "$(place_of "$options")"
-    if [ "$options" = - ]; then mount -t cgroup2 none /sys/fs/cgroup; else
+    if [ "$options" = - ]; then
+      # The options of cgroup v2 are the whole machine's, and a mount with other ones would change them.
+      present=$(grep -m 1 ' cgroup2 ' /proc/1/mounts | cut -d ' ' -f 4)
+      mount -t cgroup2 -o "$present" none /sys/fs/cgroup
+    else
       mount -t cgroup -o "${options/#name=/none,name=}" cgroup "$(place_of "$options")"
     fi
   done <"$folder/cgroups"

@@ -1,6 +1,6 @@
 /** Pods and Services for the checks, and calls to them with curl and dig. */
 import { type RawService, readService, type Service } from "../../../kubernetes/translate/resources.js";
-import type { Check } from "../checks/check.js";
+import { type Check, expect } from "../checks/check.js";
 import { CommandError, on, until } from "../site/commands.js";
 import { apply, kubectl, read } from "./cluster.js";
 import { WORKLOAD_IMAGE } from "./images.js";
@@ -59,11 +59,13 @@ export const change = (name: string, spec: object): Promise<string> =>
 export const serviceNamed = async (name: string): Promise<Service> =>
   readService(await read<RawService>(`service ${name}`));
 
-/** Waits until the Service is in force, and returns its first address. */
-export async function addressOf(name: string): Promise<string> {
-  await kubectl(`wait service ${name} --for condition=ananta/Ready --timeout ${CHANGE_SECONDS}s`);
-  return (await serviceNamed(name)).ingress[0]?.ip ?? "";
+async function inForce(name: string): Promise<Service> {
+  const text = await kubectl(`wait service ${name} --for condition=ananta/Ready --timeout ${CHANGE_SECONDS}s -o json`);
+  return readService(JSON.parse(text) as RawService);
 }
+
+/** Waits until the Service is in force, and returns its first address. */
+export const addressOf = async (name: string): Promise<string> => (await inForce(name)).ingress[0]?.ip ?? "";
 
 /** Makes Services with one kind of DIPs. */
 export class Services {
@@ -80,14 +82,19 @@ export class Services {
     return apply({ apiVersion: "v1", kind: "Service", metadata, spec: { ...usual, ...spec } });
   }
 
+  /** Throws if the controller has chosen the other kind. */
   async expose(...service: Parameters<Services["create"]>): Promise<string> {
     await this.create(...service);
-    return addressOf(service[0]);
+    const { ingress, conditions } = await inForce(service[0]);
+    const message = conditions[0]?.message ?? "";
+    expect(message.endsWith("to its pods") === (this.backends === "pods"), message);
+    return ingress[0]?.ip ?? "";
   }
 }
 
 export const viaNodes = new Services("nodes");
-export const ALL_SERVICES = [viaNodes];
+export const viaPods = new Services("pods");
+export const ALL_SERVICES = [viaNodes, viaPods];
 
 /** A check that runs with each kind of DIPs. */
 export interface ServiceCheck {
@@ -102,8 +109,12 @@ export const checkWith = (services: Services, check: ServiceCheck): Check => ({
 
 /** Deletes what earlier checks have made. The pods that many of them use stay. */
 export async function clearUp(): Promise<void> {
-  await kubectl("delete service,deployment,daemonset --field-selector metadata.name!=kubernetes --timeout 120s");
-  await kubectl("delete pod -l 'app notin (web, caller)' --timeout 120s");
+  const kinds = `service,deployment,daemonset${(await kubectl("get crd -o name")) === "" ? "" : ",egressaddress"}`;
+  await kubectl(`delete ${kinds} --field-selector metadata.name!=kubernetes --timeout 120s`);
+  await Promise.all([
+    kubectl("delete pod -l 'app notin (web, caller)' --timeout 120s"),
+    kubectl("delete namespace -l lab=check --timeout 120s"),
+  ]);
 }
 
 export interface Answer {
@@ -126,7 +137,7 @@ export const calls = async (target: string, count = 1, options = ""): Promise<re
   );
 
 export const callFromPod = async (pod: string, target: string): Promise<readonly Answer[]> =>
-  answersIn(await kubectl(`exec ${pod} -- busybox timeout 2 wget -qO- http://${target}/`));
+  answersIn(await kubectl(`exec ${pod} -- busybox timeout 2 wget -qO- 'http://${target}'`));
 
 /** Returns the name of the pod that answers a DNS query to "address:port". */
 export async function query(target: string, options = ""): Promise<string> {

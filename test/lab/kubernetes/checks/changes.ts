@@ -1,12 +1,14 @@
 /** Traffic during rollouts, failures and upgrades. */
 import { resolve } from "node:path";
 import { type Check, expect, timed } from "../../checks/check.js";
-import { on, Program, shell, sleep } from "../../site/commands.js";
+import { on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
 import { ananta, NAMESPACE, rolledOut, upgrade } from "../chart.js";
 import { apply, KUBECTL, kubectl, read, startNode, stopNode } from "../cluster.js";
 import { figures } from "../figures.js";
-import { calls, eventually, LOCAL, pods, podsIn, podTemplate, viaNodes } from "../workloads.js";
+import { egressAddress, OUTSIDE, OUTSIDE_PORT, outsideServer } from "../outside.js";
+import { ALL_SERVICES, callFromPod, calls, eventually, LOCAL, pods, podsIn, podTemplate } from "../workloads.js";
+import { reachesBoth, type ServiceCheck, viaNodes } from "../workloads.js";
 
 const UPDATES = 10;
 const DOWNLOADS = 100;
@@ -17,9 +19,25 @@ function firstTimes(text: string): ReadonlyMap<string, number> {
   return new Map(lines.reverse().flatMap(([time, ...names]) => names.map((name) => [name, Number(time)] as const)));
 }
 
-const rollouts: Check = {
+/** Notes when endpoints become ready and when they first answer. `stop` returns the delays in ms, in rising order. */
+function watchDelays(service: string, address: string, old: readonly string[]) {
+  const ready = `'{.endpoints[?(@.conditions.ready==true)].targetRef.name}{"\\n"}'`;
+  const watch = `${KUBECTL} get endpointslices -l kubernetes.io/service-name=${service} --watch -o jsonpath=${ready}`;
+  const slices = new Program("ctl", `${watch} > >(while read -r line; do echo "\${EPOCHREALTIME/[.,]/} $line"; done)`);
+  const program = resolve("dist/test/lab/programs/first-answers.js");
+  const firsts = new Program("client", `${process.execPath} ${program} http://${address}/`);
+  const stop = async (): Promise<readonly number[]> => {
+    const [readyUs, answeredMs] = [firstTimes(await slices.stop()), firstTimes(await firsts.stop())];
+    return [...readyUs]
+      .flatMap(([pod, atUs]) => (old.includes(pod) ? [] : [(answeredMs.get(pod) ?? Infinity) - atUs / 1_000]))
+      .sort((a, b) => a - b);
+  };
+  return { stop };
+}
+
+export const ROLLOUTS: ServiceCheck = {
   title: "ten rolling updates under wrk lose no new connection",
-  run: async () => {
+  run: async (services) => {
     const spec = {
       replicas: 2,
       strategy: { rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } },
@@ -28,62 +46,54 @@ const rollouts: Check = {
     };
     await apply({ apiVersion: "apps/v1", kind: "Deployment", metadata: { name: "rolling" }, spec });
     const finished = (): Promise<string> => kubectl("rollout status deployment rolling --timeout 180s");
-    const [address] = await Promise.all([viaNodes.expose("rolling", "rolling", LOCAL), finished()]);
+    const [address] = await Promise.all([services.expose("rolling", "rolling", LOCAL), finished()]);
     const old = await eventually("both pods", async () => {
       const seen = podsIn(await calls(address, 30));
       return seen.length === 2 && seen;
     });
-    const ready = '{range .endpoints[?(@.conditions.ready==true)]}{.targetRef.name} {end}{\\"\\\\n\\"}';
-    const watch = `${KUBECTL} get endpointslices -l kubernetes.io/service-name=rolling --watch -o jsonpath="${ready}"`;
-    const slices = new Program(
-      "ctl",
-      `${watch} > >(while read -r line; do echo "\${EPOCHREALTIME/[.,]/} $line"; done)`,
-    );
-    const firsts = new Program(
-      "client",
-      `${process.execPath} ${resolve("dist/test/lab/programs/first-answers.js")} http://${address}/`,
-    );
+    const watch = watchDelays("rolling", address, old);
     // At the lowest priority, wrk leaves the processors to the cluster.
-    const wrk = new Program(
-      "client",
-      `nice -n 19 wrk -t 1 -c 2 -d 1h --timeout 10s -H 'Connection: close' http://${address}/`,
-    );
+    const load = `nice -n 19 wrk -t 1 -c 2 -d 1h --timeout 10s -H 'Connection: close' http://${address}/`;
+    const wrk = new Program("client", load);
     for (let update = 0; update < UPDATES; update++) {
       await kubectl(`set env deployment rolling VERSION=${update}`);
       await finished();
     }
-    await sleep(7_000); // the last old pod ends
+    const podCount = async (): Promise<number> =>
+      (await kubectl("get pods -l app=rolling -o name")).trim().split("\n").length;
+    await eventually("the end of the old pods", async () => (await podCount()) === spec.replicas);
     const summary = await wrk.stop();
-    const errors = /Socket errors: (.*)/.exec(summary)?.[1]?.match(/\d+/g) ?? [];
-    figures.rolloutFailures = [...errors, /Non-2xx.*: (\d+)/.exec(summary)?.[1] ?? 0].reduce(
-      (sum: number, n) => sum + Number(n),
-      0,
-    );
-    const [readyUs, answeredMs] = [firstTimes(await slices.stop()), firstTimes(await firsts.stop())];
-    const delays = [...answeredMs]
-      .flatMap(([pod, atMs]) =>
-        old.includes(pod) || !readyUs.has(pod) ? [] : [atMs - (readyUs.get(pod) ?? 0) / 1_000],
-      )
-      .sort((a, b) => a - b);
-    expect(delays.length >= UPDATES, `first answers of ${delays.length} new pods`);
-    figures.readyToFirstRequestMs = Math.round(delays[delays.length >> 1] ?? 0);
-    await kubectl("delete deployment rolling --wait=false");
+    const errors = summary.match(/(?<=(connect|read|write|timeout|responses:) )\d+/g) ?? [];
+    const failed = errors.reduce((sum, count) => sum + Number(count), 0);
+    figures.rolloutFailures = (figures.rolloutFailures ?? 0) + failed;
+    const delays = await watch.stop();
+    expect(delays.length === UPDATES * spec.replicas, `${delays.length} new pods`);
+    const medianMs = Math.round(delays[delays.length >> 1] ?? 0);
+    // A node that gets its first pod must pass a probe, so the goal is one for pods as DIPs.
+    const hasGoal = services.backends === "pods";
+    if (hasGoal) figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
-    const median = timed(figures.readyToFirstRequestMs, 500);
-    const seen = `${figures.rolloutFailures} of ${requests} failed; from ready to the first request ${median}`;
-    return expect(figures.rolloutFailures === 0 && requests > 1_000, seen);
+    const seen = `${failed} of ${requests} failed; from ready to the first request ${timed(medianMs, hasGoal ? 500 : Infinity)}`;
+    return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
   },
 };
 
-/** Kills the program that the runner of a pod has started. Its process is found among those of the pod's cgroup. */
+interface Pod {
+  readonly metadata: { readonly uid: string };
+  readonly spec: { readonly nodeName: string };
+  readonly status: { readonly containerStatuses: readonly [{ readonly restartCount: number }] };
+}
+
+/** Kills the program that the runner of a pod has started, which is found by its cgroup. Waits for its return. */
 async function kill(pod: string): Promise<void> {
-  const { metadata, spec } = await read<{ metadata: { uid: string }; spec: { nodeName: string } }>(
-    `pod -n ${NAMESPACE} ${pod}`,
-  );
+  const { metadata, spec, status } = await read<Pod>(`pod -n ${NAMESPACE} ${pod}`);
   const inPod = `grep -ls '/${SITE}-${spec.nodeName}/.*/pod${metadata.uid}/' /proc/[0-9]*/cgroup | cut -d/ -f3`;
   await shell(
     `for pid in $(${inPod}); do grep -qs settings.json /proc/$pid/cmdline && kill -KILL $pid && exit; done; exit 1`,
   );
+  const restarted = `jsonpath={.status.containerStatuses[0].restartCount}=${status.containerStatuses[0].restartCount + 1}`;
+  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for '${restarted}' --timeout 120s`);
+  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for condition=Ready --timeout 120s`);
 }
 
 const podOf = (part: string, node: string): Promise<string> =>
@@ -91,69 +101,97 @@ const podOf = (part: string, node: string): Promise<string> =>
     `get pods -n ${NAMESPACE} -l app.kubernetes.io/component=${part} --field-selector spec.nodeName=${node} -o jsonpath={.items[0].metadata.name}`,
   );
 
-/** Bytes that each open download has received. */
-async function progress(address: string): Promise<ReadonlyMap<string, number>> {
-  const sockets = await on("client", `ss -HtiOn state established dst ${address}`);
-  return new Map(
-    [...sockets.matchAll(/:(\d+) .*bytes_received:(\d+)/g)].map(([, port = "", bytes]) => [port, Number(bytes)]),
-  );
+/** Bytes that each open connection of the client has moved. `filter` is one of `ss`. */
+async function progress(filter: string, counter: "received" | "acked"): Promise<ReadonlyMap<string, number>> {
+  const sockets = await on("client", `ss -HtiOn state established ${filter}`);
+  const line = new RegExp(`(\\S+:\\d+ +\\S+:\\d+) .*bytes_${counter}:(\\d+)`, "g");
+  return new Map([...sockets.matchAll(line)].map(([, ends = "", bytes]) => [ends.replace(/ +/, " "), Number(bytes)]));
+}
+
+/** Waits until each of the `count` connections has moved further. */
+async function goOn(what: string, count: number, read: () => ReturnType<typeof progress>): Promise<void> {
+  const before = await read();
+  expect(before.size === count, `${before.size} ${what}`);
+  await eventually(`all ${what}`, async () => {
+    const now = await read();
+    return [...before].every(([ends, bytes]) => (now.get(ends) ?? 0) > bytes + 16_000);
+  });
 }
 
 const downloads: Check = {
-  title: "100 downloads outlive a new node, the deaths of MUXes, controller and leader, and an upgrade",
+  title: "100 downloads of each kind outlive a new node, the deaths of MUXes, controller and leader, and an upgrade",
   run: async () => {
     await pods("web-1a", "web-2a");
-    const address = await viaNodes.expose("downloads", "web");
-    await eventually("both pods", async () => podsIn(await calls(address, 20)).length === 2);
-    const all = `--parallel --parallel-immediate --parallel-max ${DOWNLOADS} -o /dev/null`;
-    new Program("client", `curl -s ${all} 'http://${address}/slow?[1-${DOWNLOADS}]'`);
-    await eventually("all downloads", async () => (await progress(address)).size === DOWNLOADS);
-    const goOn = async (after: string): Promise<void> => {
-      await rolledOut();
-      const before = await progress(address);
-      expect(before.size === DOWNLOADS, `${before.size} downloads after ${after}`);
-      await eventually(`all downloads after ${after}`, async () => {
-        const now = await progress(address);
-        return [...before].every(([port, bytes]) => (now.get(port) ?? 0) > bytes + 16_000);
-      });
-    };
-    await startNode(3);
-    await eventually("the agent of node3", () => podOf("agent", "node3"));
-    await goOn("a new node");
-    // One of them has the address.
-    for (const node of ["node1", "node2", "node3"]) {
-      await kill(await podOf("mux", node));
-      await sleep(3_000);
-      await goOn(`the death of the MUX of ${node}`);
+    for (const services of ALL_SERVICES) {
+      const address = await services.expose(services.backends, "web");
+      await reachesBoth(address);
+      const all = `--parallel --parallel-immediate --parallel-max ${DOWNLOADS} -o /dev/null`;
+      new Program("client", `curl -s ${all} 'http://${address}/slow?[1-${DOWNLOADS}]'`);
     }
+    const [count, read] = [DOWNLOADS * ALL_SERVICES.length, () => progress("dport = 80", "received")];
+    await eventually("all downloads", async () => (await read()).size === count);
+    const outlive = async (event: string, happen: () => Promise<unknown>): Promise<void> => {
+      await happen();
+      await rolledOut();
+      await goOn(`downloads after ${event}`, count, read);
+    };
+    await outlive("a new node", addThirdNode);
+    // One of them has the addresses.
+    for (const node of ["node1", "node2", "node3"])
+      await outlive(`the death of the MUX of ${node}`, async () => kill(await podOf("mux", node)));
     const holder = await kubectl(`get lease -n ${NAMESPACE} ananta -o jsonpath={.spec.holderIdentity}`);
     const leader = /"leader": (\d)/.exec(await ananta("status -o json || true"))?.[1];
-    await Promise.all([kill(holder.split("_")[0] ?? ""), kill(`ananta-manager-${Number(leader) - 1}`)]);
-    await sleep(3_000);
-    await goOn("the deaths of controller and leader");
+    await outlive("the deaths of controller and leader", () =>
+      Promise.all([kill(holder.split("_")[0] ?? ""), kill(`ananta-manager-${Number(leader) - 1}`)]),
+    );
     const settings = { settings: { logLevel: "info" } };
-    await upgrade({ controller: settings, agent: settings, mux: settings, manager: settings });
-    await goOn("an upgrade");
-    const later = await viaNodes.expose("later", "web");
-    await eventually("a new Service", () => calls(later, 20));
-    return `all ${DOWNLOADS}, and a new Service works`;
+    await outlive("an upgrade", () =>
+      upgrade({ controller: settings, agent: settings, mux: settings, manager: settings }),
+    );
+    for (const services of ALL_SERVICES) await reachesBoth(await services.expose(`later-${services.backends}`, "web"));
+    return `all ${count}, and new Services work`;
   },
 };
 
-const deletedNode: Check = {
-  title: "a node that dies gets no new connections, and leaves the site when it is deleted",
+async function addThirdNode(): Promise<void> {
+  if (!(await kubectl("get nodes")).includes("node3")) await startNode(3);
+  for (const part of ["agent", "mux"]) await eventually(`the ${part} of node3`, () => podOf(part, "node3"));
+  await rolledOut();
+}
+
+const deadNode: Check = {
+  title: "when a node dies, outbound connections of the others go on, and it leaves the site when it is deleted",
   run: async () => {
-    await pods("web-1a", "web-2a");
-    if (!(await kubectl("get nodes")).includes("node3")) await startNode(3);
-    await eventually("the host node3", async () => (await ananta("status")).includes("node3"));
+    await Promise.all([addThirdNode(), outsideServer()]);
+    const callers = ["far-1a", "far-2a", "far-3a"];
+    await pods("web-1a", "web-2a", ...callers);
     const address = await viaNodes.expose("dying", "web");
+    const egress = await egressAddress("default", { podSelector: { matchLabels: { app: "far" } } });
+    const open = async (pod: string): Promise<void> => {
+      await eventually(`${pod} as ${egress}`, async () => (await callFromPod(pod, OUTSIDE))[0]?.caller === egress);
+      const ten = `for n in 0 1 2 3 4 5 6 7 8 9; do wget -qO/dev/null http://${OUTSIDE}/slow & done`;
+      await kubectl(`exec ${pod} -- sh -c '{ ${ten}; } >/dev/null 2>&1'`);
+    };
+    const read = (): ReturnType<typeof progress> => progress(`sport = ${OUTSIDE_PORT} dst ${egress}`, "acked");
+    const opened = (count: number): ReturnType<typeof progress> =>
+      eventually(`${count} connections`, () => read().then((all) => all.size === count && all));
+    await Promise.all([open("far-1a"), open("far-2a")]);
+    const staying = await opened(20);
+    await open("far-3a");
+    await opened(30);
     await on("node3", "ip link set eth0 down");
     await stopNode(3);
-    await eventually("100 connections in a row", () => calls(address, 100));
+    await goOn(
+      "outbound connections",
+      20,
+      async () => new Map([...(await read())].filter(([ends]) => staying.has(ends))),
+    );
+    await eventually("100 inbound connections in a row", () => calls(address, 100));
     await kubectl("delete node node3");
+    await kubectl("delete pod --all-namespaces --field-selector spec.nodeName=node3 --force --ignore-not-found");
     await eventually("a healthy site without node3", async () => !(await ananta("status")).includes("node3"));
-    return "the site is healthy again";
+    return "all 20, and the site is healthy again";
   },
 };
 
-export const CHANGE_CHECKS: readonly Check[] = [rollouts, downloads, deletedNode];
+export const CHANGE_CHECKS: readonly Check[] = [downloads, deadNode];

@@ -1,8 +1,10 @@
 /** All checks in their order, and the few of the short form. */
 import type { Check } from "../../checks/check.js";
 import { ALL_SERVICES, checkWith, type ServiceCheck } from "../workloads.js";
-import { CHANGE_CHECKS } from "./changes.js";
+import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";
+import { EGRESS_CHECK, EGRESS_CHECKS } from "./egress.js";
 import { INSTALLATION_CHECKS, MANIFESTS_CHECK, REMOVAL_CHECK } from "./installation.js";
+import { POD_CHECKS } from "./pods.js";
 import { DUAL_STACK, EVEN_SPREAD, NODE_CHECKS, SERVICE_CHECKS } from "./services.js";
 import { UPSTREAM_CHECKS } from "./upstream.js";
 
@@ -10,14 +12,17 @@ const withEachKind = (...checks: readonly ServiceCheck[]): readonly Check[] =>
   ALL_SERVICES.flatMap((services) => checks.map((check) => checkWith(services, check)));
 
 export const ALL_CHECKS: readonly Check[] = [
-  ...withEachKind(...UPSTREAM_CHECKS, ...SERVICE_CHECKS),
+  ...withEachKind(...UPSTREAM_CHECKS, ...SERVICE_CHECKS, ROLLOUTS),
   ...NODE_CHECKS,
+  ...POD_CHECKS,
+  ...EGRESS_CHECKS,
   ...CHANGE_CHECKS,
   ...INSTALLATION_CHECKS,
 ];
 
 export const SHORT_CHECKS: readonly Check[] = [
   ...withEachKind(EVEN_SPREAD, DUAL_STACK),
+  EGRESS_CHECK,
   MANIFESTS_CHECK,
   REMOVAL_CHECK,
 ];

@@ -10,7 +10,8 @@ import { ananta, CERTIFICATE_SECONDS, install, manifests, NAMESPACE, rolledOut, 
 import { kubectl } from "../cluster.js";
 import { ANANTA_IMAGE } from "../images.js";
 import { nodeAddresses, OUTSIDE_SITE, ROUTER } from "../network.js";
-import { calls, clearUp, eventually, LOCAL, pods, reachesBoth, viaNodes } from "../workloads.js";
+import { egressAddress, OUTSIDE, outsideServer } from "../outside.js";
+import { callFromPod, calls, clearUp, eventually, LOCAL, pods, reachesBoth, viaNodes, viaPods } from "../workloads.js";
 
 const NODES = ["node1", "node2"];
 
@@ -39,10 +40,17 @@ async function expectNetworksAsBefore(): Promise<string> {
   return "interfaces, programs, routes and rules";
 }
 
+/** Tries Services of both kinds and an egress address. Returns the address of a Service. */
 async function serves(name: string): Promise<string> {
-  await pods("web-1a", "web-2a");
-  const address = await viaNodes.expose(name, "web", LOCAL);
-  await reachesBoth(address);
+  const [server] = await Promise.all([outsideServer(), pods("web-1a", "web-2a")]);
+  const [address, other, egress] = await Promise.all([
+    viaPods.expose(`${name}-pods`, "web"),
+    viaNodes.expose(`${name}-nodes`, "web", LOCAL),
+    egressAddress("default"),
+  ]);
+  await Promise.all([reachesBoth(address), reachesBoth(other)]);
+  await eventually(`a call as ${egress}`, async () => (await callFromPod("web-1a", OUTSIDE))[0]?.caller === egress);
+  await server.stop();
   return address;
 }
 
