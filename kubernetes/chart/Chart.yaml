@@ -1,6 +1,6 @@
 apiVersion: v2
 name: ananta
-description: Layer-4 load balancer for Services of the type LoadBalancer
+description: Services of the type LoadBalancer, and egress addresses without a gateway
 type: application
 version: 0.3.0
 appVersion: 0.3.0

@@ -161,6 +161,17 @@ spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager } }
 
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: ananta-mux
+  namespace: ananta
+  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux }
+spec:
+  minAvailable: 1
+  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux } }
+
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -487,7 +498,6 @@ spec:
         - { name: identity, emptyDir: {} }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/mux, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
-
 ---
 apiVersion: apps/v1
 kind: Deployment

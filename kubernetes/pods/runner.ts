@@ -25,6 +25,8 @@ import { isRemoved } from "./removal.js";
 import { apiOfPod } from "./service-account.js";
 
 const SETTINGS_FILE = "settings.json";
+/** Time limit in ms for the stop of the part and its removal. The kubelet kills the pod after 30 s. */
+const STOP_MAX_MS = 28_000;
 
 export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly string[]): Promise<Running> {
   const part = PARTS.find((each) => each === word);
@@ -57,6 +59,7 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
 
   return {
     ready: () => [],
+    stopMaxMs: STOP_MAX_MS,
     stop: async () => {
       end.abort();
       const ended = child?.kill("SIGTERM") === true ? once(child, "exit") : null;

@@ -37,6 +37,8 @@ export interface Running {
   readonly ready: () => readonly Check[];
   /** Reads the settings again. If present, SIGHUP calls it instead of stopping the process. */
   reload?(): void;
+  /** Time limit in ms for `stop`, for a process that first waits for the stop of another one. */
+  readonly stopMaxMs?: number;
 }
 
 export interface Operations {
@@ -147,7 +149,8 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
   supervisor?.started(running.ready);
   const ending = await asked;
   supervisor?.stopping();
-  setTimeout(() => fail(new Error(`the stop took longer than ${STOP_MAX_MS} ms`)), STOP_MAX_MS).unref();
+  const { stopMaxMs = STOP_MAX_MS } = running;
+  setTimeout(() => fail(new Error(`the stop took longer than ${stopMaxMs} ms`)), stopMaxMs).unref();
   await running.stop(ending).catch(fail);
   await exitInOrder();
 }

@@ -163,7 +163,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 {{ include "ananta.metadata" . }}
 spec:
-  maxUnavailable: 1
+  {{ .limit | default "maxUnavailable" }}: 1
   selector: { matchLabels: {{ include "ananta.labels" .part }} }
 {{- end -}}
 

@@ -5,4 +5,7 @@
 ---
 {{- $more := dict "capabilities" "NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK" "tolerations" .Values.mux.tolerations }}
 {{ include "ananta.daemonSet" (merge $more (dict "settings" (dict "routes" .Values.mux.routes)) $mux) }}
+---
+{{- /* A budget for a DaemonSet can only name a number that must remain. */}}
+{{ include "ananta.budget" (merge (dict "limit" "minAvailable") $mux) }}
 {{- end }}

@@ -94,7 +94,7 @@ const ofService: Check = {
 const PORTS = { red: 8_001, blue: 8_002, plain: 8_003 };
 type Namespace = keyof typeof PORTS;
 
-/** Runs pods, three at a time, whose first instruction is a call. `insist`: they repeat it until it succeeds. */
+/** Runs pods, five at a time, whose first instruction is a call. `insist`: they repeat it until it succeeds. */
 async function runPods(namespace: Namespace, name: string, count: number, insist: boolean): Promise<void> {
   const call = `busybox timeout 1 wget -qO- http://${CLIENT}:${PORTS[namespace]}/$HOSTNAME`;
   const script = insist ? `until ${call}; do sleep 0.1; done` : `${call}; true`;
@@ -102,7 +102,7 @@ async function runPods(namespace: Namespace, name: string, count: number, insist
     containers: [{ name: "main", image: WORKLOAD_IMAGE, command: ["sh", "-c", script] }],
     ...{ restartPolicy: "Never", automountServiceAccountToken: false, terminationGracePeriodSeconds: 1 },
   };
-  const spec = { completions: count, parallelism: 3, template: { spec: pod } };
+  const spec = { completions: count, parallelism: 5, template: { spec: pod } };
   await apply({ apiVersion: "batch/v1", kind: "Job", metadata: { namespace, name }, spec });
   await kubectl(`wait job ${name} --namespace ${namespace} --for condition=Complete --timeout 400s`, 420);
 }
