@@ -32,8 +32,9 @@ site:
   # API addresses, as in [10.0.0.11:7400, 10.0.0.12:7400].
   managers: []
   tenant: default
-  # Secret with two join tokens, under the names of their roles: "host" for the nodes, "operator" for the controller.
-  tokenSecret: ananta-tokens
+  # Secrets with the join tokens of the nodes and of the controller, under the key "token".
+  hostToken: ananta-host-token
+  operatorToken: ananta-operator-token
 
 # `settings` of each part are those of docs/settings.md, as in {logLevel: debug}.
 controller:

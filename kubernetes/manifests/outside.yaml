@@ -265,7 +265,7 @@ spec:
             - { name: ANANTA_FIND_PODS, value: "true" }
             - { name: ANANTA_TENANT, value: "default" }
             - name: ANANTA_JOIN_TOKEN
-              valueFrom: { secretKeyRef: { name: ananta-tokens, key: host } }
+              valueFrom: { secretKeyRef: { name: ananta-host-token, key: token } }
           volumeMounts:
             - { name: identity, mountPath: /run/ananta }
             - { name: data, mountPath: /var/lib/ananta }
@@ -328,6 +328,6 @@ spec:
             - { name: ANANTA_INTERNAL_NETWORKS, value: '[]' }
             - { name: ANANTA_TENANT, value: "default" }
             - name: ANANTA_JOIN_TOKEN
-              valueFrom: { secretKeyRef: { name: ananta-tokens, key: operator } }
+              valueFrom: { secretKeyRef: { name: ananta-operator-token, key: token } }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
       volumes: [{ name: identity, emptyDir: {} }]

@@ -65,7 +65,7 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
 
   const component = {
     start: () => Promise.resolve(void work()),
-    stop: () => Promise.resolve(end.abort()),
+    stop: () => Promise.resolve(void end.abort()),
   };
   return startWithOperations(component, {
     metrics: [],

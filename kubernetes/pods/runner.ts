@@ -28,7 +28,7 @@ const SETTINGS_FILE = "settings.json";
 /** Time limit in ms for the stop of the part and its removal. The kubelet kills the pod after 30 s. */
 const STOP_MAX_MS = 28_000;
 
-export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly string[]): Promise<Running> {
+export function startRunner(env: ControllerEnv, [word, ...flags]: readonly string[]): Running {
   const part = PARTS.find((each) => each === word);
   if (part === undefined) throw new AnantaError("INVALID_ARGUMENT", `run needs one of ${PARTS.join(", ")}`);
   const pod = readSettings(podSettings, { argv: [], env: process.env });
@@ -52,7 +52,7 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
     if (signal.aborted) return;
     if (part === "mux") guarding = guardMux(env, uplinkOf(pod), pod.nodeAddresses, signal);
     child = run(part, ["--config", join(IDENTITY_FOLDER, SETTINGS_FILE), ...flags]).on("exit", (code, cause) => {
-      if (!signal.aborted) fail(new AnantaError("UNAVAILABLE", `the ${part} has ended with ${cause ?? code}`));
+      if (!signal.aborted) fail(new AnantaError("UNAVAILABLE", `the ${part} has ended with ${String(cause ?? code)}`));
     });
   };
   void start();
@@ -66,7 +66,8 @@ export async function startRunner(env: ControllerEnv, [word, ...flags]: readonly
       const isForGood = (part === "mux" || part === "agent") && (await isRemoved(api, pod.namespace, part));
       await Promise.all([ended, guarding, listing]);
       if (!isForGood) return;
-      await once(run(part, ["--remove"]), "exit");
+      const [code] = (await once(run(part, ["--remove"]), "exit")) as [number | null];
+      if (code !== 0) throw new AnantaError("FAILED_PRECONDITION", `the ${part} could not be removed from this node`);
       // Also the agent's pod does, for a node that has had a MUX in the past.
       await Promise.all([removeGuard(), site.leave(), rm(join(DATA_FOLDER, ROSTER_FILE), { force: true })]);
     },

@@ -3,6 +3,8 @@ import { cluster, type ObjectClient, operator } from "../../lib/client/index.js"
 import { ADDRESS_POOL_LEVEL } from "../../lib/objects/address-pool.js";
 import type { Log } from "../../lib/runtime/env.js";
 
+const MANAGED_BY = "app.kubernetes.io/managed-by";
+
 /**
  * Raises a new site to the level that the controller needs, and applies the AddressPool "kubernetes". Higher levels
  * are the operator's choice, because they rule out the way back to an older build.
@@ -11,10 +13,10 @@ export async function prepareSite(client: ObjectClient, addresses: readonly stri
   const { response } = await client.read(operator.clusterStatus, {});
   for (let featureLevel = response.featureLevel + 1; featureLevel <= ADDRESS_POOL_LEVEL; featureLevel++)
     await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
-  const name = "kubernetes";
-  if (addresses.length > 0) await client.apply([{ metadata: { name }, addressPool: { addresses: [...addresses] } }]);
-  else if ((await client.get({ kind: "AddressPool", name })) !== null)
-    await client.delete([{ kind: "AddressPool", name }]);
+  const metadata = { name: "kubernetes", labels: { [MANAGED_BY]: "ananta-keeper" } };
+  const pool = { kind: "AddressPool", name: metadata.name } as const;
+  if (addresses.length > 0) await client.apply([{ metadata, addressPool: { addresses: [...addresses] } }]);
+  else if ((await client.get(pool))?.metadata?.labels?.[MANAGED_BY] === "ananta-keeper") await client.delete([pool]);
 }
 
 /** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */

@@ -55,8 +55,8 @@ async function startKeeper() {
   const end = new AbortController();
   onTestFinished(() => end.abort());
   /** Keys and files are made outside virtual time, which therefore passes in small steps. */
-  const eventually = <Result>(read: () => Result, stepMs = 10): Promise<Result> =>
-    vi.waitFor(() => world.advance(stepMs).then(read), { interval: 1, timeout: 30_000 });
+  const eventually = <Result>(read: () => Result): Promise<Result> =>
+    vi.waitFor(() => world.advance(10).then(read), { interval: 1, timeout: 30_000 });
   const run = <Result>(work: Promise<Result>): Promise<Result> => {
     const ended = vi.fn();
     work.then(ended, ended);
@@ -104,16 +104,17 @@ test("a request of a wrong account is denied", async () => {
 });
 
 test.each([
-  ["of a wrong account", author("ananta:default"), "is not a pod of this site"],
+  ["of a wrong account", author("ananta:default"), "system:serviceaccount:ananta:default is not a pod of this site"],
   ["without a usable key", author("ananta:ananta-agent"), "the key is not one of ECDSA on P-256"],
 ])("a request %s fails, also if somebody has approved it", async (_, pod, message) => {
   const { eventually, server } = await startKeeper();
   const approved = { type: "Approved" };
   const request = { metadata: {}, spec: { ...pod, request: btoa("no PEM") }, status: { conditions: [approved] } };
   server.create(REQUESTS, request);
-  const failed = expect.objectContaining({ type: "Failed", message: expect.stringContaining(message) });
   await eventually(() => expect(server.all<SigningRequest>(REQUESTS)[0]!.status?.conditions).toHaveLength(2));
-  expect(server.all<SigningRequest>(REQUESTS)[0]!.status).toEqual({ conditions: [approved, failed] });
+  const { status } = server.all<SigningRequest>(REQUESTS)[0]!;
+  expect(status).toMatchObject({ conditions: [approved, { type: "Failed", message }] });
+  expect(status?.certificate).toBeUndefined();
 });
 
 test("a pod keeps its certificate over a restart, and renews it after half of its life", async () => {
@@ -121,15 +122,17 @@ test("a pod keeps its certificate over a restart, and renews it after half of it
   const folder = mkdtempSync(join(tmpdir(), "ananta-pod-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const issuer = issuerOf(author("ananta:ananta-agent"));
-  const endMs = (): number => Date.parse(new X509Certificate(readFileSync(join(folder, "node.crt"))).validTo);
+  const validTo = (): string => new X509Certificate(readFileSync(join(folder, "node.crt"))).validTo;
+  const startMs = env.clock.wallMs();
   const first = new AbortController();
   await run(keepCertificate(env, folder, issuer, first.signal));
   first.abort();
-  const firstEndMs = endMs();
+  const firstValidTo = validTo();
   await run(keepCertificate(env, folder, issuer, signal));
-  const halfMs = firstEndMs - 625_000; // it is valid for 1,000 s, and for 250 s before its issue
-  await world.advance(halfMs - 1_000 - env.clock.wallMs());
+  const issueMs = env.clock.wallMs() - startMs;
+  // It is valid for 250 s before its issue and 1,000 s after it, so half of its life is over after 375 s.
+  await world.advance(373_000 - issueMs);
   expect(server.all(REQUESTS)).toHaveLength(1);
-  await world.advance(2_000);
-  await eventually(() => expect(endMs()).toBeGreaterThan(firstEndMs));
+  await world.advance(2_000 + issueMs);
+  await eventually(() => expect(validTo()).not.toBe(firstValidTo));
 });

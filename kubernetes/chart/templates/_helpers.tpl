@@ -84,7 +84,7 @@ command: [{{ .command | default (printf "ananta-kubernetes, run, %s" .part) }}]
 args:
   - --opsAddress=0.0.0.0:{{ .port }}
   {{- range $name, $value := merge (dict) (default dict $own.settings) (default dict .settings) }}
-  - {{ printf "--%s=%v" $name (ternary $value (toJson $value) (kindIs "string" $value)) | squote }}
+  - {{ printf "--%s=%v" $name (ternary $value (toJson $value) (kindIs "string" $value)) | replace "'" "''" | squote }}
   {{- end }}
 ports: [{ name: ops, containerPort: {{ .port }} }]
 # A new pod first waits for its certificate.
@@ -114,7 +114,7 @@ env:
   {{- if $values.site.managers }}
   - { name: ANANTA_TENANT, value: {{ quote $values.site.tenant }} }
   - name: ANANTA_JOIN_TOKEN
-    valueFrom: { secretKeyRef: { name: {{ $values.site.tokenSecret }}, key: {{ eq .part "agent" | ternary "host" "operator" }} } }
+    valueFrom: { secretKeyRef: { name: {{ eq .part "agent" | ternary $values.site.hostToken $values.site.operatorToken }}, key: token } }
   {{- end }}
 {{- end -}}
 

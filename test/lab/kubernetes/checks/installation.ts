@@ -145,8 +145,8 @@ const outside: Check = {
     startProcess("outside-site", "lb", [process.execPath, program, folder, OUTSIDE_SITE, "10.20.0.210-10.20.0.219"]);
     await eventually("the site", () => shell(`[ -s '${folder}/host' ]`));
     await kubectl(`create namespace ${NAMESPACE}`);
-    const tokens = ["host", "operator"].map((role) => `--from-file '${folder}/${role}'`);
-    await kubectl(`create secret generic ananta-tokens --namespace ${NAMESPACE} ${tokens.join(" ")}`);
+    for (const role of ["host", "operator"])
+      await kubectl(`create secret generic ananta-${role}-token -n ${NAMESPACE} --from-file 'token=${folder}/${role}'`);
     await install({ site: { managers: [`${OUTSIDE_SITE}:7400`] } });
     const address = await serves("joined");
     const certificates = (): Promise<readonly string[]> =>
