@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { checkAddress } from "../projection/address-wire.js";
-import { checkName, registration, tenantOf } from "../projection/registration.js";
+import { checkName, mayMissIdentities, registration, tenantOf } from "../projection/registration.js";
 import { isHex128 } from "../projection/identity.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkProtocol } from "../projection/range-wire.js";
@@ -31,6 +31,7 @@ export async function register(
       "INVALID_ARGUMENT",
       `boot_id: "${bootId}" is not 32 hex digits; choose 128 random bits per start`,
     );
+  if (mayMissIdentities(replica, request.dips)) await readPoint(replica, false, budget(call));
   const command = registration({ name, bootId }, request.dips, request.heldRanges, replica.state.featureLevel);
   const result = committed(
     await replica.submit({ origin: checkOrigin(request.origin), command }, budget(call)),

@@ -28,7 +28,7 @@ import { Questions } from "./questions.js";
 import { checkOrigin } from "./origin.js";
 import { HealthReports } from "./health-report.js";
 import { ReceiverSession, Sessions } from "./receiver-session.js";
-import { registration } from "./registration.js";
+import { mayMissIdentities, registration } from "./registration.js";
 import { INITIAL_WINDOW } from "./stream-windows.js";
 import { TenantTurns } from "./tenant-turns.js";
 import { Turns, type Step } from "./turns.js";
@@ -356,6 +356,10 @@ class AgentSession {
     try {
       const identity = checkIdentity(hello.identity, replica);
       origin = checkOrigin(hello.origin);
+      if (mayMissIdentities(replica, hello.dips)) {
+        await replica.raft().readIndex(REGISTER_DEADLINE_MS);
+        await replica.whenCaughtUp(REGISTER_DEADLINE_MS);
+      }
       const { featureLevel } = replica.state;
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
       if (featureLevel >= IDENTITY_LEVEL && hello.dipsRevision > 0)

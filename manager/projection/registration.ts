@@ -3,6 +3,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { IDENTITY_LENGTH_MAX, IDENTITY_LEVEL, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../../lib/core/machine.js";
 import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import type { ReplicaView } from "../replica-view.js";
 import type { DeclaredDip, HeldRange, RegisterHostCommand } from "../state/commands/commands.js";
 import { checkAddress } from "./address-wire.js";
 import { isName } from "./identity.js";
@@ -15,6 +16,13 @@ const DIPS_MAX = 1_024;
  * every range of two VIPs is a separate block.
  */
 const HELD_BLOCKS_MAX = 16_384;
+
+/**
+ * True if the replica must read the newest state before `registration`. One that is catching up has a lower feature
+ * level than the site. It would leave out the identities, and the leader would replace each of these DIPs.
+ */
+export const mayMissIdentities = ({ state }: ReplicaView, dips: readonly ananta.v1.HostDip[]): boolean =>
+  state.featureLevel < IDENTITY_LEVEL && dips.some(({ identity, name }) => identity !== "" || name !== "");
 
 /** Returns the command that registers a process of a host. Throws INVALID_ARGUMENT. */
 export function registration(

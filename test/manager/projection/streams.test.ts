@@ -1,6 +1,7 @@
 /** Streams of agents and MUXes: authorisation of their requests, and the reports that are kept. */
 import { describe, expect, test } from "vitest";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -12,14 +13,18 @@ type Scene = ReturnType<typeof edge>;
 async function agent(
   { agents, identity, time }: Scene,
   boot: string,
-  options: { readonly address?: string; readonly origin?: { session: string; sequence: number } } = {},
+  options: {
+    readonly address?: string;
+    readonly identity?: string;
+    readonly origin?: { session: string; sequence: number };
+  } = {},
 ) {
   const stream = new FakeStream<ananta.v1.ManagerToAgent.$Properties, ananta.v1.AgentToManager.$Properties>(
     ananta.v1.AgentToManager,
   );
   agents.open(stream);
   const origin = options.origin ?? origins(boot)();
-  const dips = [{ address: options.address ?? "10.0.0.1" }];
+  const dips = [{ address: options.address ?? "10.0.0.1", identity: options.identity ?? "" }];
   stream.deliver({ hello: { identity: identity("host-1", boot), dips, origin } });
   await time.advance(1);
   return stream;
@@ -184,4 +189,13 @@ test("a replica that does not know a new DIP yet reads the newest state before i
     code: "PERMISSION_DENIED",
   });
   expect(scene.readPoints).toBe(1);
+});
+
+test.each(["stream", "call"])("a replica that lacks the feature level keeps the identities of a %s", async (way) => {
+  const scene = edge();
+  scene.onReadPoint(() => scene.site.apply({ kind: "raise-level", level: IDENTITY_LEVEL }));
+  const request = { dips: [{ address: "10.0.0.1", identity: "pod-a" }], origin: origins("a")() };
+  if (way === "stream") await agent(scene, "a", { identity: "pod-a" });
+  else await apiOf(scene).snat.register({ ...request, host: "host-1", bootId: bootIdOf("a") }, CALL);
+  expect(scene.site.machine.dipAt("default", "10.0.0.1" as IpAddress)?.identity).toBe("pod-a");
 });
