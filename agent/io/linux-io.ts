@@ -27,7 +27,7 @@ import { interfaceIndex } from "../../lib/linux/network/interfaces.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";
 import { NOT_CUT } from "../../lib/linux/ports/packet-socket.js";
-import { isOfTcp, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
+import { isOfTcp, NO_LOSSES, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
 import { WirePort } from "../../lib/linux/ports/wire-port.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
@@ -109,14 +109,7 @@ export class LinuxIo implements PacketIo {
   readonly #dipIds = new Map<DipConfig, DipId>();
   readonly #portOf = new Map<number, Output>();
   readonly #used = new Set<Output>();
-  readonly #lost: PortLosses = {
-    queue_full: 0,
-    not_sent: 0,
-    no_neighbour: 0,
-    no_route: 0,
-    too_long: 0,
-    not_rewritten: 0,
-  };
+  readonly #lost: PortLosses = { ...NO_LOSSES };
   #dips: readonly DipConfig[];
   #muxes: readonly IpAddress[] = [];
   #unprobed: ReadonlySet<DipId> = new Set();
@@ -191,6 +184,8 @@ export class LinuxIo implements PacketIo {
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
+    // After a restore, an id may pass from one machine to another.
+    this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
     this.#dipIds.set(dip, dipId);
     this.#connect(dip, dipId);
     if (dip.routed === true) this.#sideWays.egress.changed();
@@ -202,15 +197,7 @@ export class LinuxIo implements PacketIo {
 
   setDips(dips: readonly DipConfig[]): void {
     this.#dips = dips;
-    for (const [dip, dipId] of this.#dipIds) {
-      if (dips.includes(dip)) continue;
-      const served = dip.nic === null ? undefined : this.#interfaces.named(dip.nic);
-      this.#known.disconnect(dipId);
-      this.#portOf.delete(dipId);
-      (dip.nic === null ? this.#sideWays.server : served)?.dips.delete(dipId);
-      served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
-      this.#dipIds.delete(dip);
-    }
+    this.#disconnect((dip) => !dips.includes(dip));
     this.#known.flush();
     if (this.#unwatch !== null) this.#check();
   }
@@ -471,6 +458,18 @@ export class LinuxIo implements PacketIo {
   }
 
   // ---- machines ----
+
+  #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {
+    for (const [dip, dipId] of this.#dipIds) {
+      if (!isOver(dip, dipId)) continue;
+      const served = dip.nic === null ? undefined : this.#interfaces.named(dip.nic);
+      this.#known.disconnect(dipId);
+      this.#portOf.delete(dipId);
+      (dip.nic === null ? this.#sideWays.server : served)?.dips.delete(dipId);
+      served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
+      this.#dipIds.delete(dip);
+    }
+  }
 
   #connectAll(): void {
     for (const [dip, dipId] of this.#dipIds) this.#connect(dip, dipId);

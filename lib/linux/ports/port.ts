@@ -11,11 +11,10 @@ export const DATAGRAMS = 5;
 
 export const isOfTcp = ({ kind }: Segmentation): boolean => kind !== 0 && kind !== DATAGRAMS;
 
+export const NO_LOSSES = { queue_full: 0, not_sent: 0, no_neighbour: 0, no_route: 0, too_long: 0, not_rewritten: 0 };
+
 /** Numbers of packets that a host has lost outside its pipeline, by reason. */
-export type PortLosses = Record<
-  "queue_full" | "not_sent" | "no_neighbour" | "no_route" | "too_long" | "not_rewritten",
-  number
->;
+export type PortLosses = typeof NO_LOSSES;
 
 /** Input and output of IP packets: the uplink, a machine's interface, or this server's own network stack. */
 export interface Port {
