@@ -38,6 +38,15 @@ export interface VipLending {
 /** Optional fields of `outbound`. */
 type OutboundExtras = VipOutbound & { readonly minPorts?: number; readonly selection?: string };
 
+/** A key has up to 1,280 prefixes. Specs are never modified, so all members of a VIP share one. */
+const keys = new WeakMap<VipOutbound, string>();
+
+function keyOf(outbound: VipOutbound): string {
+  let key = keys.get(outbound);
+  if (key === undefined) keys.set(outbound, (key = groupKey(outbound)));
+  return key;
+}
+
 export class OutboundIndex {
   readonly #known = new Map<DipId, readonly OutboundVip[]>();
   /** VIPs that occur in a cached result. */
@@ -116,7 +125,7 @@ export class OutboundIndex {
           isActive: vip.active !== null,
           minRanges: Math.floor((outbound.minPorts ?? 0) / PORTS_PER_RANGE),
           isPaired: outbound.selection === "paired",
-          groupKey: groupKey(outbound),
+          groupKey: keyOf(outbound),
         });
       }
     }
