@@ -12,30 +12,33 @@ import { nft, type Pod, podItems, RoutedSite, SCOPE } from "./routed-site.js";
 const PORT = 9_000;
 const hasNft = spawnSync("nft", ["--version"]).error === undefined;
 
-test.skipIf(!isRoot || !hasNft)(`machines that exchange their ids leave with their own VIPs (${needsRoot})`, async () => {
-  const site = new RoutedSite();
-  const pods = [site.plug("bridge", 2), site.plug("veth", 2)] as const;
-  const viewOf = (numbered: readonly Pod[]) => [
-    ...items().filter((item) => !("dipId" in item)),
-    ...numbered.flatMap((pod) => podItems(pod, SCOPE)),
-  ];
-  const dips = pods.flatMap((pod) => pod.dips);
-  const agent = await BareAgent.start({ config: CONFIG, dips, items: viewOf(pods), log: silentLog });
-  onTestFinished(async () => {
-    await site.hangUp();
-    agent.kill();
-    removeFromInterfaces();
-    site.close();
-  });
-  await vi.waitFor(() => expect(nft("list ruleset")).toContain(dips[0]!.mac), { timeout: 20_000, interval: 20 });
+test.skipIf(!isRoot || !hasNft)(
+  `machines that exchange their ids leave with their own VIPs (${needsRoot})`,
+  async () => {
+    const site = new RoutedSite();
+    const pods = [site.plug("bridge", 2), site.plug("veth", 2)] as const;
+    const viewOf = (numbered: readonly Pod[]) => [
+      ...items().filter((item) => !("dipId" in item)),
+      ...numbered.flatMap((pod) => podItems(pod, SCOPE)),
+    ];
+    const dips = pods.flatMap((pod) => pod.dips);
+    const agent = await BareAgent.start({ config: CONFIG, dips, items: viewOf(pods), log: silentLog });
+    onTestFinished(async () => {
+      await site.hangUp();
+      agent.kill();
+      removeFromInterfaces();
+      site.close();
+    });
+    await vi.waitFor(() => expect(nft("list ruleset")).toContain(dips[0]!.mac), { timeout: 20_000, interval: 20 });
 
-  agent.apply(viewOf(pods.map((pod, at) => ({ ...pod, number: pods[1 - at]!.number }))));
-  for (const family of FAMILIES) {
-    const outside = await site.udp(site.outside, family, PORT);
-    for (const { network, vips } of pods) {
-      const arrival = once(outside, "message", { signal: AbortSignal.timeout(20_000) });
-      (await site.udp(network, family)).send("from a pod", PORT, CLIENT[family]);
-      expect((await arrival)[1]).toMatchObject({ address: vips[family] });
+    agent.apply(viewOf(pods.map((pod, at) => ({ ...pod, number: pods[1 - at]!.number }))));
+    for (const family of FAMILIES) {
+      const outside = await site.udp(site.outside, family, PORT);
+      for (const { network, vips } of pods) {
+        const arrival = once(outside, "message", { signal: AbortSignal.timeout(20_000) });
+        (await site.udp(network, family)).send("from a pod", PORT, CLIENT[family]);
+        expect((await arrival)[1]).toMatchObject({ address: vips[family] });
+      }
     }
-  }
-});
+  },
+);

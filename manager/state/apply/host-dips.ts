@@ -185,7 +185,8 @@ export function changeDips(context: ApplyContext, command: ChangeDipsCommand): C
   state.hosts.put({
     ...host,
     dips: [...new Set([...host.dips, ...added])].filter(isHere).sort(byNumber),
-    ...(revision === stored ? {} : { declared: { revision, index } }),
+    // The agent relies on views from this index on to show no ports of the DIPs that it has left out.
+    ...(revision === stored && removed.length === 0 ? {} : { declared: { revision, index } }),
   });
   grantFirstPorts(context, added.filter(isHere));
   return nothing(context);

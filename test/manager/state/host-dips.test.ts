@@ -1,10 +1,11 @@
 /** DIPs that come and go while their agent runs, and machines that get the address of an earlier one. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
 import type { Command, DeclaredDip } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/create-state-machine.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";
 import { ip, member, pool, Site, vip } from "./fixture.js";
+import { outboundSpec } from "./specs.js";
 
 const [A, B] = ["10.244.0.2", "10.244.0.3"];
 
@@ -119,4 +120,27 @@ test("the records of machines that have gone do not pile up, and a snapshot has 
   expect(copy.digest()).toBe(site.machine.digest());
   expect(copy.dipAt("default", ip(A))?.identity).toBe("a2");
   expect([...copy.snatBlocks({})].map(({ dip }) => dip.name)).toEqual(["shop/a", "shop/b"]);
+});
+
+test("a list counts from the entry that took the last ports for it, also if a replica that was behind needed two", () => {
+  const site = cluster();
+  const whole = change(site, "node-1", 2, [pod(B, "b")]);
+  site.ok("none", { ...whole, removed: [] } as Command); // that replica did not know of a
+  site.ok("none", change(site, "node-1", 2, [pod(B, "b")]));
+  expect(site.machine.hostByName("node-1")?.declared).toEqual({ revision: 2, index: site.index });
+});
+
+test("the destinations of a VIP are read once, however many members it has and however often its pool changes", () => {
+  const site = cluster();
+  const outbound = outboundSpec({ pools: ["web"], maxPorts: 1_024, except: ["192.0.2.0/24"] });
+  site.configure(vip("web", "198.51.100.1", { spec: { outbound } }));
+  const { dips, objects, outbound: index } = site.machine.inspect();
+  const except = objects.vipAt(ip("198.51.100.1"))!.spec.outbound!.except!;
+  const reads = vi.fn(() => except.values());
+  Object.defineProperty(except, Symbol.iterator, { value: reads });
+  for (const dip of [...dips.all(), ...dips.all()]) {
+    index.objectsChanged();
+    expect(index.vipsFor(dip)).toHaveLength(1);
+  }
+  expect(reads.mock.calls.length).toBeLessThanOrEqual(1);
 });
