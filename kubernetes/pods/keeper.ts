@@ -65,7 +65,10 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
 
   const component = {
     start: () => Promise.resolve(void work()),
-    stop: () => Promise.resolve(void end.abort()),
+    stop: () => {
+      end.abort();
+      return Promise.resolve();
+    },
   };
   return startWithOperations(component, {
     metrics: [],

@@ -65,7 +65,7 @@ export async function settingsOf(part: Part, pod: PodSettings, clusterId: string
 }
 
 /** Returns the name of the node's interface towards the router. */
-export function uplinkOf({ interface: given, nodeAddresses: [wanted] }: PodSettings): string {
+export function uplinkOf({ interface: given, nodeAddresses: [wanted = ""] }: PodSettings): string {
   if (given !== undefined) return given;
   for (const [name, addresses = []] of Object.entries(networkInterfaces()))
     if (addresses.some(({ address }) => address === wanted)) return name;

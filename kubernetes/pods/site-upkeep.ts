@@ -1,4 +1,4 @@
-/** The chores of an operator in a site inside the cluster: its feature level, its addresses, and nodes that have gone. */
+/** The work of an operator in a site inside the cluster: its feature level, its addresses, and deleted nodes. */
 import { cluster, type ObjectClient, operator } from "../../lib/client/index.js";
 import { ADDRESS_POOL_LEVEL } from "../../lib/objects/address-pool.js";
 import type { Log } from "../../lib/runtime/env.js";

@@ -3,7 +3,7 @@
 # processes, keeps its files in memory, and cannot write any setting of the kernel except those of its network.
 #
 #   node.sh run FOLDER CGROUP      inside the node's network namespace; FOLDER has its settings and gets its logs
-#   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended; needs a mount namespace of its own
+#   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended; needs its own mount namespace
 set -euo pipefail
 verb=$1 folder=$2 cgroup=$3
 name=$(basename "$folder")
@@ -45,7 +45,7 @@ if [ "$verb" = run ]; then
   while read -r options path; do
     parent=$(place_of "$options")$path
     mkdir -p "$parent/$cgroup"
-    [ "$options" != cpuset ] || for file in cpus mems; do cat "$parent/cpuset.$file" >"$parent/$cgroup/cpuset.$file"; done
+    [ "$options" != cpuset ] || for file in cpuset.{cpus,mems}; do cat "$parent/$file" >"$parent/$cgroup/$file"; done
     echo $$ >"$parent/$cgroup/cgroup.procs"
   done <"$folder/cgroups"
   while mountpoint -q /sys/fs/cgroup; do umount -R /sys/fs/cgroup; done

@@ -73,7 +73,8 @@ export const ROLLOUTS: ServiceCheck = {
     const hasGoal = services.backends === "pods";
     if (hasGoal) figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
-    const seen = `${failed} of ${requests} failed; from ready to the first request ${timed(medianMs, hasGoal ? 500 : Infinity)}`;
+    const median = timed(medianMs, hasGoal ? 500 : Infinity);
+    const seen = `${failed} of ${requests} failed; from ready to the first request ${median}`;
     return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
   },
 };
@@ -87,18 +88,20 @@ interface Pod {
 /** Kills the program that the runner of a pod has started, which is found by its cgroup. Waits for its return. */
 async function kill(pod: string): Promise<void> {
   const { metadata, spec, status } = await read<Pod>(`pod -n ${NAMESPACE} ${pod}`);
+  const [{ restartCount }] = status.containerStatuses;
   const inPod = `grep -ls '/${SITE}-${spec.nodeName}/.*/pod${metadata.uid}/' /proc/[0-9]*/cgroup | cut -d/ -f3`;
   await shell(
     `for pid in $(${inPod}); do grep -qs settings.json /proc/$pid/cmdline && kill -KILL $pid && exit; done; exit 1`,
   );
-  const restarted = `jsonpath={.status.containerStatuses[0].restartCount}=${status.containerStatuses[0].restartCount + 1}`;
+  const restarted = `jsonpath={.status.containerStatuses[0].restartCount}=${restartCount + 1}`;
   await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for '${restarted}' --timeout 120s`);
   await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for condition=Ready --timeout 120s`);
 }
 
 const podOf = (part: string, node: string): Promise<string> =>
   kubectl(
-    `get pods -n ${NAMESPACE} -l app.kubernetes.io/component=${part} --field-selector spec.nodeName=${node} -o jsonpath={.items[0].metadata.name}`,
+    `get pods -n ${NAMESPACE} -l app.kubernetes.io/component=${part} --field-selector spec.nodeName=${node} \
+    -o jsonpath={.items[0].metadata.name}`,
   );
 
 /** Bytes that each open connection of the client has moved. `filter` is one of `ss`. */

@@ -22,7 +22,8 @@ const networkOf = (node: string): Promise<string> =>
     `ip -br link | cut -d' ' -f1 | grep -v '^veth\\|^cni0'; ip -d link show eth0 | grep -o 'xdp[a-z]*' || true
     ip -br address show eth0; ip -br address show lo; ip rule; ip -6 rule; ip neighbour show nud permanent
     for family in -4 -6; do ip $family route show table all | grep -v 'veth\\|cni0'; done
-    tc qdisc show dev eth0; tc filter show dev eth0 ingress; tc filter show dev eth0 egress; nft list tables | grep -v kube-proxy`,
+    tc qdisc show dev eth0; tc filter show dev eth0 ingress; tc filter show dev eth0 egress
+    nft list tables | grep -v kube-proxy`,
   );
 
 const recordOf = (node: string): string => inFolder(`${node}-network`);
@@ -166,7 +167,8 @@ const outside: Check = {
     await clearUp();
     await uninstall();
     await expectNetworksAsBefore();
-    const list = `ANANTA_SERVER_FOLDER='${folder}/server' ${process.execPath} ${resolve("dist/cli/main.js")} server list`;
+    const cli = `${process.execPath} ${resolve("dist/cli/main.js")}`;
+    const list = `ANANTA_SERVER_FOLDER='${folder}/server' ${cli} server list`;
     await eventually("a site without the nodes", async () => !(await on("lb", list)).includes("node"));
     return `${address} is served by the MUX of the site`;
   },
