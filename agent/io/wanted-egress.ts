@@ -1,6 +1,6 @@
 /** Joins the routed machines, their outbound VIPs and the roster to the input of `egress-rules.ts`. */
 import { familyOf } from "../../lib/core/address.js";
-import type { DipId } from "../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
 import { networkOf, NEVER_OUTSIDE } from "../../lib/linux/network/local-destinations.js";
@@ -39,11 +39,8 @@ export function wantedEgress(input: EgressInput): Egress {
     const vips = (outbound.get(dipIds.get(dip)) ?? []).filter(({ vip }) => familyOf(vip) === familyOf(address));
     const inside = internal.filter(({ tenant = dip.tenant }) => tenant === dip.tenant).map(({ prefix }) => prefix);
     const held = Object.hasOwn(roster.machines, identity) ? roster.machines[identity]!.hold : null;
-    return {
-      address,
-      mac,
-      policy: { inside, translated: vips.sort((a, b) => a.vipId - b.vipId).map(scopeOf), held },
-    };
+    const scopes = vips.sort((a, b) => a.vipId - b.vipId).map(scopeOf);
+    return { address, mac, policy: { inside, translated: withoutAwaited(scopes, held ?? []), held } };
   });
   // With br_netfilter the rules also see the frames between the machines of a bridge.
   const subnets = new Set(
@@ -58,6 +55,23 @@ export function wantedEgress(input: EgressInput): Egress {
   const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
   const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
   return { machines, unknown: roster.hold, inside, cards };
+}
+
+/** A held prefix waits for its own VIP: one for a wider prefix must not take its flows meanwhile. */
+function withoutAwaited(translated: readonly Scope[], held: readonly Scope[]): readonly Scope[] {
+  const served = new Set(translated.flatMap(({ destinations }) => destinations));
+  const awaited = held.flatMap(({ destinations }) => destinations.filter((prefix) => !served.has(prefix)));
+  if (awaited.length === 0) return translated;
+  return translated.map(({ destinations, except }) => {
+    const within = awaited.filter((prefix) => destinations.some((wider) => isWithin(prefix, wider)));
+    return { destinations, except: [...except, ...within] };
+  });
+}
+
+function isWithin(prefix: string, other: string): boolean {
+  const [address, length] = prefix.split("/");
+  const wider = parsePrefix(other)!; // the Managers checked it
+  return Number(length) > wider.length && prefixContains(wider, address as IpAddress);
 }
 
 export const isRouted = ({ routed }: DipConfig): boolean => routed === true;
