@@ -47,7 +47,7 @@ async function serves(name: string): Promise<string> {
   const [address, other, egress] = await Promise.all([
     viaPods.expose(`${name}-pods`, "web"),
     viaNodes.expose(`${name}-nodes`, "web", LOCAL),
-    egressAddress("default"),
+    egressAddress("default", { ipFamilies: ["IPv4"] }),
   ]);
   await Promise.all([reachesBoth(address), reachesBoth(other)]);
   await eventually(`a call as ${egress}`, async () => (await callFromPod("web-1a", OUTSIDE))[0]?.caller === egress);
