@@ -129,7 +129,8 @@ module.exports = {
       comment: "The controller talks to Managers through lib/client.",
       severity: "error",
       from: { path: "^kubernetes/" },
-      to: { path: "^(manager|mux|agent|cli|lib/linux)/", pathNot: "^cli/enrolment/enrol\\.ts$" }, // nodes join as servers
+      // nodes join as servers
+      to: { path: "^(manager|mux|agent|cli|lib/linux)/", pathNot: "^cli/enrolment/enrol\\.ts$" },
     },
     {
       name: "nothing-imports-kubernetes",

@@ -14,6 +14,7 @@ import { Election } from "./api/lease.js";
 import type { Resource } from "./api/reflector.js";
 import { type ControllerEnv, persist } from "./pause.js";
 import { Reconciler, type ReconcilerStatus } from "./reconcile/reconciler.js";
+import { removeStartupTaints } from "./reconcile/startup-taints.js";
 import type { ControllerSettings } from "./settings.js";
 
 export interface ControllerOptions extends Pick<
@@ -27,6 +28,7 @@ export interface ControllerOptions extends Pick<
   | "internalNetworks"
   | "nodeHealthPort"
   | "leaseNamespace"
+  | "startupTaint"
 > {
   readonly api: KubernetesApi;
   readonly client: ObjectClient;
@@ -74,13 +76,14 @@ export class Controller {
   }
 
   async #work(signal: AbortSignal): Promise<void> {
-    const { tenant, loadBalancerClass, leaseNamespace: namespace } = this.#options;
+    const { api, tenant, loadBalancerClass, leaseNamespace: namespace, startupTaint } = this.#options;
     setMaxListeners(0, signal); // every watch and every writer that pauses listens to it
     const cluster = this.#options.cluster ?? (await this.#clusterIdentity(signal));
     if (cluster === null) return;
     const owner = { tenant, cluster, loadBalancerClass };
     this.#reconciler = new Reconciler(this.#env, { ...this.#options, owner, namespace }, signal);
-    await this.#reconciler.run();
+    const untainting = startupTaint ? [removeStartupTaints(this.#env, api, namespace, signal)] : [];
+    await Promise.all([this.#reconciler.run(), ...untainting]);
     this.#reconciler = null;
   }
 

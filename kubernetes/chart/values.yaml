@@ -20,6 +20,8 @@ findPods: true
 podNetworks: []
 # Destinations that pods never reach with an egress address, besides pods, Services and nodes.
 internalNetworks: []
+# True: the controller removes the taint ananta/agent-not-ready from a node when its agent is ready.
+startupTaint: false
 
 # Interface of the nodes towards the router. Empty: the one that has the node's address.
 interface: ""

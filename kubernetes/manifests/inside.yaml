@@ -529,6 +529,7 @@ spec:
           args:
             - --opsAddress=0.0.0.0:7490
             - '--backends=nodes'
+            - '--startupTaint=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
           startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }

@@ -39,7 +39,7 @@ function strategic(target: WithConditions, patch: WithConditions): object {
   return { ...patch, status: { ...patch.status, conditions: [...byType.values()] } };
 }
 
-/** Of the field selectors, only that of a pod's node counts. */
+/** The only field selector that counts is that of a pod's node. */
 function isSelected(query: URLSearchParams, resource: unknown): boolean {
   const [, node] = /^spec\.nodeName=(.*)$/.exec(query.get("fieldSelector") ?? "") ?? [];
   return node === undefined || (resource as { spec: { nodeName?: string } }).spec.nodeName === node;

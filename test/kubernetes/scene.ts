@@ -61,7 +61,7 @@ export class Scene {
     const env = this.site.world.env(name);
     const controller = new Controller(env, {
       ...{ tenant: "default", cluster: null, loadBalancerClass: "ananta", defaultClass: false, nodeHealthPort: null },
-      ...{ backends: "nodes", podNetworks: [], internalNetworks: [] },
+      ...{ backends: "nodes", podNetworks: [], internalNetworks: [], startupTaint: false },
       ...{ leaseNamespace: "ananta", holder: name, api: api.client(env.clock), client: this.#connect(name) },
       ...options,
     });

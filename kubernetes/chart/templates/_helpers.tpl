@@ -73,7 +73,7 @@ topologySpreadConstraints:
 securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
 {{- end -}}
 
-{{/* The one container of a part, with `port` for its probes, and optional `command`, `settings` and `capabilities`. */}}
+{{/* The container of a part, with `port` for its probes, and optional `command`, `settings` and `capabilities`. */}}
 {{- define "ananta.container" -}}
 {{- $values := .root.Values -}}
 {{- $own := index $values .part -}}
@@ -113,8 +113,9 @@ env:
   {{- end }}
   {{- if $values.site.managers }}
   - { name: ANANTA_TENANT, value: {{ quote $values.site.tenant }} }
+  {{- $secret := eq .part "agent" | ternary $values.site.hostToken $values.site.operatorToken }}
   - name: ANANTA_JOIN_TOKEN
-    valueFrom: { secretKeyRef: { name: {{ eq .part "agent" | ternary $values.site.hostToken $values.site.operatorToken }}, key: token } }
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: token } }
   {{- end }}
 {{- end -}}
 

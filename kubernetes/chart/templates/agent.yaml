@@ -6,10 +6,12 @@
 {{- include "ananta.requestRule" . }}
 {{- end }}
 {{- $agent := dict "root" $ "part" "agent" -}}
-{{- $rules := dict "cluster" (include "ananta.agentClusterRules" $) "namespace" (include "ananta.daemonSetRule" "agent") -}}
+{{- $cluster := include "ananta.agentClusterRules" $ -}}
+{{- $rules := dict "cluster" $cluster "namespace" (include "ananta.daemonSetRule" "agent") -}}
 {{ include "ananta.account" (merge $rules $agent) }}
 ---
 {{- /* Every node is a DIP, whatever its taints. The agent finds pods by their processes. */}}
 {{- $more := dict "tolerations" (list (dict "operator" "Exists")) "hostPID" .Values.findPods }}
-{{- $_ := set $more "capabilities" (print "NET_ADMIN, NET_RAW, BPF, SYS_ADMIN" (ternary ", SYS_PTRACE" "" .Values.findPods)) }}
+{{- $toFindPods := ternary ", SYS_PTRACE" "" .Values.findPods }}
+{{- $_ := set $more "capabilities" (print "NET_ADMIN, NET_RAW, BPF, SYS_ADMIN" $toFindPods) }}
 {{ include "ananta.daemonSet" (merge $more $agent) }}

@@ -6,6 +6,9 @@
 - { apiGroups: [ananta.dev], resources: [egressaddresses/status], verbs: [patch] }
 - { apiGroups: [""], resources: [events], verbs: [create] }
 - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
+{{- if .Values.startupTaint }}
+- { apiGroups: [""], resources: [nodes], verbs: [patch] }
+{{- end }}
 {{- include "ananta.requestRule" . }}
 {{- end }}
 {{- define "ananta.controllerRules" }}
@@ -13,9 +16,12 @@
 {{- if .Values.site.managers }}{{ include "ananta.secretRules" "ananta-controller" }}{{ end }}
 {{- end }}
 {{- $controller := dict "root" $ "part" "controller" -}}
-{{- $rules := dict "cluster" (include "ananta.controllerClusterRules" $) "namespace" (include "ananta.controllerRules" $) -}}
-{{- if and (eq .Values.backends "pods") (not .Values.findPods) }}{{ fail "backends: pods needs findPods: true" }}{{ end -}}
-{{- $own := dict "port" 7490 "settings" (pick .Values "backends") -}}
+{{- $cluster := include "ananta.controllerClusterRules" $ -}}
+{{- $rules := dict "cluster" $cluster "namespace" (include "ananta.controllerRules" $) -}}
+{{- if and (eq .Values.backends "pods") (not .Values.findPods) }}
+{{- fail "backends: pods needs findPods: true" }}
+{{- end -}}
+{{- $own := dict "port" 7490 "settings" (pick .Values "backends" "startupTaint") -}}
 {{ include "ananta.account" (merge $rules $controller) }}
 ---
 apiVersion: apps/v1

@@ -11,8 +11,10 @@
 {{- end }}
 {{- if not .Values.site.managers }}
 {{- $keeper := dict "root" $ "part" "keeper" -}}
-{{- $rules := dict "cluster" (include "ananta.keeperClusterRules" $) "namespace" (include "ananta.secretRules" "ananta-authority") -}}
+{{- $cluster := include "ananta.keeperClusterRules" $ -}}
+{{- $rules := dict "cluster" $cluster "namespace" (include "ananta.secretRules" "ananta-authority") -}}
 {{- $settings := dict "addresses" .Values.addresses "certificateSeconds" (int .Values.certificateSeconds) -}}
+{{- $own := dict "port" 7490 "settings" $settings "command" "ananta-kubernetes, keep" -}}
 {{ include "ananta.account" (merge $rules $keeper) }}
 ---
 apiVersion: apps/v1
@@ -28,7 +30,7 @@ spec:
       {{- include "ananta.user" $ | nindent 6 }}
       priorityClassName: system-cluster-critical
       containers:
-        - {{ include "ananta.container" (merge (dict "port" 7490 "settings" $settings "command" "ananta-kubernetes, keep") $keeper) | indent 10 | trim }}
+        - {{ include "ananta.container" (merge $own $keeper) | indent 10 | trim }}
             # For `kubectl exec deploy/ananta-keeper -- ananta status`.
             - { name: ANANTA_ENDPOINTS, value: {{ include "ananta.managers" $ | fromJsonArray | join "," | quote }} }
             - { name: ANANTA_CERTIFICATES, value: /run/ananta }

@@ -6,7 +6,9 @@
 {{- $replicas := int .Values.manager.replicas }}
 {{- if not (has $replicas (list 1 3 5)) }}{{ fail "manager.replicas is 1, 3 or 5" }}{{ end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "ananta-manager" }}
-{{- if ne (int .spec.replicas) $replicas }}{{ fail "manager.replicas cannot be changed after the installation" }}{{ end }}
+{{- if ne (int .spec.replicas) $replicas }}
+{{- fail "manager.replicas cannot be changed after the installation" }}
+{{- end }}
 {{- end }}
 {{- $rules := dict "cluster" (include "ananta.requestRule" $) "namespace" (include "ananta.managerRules" $) -}}
 {{ include "ananta.account" (merge $rules $manager) }}

@@ -146,7 +146,7 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
   return null;
 }
 
-/** True when the hello decides on the locator of this DIP of its host: the DIP keeps it, gets another, or is removed. */
+/** True when the hello decides on the locator of this DIP of its host: it keeps it, gets another, or is removed. */
 function freesLocator(command: RegisterHostCommand, before: Host | null, reached: DipRecord): boolean {
   const listed = command.dips.some((dip) => dip.tenant === reached.tenant && dip.address === reached.address);
   return listed || before?.bootId !== command.bootId;

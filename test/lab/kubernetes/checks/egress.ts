@@ -1,7 +1,8 @@
 /** Egress addresses, and all that stays the kernel's on a node whose pods have them. */
+import { STARTUP_TAINT } from "../../../../kubernetes/reconcile/startup-taints.js";
 import { type Check, expect } from "../../checks/check.js";
 import { on } from "../../site/commands.js";
-import { ananta, withoutController } from "../chart.js";
+import { ananta, upgrade, withoutController } from "../chart.js";
 import { apply, kubectl } from "../cluster.js";
 import { figures } from "../figures.js";
 import { WORKLOAD_IMAGE } from "../images.js";
@@ -156,4 +157,16 @@ const churn: Check = {
   },
 };
 
-export const EGRESS_CHECKS: readonly Check[] = [EGRESS_CHECK, asBefore, ofService, churn];
+const startupTaint: Check = {
+  title: "egress: a node with a ready agent loses its startup taint",
+  run: async () => {
+    await upgrade({ startupTaint: true });
+    await kubectl(`taint node node2 ${STARTUP_TAINT}:NoSchedule other:PreferNoSchedule`);
+    const taints = (): Promise<string> => kubectl("get node node2 -o 'jsonpath={.spec.taints[*].key}'");
+    await eventually("the removal of the taint", async () => (await taints()).trim() === "other");
+    await kubectl("taint node node2 other-");
+    return "and keeps its other one";
+  },
+};
+
+export const EGRESS_CHECKS: readonly Check[] = [EGRESS_CHECK, asBefore, ofService, churn, startupTaint];
