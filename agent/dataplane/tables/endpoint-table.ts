@@ -21,7 +21,7 @@ export class EndpointTable {
   readonly #vipId: Uint32Array;
   readonly #items: (HostEndpointItem | undefined)[] = [];
   /** Number of endpoints with floating IP by DIP and VIP. */
-  readonly #floating = new Map<number, number>();
+  readonly #floating = new Map<number, Map<number, number>>();
   /** Records by (DIP, protocol, DIP port) as one number. Most ports have one. */
   readonly #byDipPort = new Map<number, readonly number[]>();
   /** Ids of DIPs by (VIP, protocol, port) as one number. */
@@ -132,7 +132,7 @@ export class EndpointTable {
 
   /** The machine of the DIP holds this VIP and may send from it. */
   isFloatingVip(vip: number, dipId: number): boolean {
-    return this.#floating.has(floatingKey(vip, dipId));
+    return this.#floating.get(dipId)?.has(vip | 0) === true;
   }
 
   put(item: HostEndpointItem): void {
@@ -167,15 +167,14 @@ export class EndpointTable {
   }
 
   #countFloating(vip: number, dipId: number, by: 1 | -1): void {
-    const key = floatingKey(vip, dipId);
-    const count = (this.#floating.get(key) ?? 0) + by;
-    if (count === 0) this.#floating.delete(key);
-    else this.#floating.set(key, count);
+    const byVip = this.#floating.get(dipId) ?? new Map<number, number>();
+    const count = (byVip.get(vip | 0) ?? 0) + by;
+    if (count === 0) byVip.delete(vip | 0);
+    else byVip.set(vip | 0, count);
+    if (byVip.size === 0) this.#floating.delete(dipId);
+    else this.#floating.set(dipId, byVip);
   }
 }
-
-/** Exact in a double: ids are far below 2^21. */
-const floatingKey = (vip: number, dipId: number): number => dipId * 0x1_0000_0000 + (vip >>> 0);
 
 /** Key of a port of a DIP or VIP. Exact in a double: 32 + 5 + 16 bits. */
 const portKey = (of: number, protocol: number, port: number): number => (of * 32 + protocol) * 65_536 + port;
