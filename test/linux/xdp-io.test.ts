@@ -5,7 +5,6 @@ import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
-import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { dipItem, remove, ruleItem, SITE, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
@@ -115,10 +114,10 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     start();
     await exchange([segment(1)]);
     ip("link set eth0 down");
-    await until(() => HostNetwork.shared.view.linkNamed("eth0")?.isUp === false);
+    await until(() => mux!.io.problem !== null);
     ip("link set eth0 up");
     addRouter();
-    await until(() => HostNetwork.shared.view.linkNamed("eth0")?.hasCarrier === true);
+    await until(() => mux!.io.problem === null); // the MUX looks at the network some ms after a change
     for (let port = 2; port < 30; port++) await exchange([segment(port)]);
   });
 
