@@ -146,6 +146,7 @@ const pathMtuOut: readonly Check[] = FAMILIES.map((family) => ({
       await on("upstream", "ip link set client mtu 1500");
     }
     const learned = await on(VIRTUAL_MACHINE.name, `ip route get ${addressOf(CLIENT, family)}`);
+    await on(VIRTUAL_MACHINE.name, "ip route flush cache; ip -6 route flush cache"); // later checks count its segments
     return expect(learned.includes("mtu 1400"), `${/mtu \d+/.exec(learned)?.[0] ?? "no mtu"} at the machine`);
   },
 }));
