@@ -4,7 +4,7 @@ import { createRandom } from "../../../lib/core/random.js";
 import { expect, timed, type Check } from "../checks/check.js";
 import { Downloads, NewConnections, useSmallWindows } from "../checks/open-connections.js";
 import { randomFile } from "../checks/tools.js";
-import { until } from "../site/commands.js";
+import { on, until } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import { VIP, type Addresses } from "../site/plan.js";
 import { logFile } from "../site/processes.js";
@@ -20,6 +20,15 @@ const WORKING_MS = 3_000;
 const PATIENCE_SECONDS = 30;
 /** TCP doubles its pause after each loss, so a download that met several outages may wait this long, in s. */
 const DOWNLOADS_SECONDS = 150;
+/**
+ * Limits these pauses to 5 s, on Linux 6.15 and later. They reach two minutes otherwise, and one more lost packet then
+ * looks like a dead connection.
+ */
+const SHORT_PAUSES = "sysctl -qew net.ipv4.tcp_rto_max_ms=5000 net.ipv4.tcp_retries2=100";
+/** Prints the connections of a machine that have sent nothing for 10 s, or that repeat a packet again and again. */
+const STALLED =
+  "ss -HOtino state established sport = :8080 | grep -E 'lastsnd:[0-9]{5}|backoff:([3-9]|[0-9]{2})' || true";
+const MACHINES = ["web", "box"];
 /** Number of changes that a failure names. */
 const CHANGES_NAMED = 6;
 const VIP_OF_BOX: Addresses = { ipv4: "203.0.113.11", ipv6: "2001:db8:113::11" };
@@ -56,6 +65,7 @@ async function start(network: Network): Promise<string> {
   for (const [at, { name }] of muxes.entries()) site.startMux(name, routes, at === 0 ? "auto" : "xdp");
   site.startAgent("web", onSwitch(network.web.n));
   site.startAgent("dock", BOX, BRIDGE.name);
+  for (const name of MACHINES) await on(site.server(name), SHORT_PAUSES);
   const file = await randomFile([site.startWeb("web", onSwitch(network.web.n)), site.startWeb("box", BOX)], 200);
   await site.apply(manifests(network));
   await untilRouted(network);
@@ -164,6 +174,9 @@ export const randomChanges = (plan: Plan): Check => ({
       await site.untilHealthy(PATIENCE_SECONDS);
       const survived = await downloads.alive(DOWNLOADS_SECONDS);
       const { open } = await downloads.progress();
-      return expect(survived === DOWNLOADS, `${survived} of ${open} open downloads went on; ${summary(steps)}`);
+      const seen = `${survived} of ${open} open downloads went on; ${summary(steps)}`;
+      if (survived === DOWNLOADS) return seen;
+      const stalled = await Promise.all(MACHINES.map((name) => on(site.server(name), STALLED)));
+      throw new Error([seen, ...stalled].join("\n"));
     }),
 });
