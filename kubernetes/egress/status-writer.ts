@@ -90,9 +90,9 @@ export class EgressStatusWriter {
     if (report === undefined && (before !== undefined || this.#failure === null)) return null;
     const { addresses = [], pods = 0, generation = spec.generation } = report ?? {};
     const problem = report === undefined ? this.#failure : report.problem;
-    const state = problem
-      ? { status: "False", ...problem }
-      : { status: "True", reason: "InForce", message: `the selected pods leave with ${addresses.join(" and ")}` };
+    const who = pods === 0 ? "no pod is selected yet; pods will" : "the selected pods";
+    const message = `${who} leave with ${addresses.join(" and ")}`;
+    const state = problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message };
     const lastTransitionTime =
       before?.status === state.status ? before.lastTransitionTime : timestampOf(this.#env.clock);
     const condition = { type: "Ready", ...state, observedGeneration: generation, lastTransitionTime };

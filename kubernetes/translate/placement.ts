@@ -84,7 +84,8 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   // (P1) The Managers check an address against the pool that its Vip names.
   const isAllowed = (ip: string): boolean => addressPool !== "" || addresses.isInPool(ip, "");
   if (address !== "" && !isAllowed(address)) {
-    const message = `${address} is in no AddressPool that the controller sees; name its pool in ${fieldsOf(service).addressPool}`;
+    const remedy = `choose one of the chart's "addresses", or name its pool in ${fieldsOf(service).addressPool}`;
+    const message = `${address} is in no AddressPool that the controller sees; ${remedy}`;
     return { wanted: [], fallback, problem: { reason: "AddressNotInPool", message } };
   }
   const fresh = { ...request, name: addresses.nameFor(request) };

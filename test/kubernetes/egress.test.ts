@@ -331,3 +331,17 @@ it("a pod leaves with its address before its kubelet has told the pod's own", as
   await scene.site.advance(6_000);
   expect(await membersOf()).toEqual([]);
 });
+
+it("the condition advises in the terms of the cluster, and says when no pod is selected", async () => {
+  await start("advice of egress", [`${FIRST}-${SECOND}`]);
+  await create(
+    egressAddress("both", "shop", { ipFamilies: ["IPv4", "IPv6"] }),
+    egressAddress("outside", "shop", { addresses: ["198.51.100.1"], addressPool: "public" }),
+    egressAddress("idle", "bank"),
+  );
+  expect(["both", "outside", "idle"].map((name) => stored(name)?.status?.conditions?.[0]?.message)).toEqual([
+    expect.stringMatching(/offers IPv6 addresses .* leave this family out of spec\.ipFamilies$/),
+    expect.stringMatching(/is not in AddressPool public; request one of its addresses, or none$/),
+    expect.stringMatching(/^no pod is selected yet/),
+  ]);
+});
