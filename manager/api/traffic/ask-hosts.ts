@@ -46,7 +46,7 @@ export interface HostReadings {
 }
 
 /** Resolves as soon as all hosts have answered, and at the latest 1.5 s after the window. */
-export async function askHosts(parts: Asking, hosts: readonly Host[], query: Query): Promise<HostReadings> {
+async function answersOf(parts: Asking, hosts: readonly Host[], query: Query): Promise<Map<HostId, Answer[1]>> {
   const answers = new Map<HostId, Answer[1]>();
   const asked = questions(parts, hosts, query);
   await new Promise<void>((resolve) => {
@@ -56,6 +56,16 @@ export async function askHosts(parts: Asking, hosts: readonly Host[], query: Que
     });
     void Promise.allSettled(taken).then(() => resolve());
   });
+  return answers;
+}
+
+/** A host whose stream leaves this replica during the window, as for the leader, is asked again through the others. */
+export async function askHosts(parts: Asking, hosts: readonly Host[], query: Query): Promise<HostReadings> {
+  const wasHere = parts.agentStreams.connectedHosts();
+  const answers = await answersOf(parts, hosts, query);
+  const isHere = parts.agentStreams.connectedHosts();
+  const moved = hosts.filter(({ hostId }) => !answers.has(hostId) && wasHere.has(hostId) && !isHere.has(hostId));
+  if (moved.length > 0) for (const answer of await answersOf(parts, moved, query)) answers.set(...answer);
   const counted: HostReadings["counted"][number][] = [];
   const missing: MissingHost[] = [];
   for (const host of hosts) {
