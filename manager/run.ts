@@ -42,8 +42,8 @@ async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<
   if (folder === undefined || env.tls === null) return undefined;
   // Loaded on demand: the library for X.509 would slow the start of every other Manager.
   const { LocalAuthority } = await import("../lib/runtime/node/enrolment/local-authority.js");
-  const { store, revoked } = env.tls;
-  const authority = new LocalAuthority(folder, env.clock, { revoked });
+  const { store } = env.tls;
+  const authority = new LocalAuthority(folder, env.clock);
   await new Renewal(env, { folder, store, issue: () => authority.issue(authority.own) }).run();
   return authority;
 }

@@ -14,6 +14,8 @@ export interface Identity {
   /** Tenant whose objects this identity may change; null for every role except `tenant`. */
   readonly tenant: string | null;
   readonly name: string;
+  /** Public key of a caller's certificate: SubjectPublicKeyInfo in DER, as base64. Only a `CallerFilter` needs it. */
+  readonly key?: string;
 }
 
 /** Letters that the SPIFFE standard allows in a trust domain and in a segment of the path. */

@@ -221,6 +221,16 @@ export interface ServeOptions {
   readonly forStrangers?: readonly Handler[];
   /** Answers requests on the same port that are not gRPC. Default: they are refused. */
   readonly http?: HttpHandler;
+  /** Default: every valid certificate is accepted, and identities have no key. */
+  readonly filter?: CallerFilter | undefined;
+}
+
+/** Refuses callers whose certificates are valid. */
+export interface CallerFilter {
+  /** Returns why the caller is refused; null: it is not. */
+  refusal(identity: Identity): string | null;
+  /** Calls `listener` when open connections should be checked again. */
+  onChange(listener: () => void): void;
 }
 
 export interface Server {

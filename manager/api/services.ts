@@ -1,11 +1,15 @@
 /**
  * The API of a replica: the rows of all services (`tables/`), and the handlers that a server needs for them.
  *
- *     request --> rights of the role --> read --> own --> handle --> ownAnswer --> response
+ *     request --> state loaded --> rights of the role --> key not removed --> read --> own --> handle --> ownAnswer
  */
 import { assertNever } from "../../lib/core/assert.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Identity } from "../../lib/core/identity.js";
 import { bidi, serverStream, unary, type Handler } from "../../lib/runtime/env.js";
+import { DEFAULT_DEADLINE_MS, handlerError } from "../../lib/runtime/serving.js";
 import type { Guard } from "./access/guard.js";
+import { budget } from "./commit.js";
 import { CLUSTER_ROWS } from "./tables/cluster.js";
 import { OPERATOR_ROWS } from "./tables/operator.js";
 import { AGENT_ROWS, MUX_ROWS, REPLICA_ROWS } from "./tables/processes.js";
@@ -32,23 +36,45 @@ export const strangerHandlers = (api: Api, guard: Guard): readonly Handler[] =>
   ENROLMENT_ROWS.map((row) => handlerOf(row, api, guard));
 
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {
+  /** Other replicas have confirmed their own callers, and must be heard also by a replica that is behind. */
+  const confirming = (identity: Identity | null, deadlineMs: number): Promise<Api> | undefined =>
+    identity === null || identity.role === "manager"
+      ? undefined
+      : guard.removed?.confirm(identity, deadlineMs).then((replica) => ({ ...api, replica }));
   switch (row.kind) {
     case "unary":
       return unary(row.method, async (request, call) => {
+        requireLoaded(api);
         const limit = guard.limit(row, call.identity);
+        const confirmation = confirming(call.identity, budget(call));
+        const parts = confirmation === undefined ? api : await confirmation;
         const answer =
           limit === null
-            ? () => row.handle(api, request, call)
-            : async () => limit.answer(await row.handle(api, limit.request(request), call));
+            ? () => row.handle(parts, request, call)
+            : async () => limit.answer(await row.handle(parts, limit.request(request), call));
         return row.read === undefined ? answer() : row.read(api.replica, call, answer, request);
       });
     case "server-stream":
       return serverStream(row.method, (request, stream) => {
-        row.handle(api, guard.limit(row, stream.identity)?.request(request) ?? request, stream);
+        requireLoaded(api);
+        const allowed = guard.limit(row, stream.identity)?.request(request) ?? request;
+        const confirmation = confirming(stream.identity, DEFAULT_DEADLINE_MS);
+        if (confirmation === undefined) row.handle(api, allowed, stream);
+        void confirmation
+          ?.then((parts) => row.handle(parts, allowed, stream))
+          .catch((caught: unknown) => stream.end(handlerError(caught, row.method.path, api.replica.env.log)));
       });
     case "bidi":
-      return bidi(row.method, (stream) => row.handle(api, guard.stream(row, stream)));
+      // The leader refuses the hello of a removed server's MUX or host (`refuseRemoved`).
+      return bidi(row.method, (stream) => {
+        requireLoaded(api);
+        row.handle(api, guard.stream(row, stream));
+      });
     default:
       return assertNever(row);
   }
+}
+
+function requireLoaded({ isLoaded }: Api): void {
+  if (!isLoaded()) throw new AnantaError("UNAVAILABLE", "this replica is starting");
 }

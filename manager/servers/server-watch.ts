@@ -19,7 +19,6 @@ import type { MembershipChange, RaftStatus } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { ServerChange } from "../state/servers/server-changes.js";
 import type { Server } from "../state/servers/server-table.js";
-import type { SiteAuthority } from "./site-authority.js";
 import { ANSWERS_MS, chooseVoters } from "./voters.js";
 
 const CHECK_MS = 100;
@@ -53,7 +52,7 @@ function handOver({ peers, voters }: RaftStatus, next: readonly NodeId[]): Step 
 
 export class ServerWatch {
   readonly #replica: ReplicaView;
-  readonly #authority: SiteAuthority;
+  readonly #disconnect: () => void;
   readonly #isLeading: () => boolean;
   readonly #managers: ManagerListChanges;
   /** Time in ms since which each key is refused here. */
@@ -64,9 +63,10 @@ export class ServerWatch {
   /** Last problem that was logged. */
   #problem = "";
 
-  constructor(replica: ReplicaView, authority: SiteAuthority, isLeading: () => boolean) {
+  /** `disconnect` ends the connections of refused keys. */
+  constructor(replica: ReplicaView, { isLeading, disconnect }: { isLeading: () => boolean; disconnect: () => void }) {
     this.#replica = replica;
-    this.#authority = authority;
+    this.#disconnect = disconnect;
     this.#isLeading = isLeading;
     this.#managers = new ManagerListChanges(replica);
   }
@@ -86,7 +86,7 @@ export class ServerWatch {
     const servers = state.servers.all();
     const { managers } = this.#managers.take();
     if (managers !== undefined) env.rememberManagers?.(managers);
-    this.#refuseKeys(servers, status);
+    this.#cutOff(servers, status);
     if (!this.#isLeading() || this.#isBusy || status.changing) return;
     if (this.#leading?.term !== status.term) this.#leading = { term: status.term, sinceMs: env.clock.nowMs() };
     const change = this.#changeOfServers(servers, status);
@@ -103,14 +103,14 @@ export class ServerWatch {
     );
   }
 
-  #refuseKeys(servers: readonly Server[], status: RaftStatus): void {
+  #cutOff(servers: readonly Server[], status: RaftStatus): void {
     const refused = this.#refusedSinceMs;
     const added = servers.filter(
       (one) => one.phase !== "member" && !refused.has(one.publicKey) && isOutOfCluster(one, status),
     );
     if (added.length === 0) return;
     for (const { publicKey } of added) refused.set(publicKey, this.#replica.env.clock.nowMs());
-    this.#authority.revoke(new Map(added.map(({ publicKey, name }) => [publicKey, name])));
+    this.#disconnect();
   }
 
   #changeOfServers(servers: readonly Server[], { removed }: RaftStatus): ServerChange | null {

@@ -20,6 +20,4 @@ export interface SiteAuthority {
   readonly own: Subject;
   /** Returns a certificate for each identity of the server. */
   issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]>;
-  /** Refuses the certificates with these keys, and ends their connections. The values are names of servers. */
-  revoke(keys: ReadonlyMap<string, string>): void;
 }

@@ -21,7 +21,7 @@ export function apiOf(
 ) {
   const replica = { ...own, members: () => [] }; // it has no other replicas to ask
   const parts = { ...createApiState(replica), replica, muxStreams: muxes, agentStreams: agents, dns: null };
-  const served = handlers({ ...parts, ...replaced } as Api, new Guard(replica.state, silentLog));
+  const served = handlers({ ...parts, isLoaded: () => true, ...replaced } as Api, new Guard(replica.state, silentLog));
   const caller =
     ({ path, request: codec }: Method<unknown, unknown>) =>
     async (request: unknown, call = CALL): Promise<unknown> => {

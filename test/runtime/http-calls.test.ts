@@ -12,13 +12,12 @@ import { text as textOf } from "node:stream/consumers";
 import { connect as connectTls } from "node:tls";
 import { afterAll, describe, expect, onTestFinished, test } from "vitest";
 import { identityPath } from "../../lib/core/identity.js";
-import { unary } from "../../lib/runtime/env.js";
+import { type CallerFilter, unary } from "../../lib/runtime/env.js";
 import { type HttpCall, jsonAnswer } from "../../lib/runtime/http.js";
 import { keyText } from "../../lib/runtime/key-proof.js";
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
 import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
-import { RevokedKeys } from "../../lib/runtime/node/tls/revoked-keys.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";
@@ -36,7 +35,16 @@ const stranger = await (await TestAuthority.create(join(folder, "other"))).issue
 /** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
 async function serve(tls: TlsMode, clock = nodeClock) {
   const env = createNodeEnv({ logLevel: "silent", tls: { tls, certificates: manager } });
-  const revoked = new RevokedKeys();
+  const refused = new Set<string | undefined>();
+  let changed = (): void => undefined;
+  const filter: CallerFilter = {
+    refusal: ({ key }) => (refused.has(key) ? "server web3 was removed" : null),
+    onChange: (listener) => void (changed = listener),
+  };
+  const revoke = (key: string): void => {
+    refused.add(key);
+    changed();
+  };
   const calls: HttpCall[] = [];
   const state = { isBlocked: false };
   const http = async (call: HttpCall): Promise<void> => {
@@ -55,7 +63,8 @@ async function serve(tls: TlsMode, clock = nodeClock) {
   const options = {
     clock,
     log: env.log,
-    tls: env.tls && { ...env.tls, revoked },
+    tls: env.tls,
+    filter,
     publicServices: null,
     callBytesMax: 12 * MEGABYTE,
   };
@@ -68,7 +77,7 @@ async function serve(tls: TlsMode, clock = nodeClock) {
     env.tls?.store.stop();
   });
   const echo = async () => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: 20_000 })).text;
-  return { server, revoked, calls, state, echo, port: Number(server.address.split(":")[1]) };
+  return { server, revoke, calls, state, echo, port: Number(server.address.split(":")[1]) };
 }
 
 type Version = "http/1.1" | "h2";
@@ -136,10 +145,10 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
   });
 
   test("ends the calls of a removed server, and refuses new ones", async () => {
-    const { port, revoked, calls } = await serve("required");
+    const { port, revoke, calls } = await serve("required");
     await ask(port, version, { as: anna, path: "/stream" });
     const { publicKey } = new X509Certificate(readFileSync(join(anna, "node.crt")));
-    revoked.add(new Map([[keyText(publicKey), "web3"]]));
+    revoke(keyText(publicKey));
     expect(await said(port, version, { as: anna })).toMatch(/^401 .*server web3 was removed/);
     await expect.poll(() => calls.map(({ signal }) => signal.aborted), PATIENCE).toEqual([true]);
   });

@@ -1,7 +1,7 @@
 /**
  * Tells handlers who calls them. grpc-js passes a handler the metadata of its call, but not the connection. The SPIFFE
- * ID from the certificate of the connection is therefore written into the metadata of each call. Connections and
- * calls are also counted here against the limits of their client.
+ * ID from the certificate of the connection, and its key, are therefore written into the metadata of each call.
+ * Connections and calls are also counted here against the limits of their client.
  *
  * (C1) Callers cannot choose it: the entry of every call is overwritten, or removed where the connection has none.
  */
@@ -31,7 +31,7 @@ export class Callers {
   watch(server: Http2Server): void {
     server.on("session", (session) => {
       const identity = this.#arriving;
-      const uri = identity === null ? null : identityUri(identity);
+      const caller = identity === null ? null : `${identityUri(identity)} ${identity.key ?? ""}`;
       const { localAddress, localPort, remoteAddress, remotePort } = session.socket;
       const ends = { localAddress, localPort, remoteAddress, remotePort };
       const client = clientOf(identity, remoteAddress ?? "");
@@ -39,7 +39,7 @@ export class Callers {
       // At the session, because a stream that was reset at once no longer knows its session: the call would seem to
       // come from a connection in plain text. This listener runs before the one that passes the stream to the server.
       session.prependListener("stream", (stream, headers) => {
-        if (uri !== null) headers[ENTRY] = uri;
+        if (caller !== null) headers[ENTRY] = caller;
         else if (ENTRY in headers) delete headers[ENTRY]; // (C1)
         if (stream.destroyed) return;
         connection ??= connectionLimit.promote(ends);
@@ -63,6 +63,7 @@ export class Callers {
 
 /** Returns the caller's identity from the metadata of a call; null: the connection is in plain text. */
 export function callerOf(metadata: Metadata): Identity | null {
-  const [uri] = metadata.get(ENTRY);
-  return uri === undefined ? null : parseIdentity(uri.toString());
+  const [uri, key] = metadata.get(ENTRY)[0]?.toString().split(" ") ?? [];
+  const identity = uri === undefined ? null : parseIdentity(uri);
+  return identity !== null && key ? { ...identity, key } : identity;
 }

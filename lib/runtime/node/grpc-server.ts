@@ -14,7 +14,17 @@ import type { Socket } from "node:net";
 import { InvariantError } from "../../core/assert.js";
 import { AnantaError } from "../../core/errors.js";
 import type { Identity } from "../../core/identity.js";
-import type { CallContext, Clock, Handler, Log, ServedStream, Server, StreamListener, Timer } from "../env.js";
+import type {
+  CallContext,
+  CallerFilter,
+  Clock,
+  Handler,
+  Log,
+  ServedStream,
+  Server,
+  StreamListener,
+  Timer,
+} from "../env.js";
 import type { HttpHandler } from "../http.js";
 import {
   DEFAULT_DEADLINE_MS,
@@ -56,6 +66,7 @@ export interface GrpcServerOptions {
   readonly log: Log;
   readonly handlers: readonly Handler[];
   readonly forStrangers?: readonly Handler[] | undefined;
+  readonly filter?: CallerFilter | undefined;
   readonly publicServices: PublicServices | null;
   /** Null: plain text only. */
   readonly tls: TlsOptions | null;
@@ -81,7 +92,7 @@ export class GrpcServer implements Server {
   #allOver: (() => void) | null = null;
 
   constructor(options: GrpcServerOptions) {
-    const { clock, log, handlers, forStrangers = [], publicServices, tls, http = null, callBytesMax } = options;
+    const { clock, log, handlers, publicServices, tls, http = null, callBytesMax } = options;
     this.#clock = clock;
     this.#log = log;
     this.#publicServices = publicServices;
@@ -103,18 +114,18 @@ export class GrpcServer implements Server {
     });
     for (const [path, handler] of handlersByPath(handlers)) this.#register(path, handler);
     publicServices?.addTo(this.#server);
-    this.#listener = tls === null ? null : this.#createListener(tls, forStrangers);
+    this.#listener = tls === null ? null : this.#createListener(tls, options);
   }
 
   get address(): string {
     return this.#address;
   }
 
-  #createListener(tls: TlsOptions, forStrangers: readonly Handler[]): TlsListener {
+  #createListener(tls: TlsOptions, { forStrangers = [], filter }: GrpcServerOptions): TlsListener {
     const injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
     const accept = (socket: Socket, identity: Identity | null): void =>
       this.#accept(socket, identity, () => this.#callers.admit(injector, socket, identity));
-    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, forStrangers });
+    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, forStrangers, filter });
   }
 
   #accept(socket: Socket, identity: Identity | null, http2: () => void): void {

@@ -6,6 +6,7 @@ import { assert } from "../../../lib/core/assert.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Identity } from "../../../lib/core/identity.js";
 import { bidi, type Handler, type Log, type Network, type ServedStream } from "../../../lib/runtime/env.js";
+import type { RemovedServers } from "./removed-servers.js";
 import { type AnyAccess, type Caller, methodName, refused, rightTo } from "./rights.js";
 
 /** Maximum number of refusals that are remembered, more than misconfigured processes cause. */
@@ -21,17 +22,21 @@ interface Limit {
 export class Guard {
   readonly #state: Caller["state"];
   readonly #log: Log;
+  /** Undefined: the site has no joined servers. */
+  readonly removed: RemovedServers | undefined;
   /** Refusals that were logged. A process repeats a refused attempt every few seconds. */
   readonly #logged = new Set<string>();
 
-  constructor(state: Caller["state"], log: Log) {
+  constructor(state: Caller["state"], log: Log, removed?: RemovedServers) {
     this.#state = state;
     this.#log = log;
+    this.removed = removed;
   }
 
   /** Returns null if the identity has no limit. Throws PERMISSION_DENIED if it may not call the method. */
   limit(access: AnyAccess, identity: Identity | null): Limit | null {
     if (identity === null) return null;
+    this.removed?.check(identity);
     const right = this.#logging(() => rightTo(access, identity));
     if (right === "all") return null;
     const caller = { identity, method: access.name, state: this.#state };
@@ -47,7 +52,12 @@ export class Guard {
   /** Returns the stream with a check of each request. Throws PERMISSION_DENIED if its caller may not open it. */
   stream<Out, In>(access: AnyAccess, stream: ServedStream<Out, In>): ServedStream<Out, In> {
     const limit = this.limit(access, stream.identity);
-    return limit === null ? stream : limited(stream, limit);
+    const { identity } = stream;
+    if (limit === null || identity === null) return stream;
+    return checked(stream, (message) => {
+      this.removed?.check(identity);
+      limit.request(message);
+    });
   }
 
   /** Returns a network that serves only the streams of `accesses`, for parts that know nothing of rights. */
@@ -58,7 +68,8 @@ export class Guard {
       return bidi(handler.method, (stream) => handler.handle(this.stream(access, stream)));
     };
     return {
-      serve: (address, handlers, options) => network.serve(address, handlers.map(guarded), options),
+      serve: (address, handlers, options) =>
+        network.serve(address, handlers.map(guarded), { ...options, filter: this.removed }),
       connect: (address, options) => network.connect(address, options),
       probe: (address, timeoutMs) => network.probe(address, timeoutMs),
     };
@@ -85,7 +96,7 @@ function dryRunOnly(request: unknown, { identity, method }: Caller): unknown {
 }
 
 /** The stream, with a check of each message that arrives. The first refused message ends it. */
-function limited<Out, In>(stream: ServedStream<Out, In>, limit: Limit): ServedStream<Out, In> {
+function checked<Out, In>(stream: ServedStream<Out, In>, check: (message: In) => void): ServedStream<Out, In> {
   let isRefused = false;
   return {
     peer: stream.peer,
@@ -98,7 +109,7 @@ function limited<Out, In>(stream: ServedStream<Out, In>, limit: Limit): ServedSt
         message: (message) => {
           if (isRefused) return;
           try {
-            limit.request(message);
+            check(message);
           } catch (caught) {
             isRefused = true;
             stream.end(AnantaError.from(caught));

@@ -17,6 +17,8 @@ import type { Watches } from "../watch.js";
 export interface Api extends Parts, ClusterStatusOptions {
   readonly watches: Watches;
   readonly followers: ReplicaService;
+  /** True once the state has all entries that this replica had stored as committed. No call is served before. */
+  readonly isLoaded: () => boolean;
 }
 
 export interface Unary<Request, Response> {

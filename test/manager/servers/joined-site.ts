@@ -8,8 +8,9 @@ import { Client } from "../../../lib/client/client.js";
 import { cluster, enrolment, servers } from "../../../lib/client/methods.js";
 import { nodeId } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import type { Role } from "../../../lib/core/identity.js";
 import { SERVER_ROLES } from "../../../lib/core/join-token.js";
-import type { Method } from "../../../lib/runtime/env.js";
+import type { Channel, Method } from "../../../lib/runtime/env.js";
 import { keyText, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
@@ -29,9 +30,8 @@ export const newKey = (): string =>
 export class JoinedSite {
   readonly world: VirtualWorld;
   readonly managers = new Map<number, Manager>();
-  /** Names of the servers whose keys the Manager of each server refuses. */
-  readonly refused = new Map<number, string[]>();
   readonly failures: string[] = [];
+  readonly #started = new Set<number>();
   readonly #keys = new Map<number, string>();
   readonly #enrolments = new Map<number, Pick<ananta.v1.Enrolment, "replicas"> & { readonly id: number }>();
 
@@ -55,6 +55,13 @@ export class JoinedSite {
   keyOf(n: number): string {
     if (!this.#keys.has(n)) this.#keys.set(n, newKey());
     return this.#keys.get(n)!;
+  }
+
+  /** Opens a connection to the Manager of server `at`, as server `n` in one of its roles. */
+  connectAs(n: number, role: Role, at: number): Channel {
+    const key = keyText(createPublicKey(this.keyOf(n)));
+    const identity = { trustDomain: "site", role, tenant: null, name: `web${n}`, key };
+    return this.world.env(`${role}-${n}-to-${at}`, { identity }).network.connect(`10.0.0.${at}:7400`);
   }
 
   /** Starts a call to any Manager that runs. */
@@ -95,9 +102,14 @@ export class JoinedSite {
     await this.world.advance(2_000);
   }
 
-  async start(n: number): Promise<void> {
+  start(n: number): Promise<void> {
+    return this.world.run(this.begin(n));
+  }
+
+  /** Starts the Manager of a server, without letting time pass. */
+  begin(n: number): Promise<void> {
     const { id, replicas } = this.#enrolments.get(n)!;
-    const isFirst = !this.refused.has(n);
+    const isFirst = !this.#started.has(n);
     const config = managerConfig({
       ...{ nodeId: nodeId(id), clusterId: CLUSTER_ID, dataFolder: `/data/${id}` },
       ...{ bootstrap: isFirst && n === 1, join: isFirst && n !== 1 },
@@ -107,12 +119,12 @@ export class JoinedSite {
         apiAddress: one.apiAddress,
       })),
     });
-    this.refused.set(n, []);
+    this.#started.add(n);
     const env = isFirst ? this.world.env(`web${n}`) : this.world.restart(`web${n}`, { disk: "process" });
     const failed = (error: Error): void => void this.failures.push(error.stack ?? error.message);
     const manager = createManager(env, config, { version: "test", pid: n, failed, authority: this.#authorityOf(n) });
     this.managers.set(n, manager);
-    await this.world.run(manager.start());
+    return manager.start();
   }
 
   kill(n: number): void {
@@ -154,7 +166,6 @@ export class JoinedSite {
       ...{ certificateSeconds: 3_600, clockToleranceMs: 300_000 },
       own: { name: `web${n}`, address: `10.0.0.${n}`, roles: SERVER_ROLES, nodeId: n, publicKey },
       issue: ({ name, roles }) => Promise.resolve(roles.map((role) => ({ role, pem: `${role}/${name}` }))),
-      revoke: (keys) => void this.refused.get(n)!.push(...keys.values()),
     };
   }
 }

@@ -64,7 +64,10 @@ test("the first server dies and is removed: its replica, MUX, host and key go, a
   expect((await site.join(1, { proof, address: "10.0.0.9" })).server).toMatchObject({ name: "web1", nodeId: 4 });
   const { state } = site.managers.get(site.leader!)!;
   expect([...state.muxes(), ...state.hosts()].map(({ name }) => name)).toEqual(["web2", "web3", "web2", "web3"]);
-  expect([site.refused.get(2), site.refused.get(3)]).toEqual([["web1"], ["web1"]]);
+  for (const at of [2, 3]) {
+    const asked = site.connectAs(1, "operator", at).call(servers.listServers, {}, { deadlineMs: 1_000 });
+    await expect(site.world.run(asked)).rejects.toThrow("server web1 was removed");
+  }
   expect(site.failures).toEqual([]);
 });
 

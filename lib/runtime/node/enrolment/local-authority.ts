@@ -5,7 +5,6 @@ import type { ServerRole } from "../../../core/join-token.js";
 import type { Clock } from "../../env.js";
 import { keyText, pinOf } from "../../key-proof.js";
 import { certify } from "../tls/issue.js";
-import type { RevokedKeys } from "../tls/revoked-keys.js";
 import { readServer, requireServerFile, SERVER_FILES, type ServerRecord } from "./server-folder.js";
 
 type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & { readonly publicKey: string };
@@ -29,14 +28,9 @@ export class LocalAuthority {
   readonly #trustDomain: string;
   readonly #backdatedMs: number;
   readonly #clock: Clock;
-  readonly #revoked: RevokedKeys | undefined;
 
   /** Throws FAILED_PRECONDITION if a file is missing. `server` is for a folder that has no record yet. */
-  constructor(
-    folder: string,
-    clock: Clock,
-    options: { revoked?: RevokedKeys | undefined; server?: ServerRecord } = {},
-  ) {
+  constructor(folder: string, clock: Clock, options: { server?: ServerRecord } = {}) {
     const server = options.server ?? readServer(folder);
     if (server === null) throw new AnantaError("FAILED_PRECONDITION", `${folder} is not the folder of a joined server`);
     this.certificate = requireServerFile(folder, SERVER_FILES.authority);
@@ -50,7 +44,6 @@ export class LocalAuthority {
     this.#backdatedMs = Math.min(BACKDATED_MS.max, Math.max(BACKDATED_MS.min, quarterMs));
     this.clockToleranceMs = Math.min(CLOCK_TOLERANCE_MAX_MS, this.#backdatedMs);
     this.#clock = clock;
-    this.#revoked = options.revoked;
   }
 
   /** The role `manager` also gives the identity of an operator. */
@@ -70,9 +63,5 @@ export class LocalAuthority {
       return { role, pem: await certify(this, identity, { publicKey, hosts, ...validity }) };
     });
     return Promise.all(issued);
-  }
-
-  revoke(keys: ReadonlyMap<string, string>): void {
-    this.#revoked?.add(keys);
   }
 }

@@ -9,7 +9,6 @@ import { decodeFileText } from "../../../core/file-text.js";
 import { identityUri } from "../../../core/identity.js";
 import type { Clock, Log } from "../../env.js";
 import { type Certificates, type CertificateTexts, isoTime, parseCertificates } from "./certificates.js";
-import { RevokedKeys } from "./revoked-keys.js";
 import { type CertificatePaths, certificatePaths, type TlsMode, type TlsSettings } from "./settings.js";
 
 /** Interval in ms for looking at the files. */
@@ -117,8 +116,6 @@ export interface TlsOptions {
   readonly store: CertificateStore;
   /** Numbers of open connections that the servers of this process have accepted. */
   readonly accepted: { encrypted: number; plain: number };
-  /** Absent: the site has no joined servers. */
-  readonly revoked?: RevokedKeys;
 }
 
 /** Reads the certificates and follows their changes. Null with `tls: off`. Throws INVALID_ARGUMENT like the store. */
@@ -129,7 +126,6 @@ export function openTls(settings: TlsSettings, clock: Clock, log: Log): TlsOptio
     mode: settings.tls,
     store: new CertificateStore(paths, clock, log).watch(),
     accepted: { encrypted: 0, plain: 0 },
-    ...(settings.serverFolder === undefined ? {} : { revoked: new RevokedKeys() }),
   };
 }
 

@@ -3,7 +3,7 @@
  * TLS handshake begins with 0x16, HTTP/2 with "P".
  *
  *     connection --0x16--> TLS handshake --> checkPeer --accepted--> accept(socket, identity)
- *         |                     |                |__ refused, or a revoked key --> Refusals
+ *         |                     |                |__ refused, also by the filter --> Refusals
  *         |                     |__ with the server name for strangers --> StrangerCalls
  *         |__ other --> both: accept(socket, null); required: Refusals
  */
@@ -11,7 +11,7 @@ import { createServer, type Server, type Socket } from "node:net";
 import { constants } from "node:crypto";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
-import type { Clock, Handler, Log } from "../../env.js";
+import type { CallerFilter, Clock, Handler, Log } from "../../env.js";
 import { keyText } from "../../key-proof.js";
 import type { HostPort } from "../address.js";
 import { listen } from "../listen.js";
@@ -27,11 +27,14 @@ const HANDSHAKE_MS = 10_000;
 /** Interval in ms in which the same problem of the same machine is logged once. */
 const LOG_AGAIN_MS = 60_000;
 const LOGGED_MAX = 1_000;
+/** Time in ms that a refused connection has for its last answers, such as that to its own removal. */
+const LAST_ANSWERS_MS = 1_000;
 
 export interface TlsListenerOptions extends TlsOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly forStrangers: readonly Handler[];
+  readonly filter: CallerFilter | undefined;
   /** Takes a connection; `identity` is null for plain text. */
   readonly accept: (socket: Socket, identity: Identity | null) => void;
 }
@@ -44,6 +47,8 @@ export class TlsListener {
   readonly #strangers: StrangerCalls;
   /** Connections without a first byte. */
   readonly #waiting = new Set<Socket>();
+  /** Connections that the filter has admitted. */
+  readonly #admitted = new Map<Socket, Identity>();
   readonly #logged = new Map<string, number>();
   #certificates: Certificates;
 
@@ -59,6 +64,7 @@ export class TlsListener {
       requestCert: true,
       rejectUnauthorized: false, // `Refusals` tells the caller why
     });
+    options.filter?.onChange(() => this.#closeRefused());
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
       const machine = socket.remoteAddress ?? "";
@@ -112,15 +118,32 @@ export class TlsListener {
       this.#strangers.accept(socket);
       return;
     }
-    const { clock, revoked } = this.#options;
+    const { clock, filter } = this.#options;
     const name = identityPath(this.#certificates.identity);
     const check = checkPeer(socket, { certificates: this.#certificates, name, nowMs: clock.wallMs() });
-    const problem =
-      check.kind === "refused" ? check.problem : (revoked?.admit(socket, keyText(check.publicKey)) ?? null);
-    if (problem !== null) {
+    const refuse = (problem: string): void => {
       this.#note(socket.remoteAddress ?? "", problem);
       this.#refusals.refuse(socket, `${name} refuses this program: ${problem}`);
-    } else if (check.kind === "accepted") this.#accept(socket, check.identity);
+    };
+    if (check.kind === "refused") refuse(check.problem);
+    else if (filter === undefined) this.#accept(socket, check.identity);
+    else {
+      const identity = { ...check.identity, key: keyText(check.publicKey) };
+      const problem = filter.refusal(identity);
+      if (problem === null) this.#admit(socket, identity);
+      else refuse(problem);
+    }
+  }
+
+  #admit(socket: Socket, identity: Identity): void {
+    this.#admitted.set(socket, identity);
+    socket.once("close", () => this.#admitted.delete(socket));
+    this.#accept(socket, identity);
+  }
+
+  #closeRefused(): void {
+    for (const [socket, identity] of this.#admitted)
+      if (this.#options.filter?.refusal(identity)) setTimeout(() => socket.destroy(), LAST_ANSWERS_MS).unref();
   }
 
   #plain(socket: Socket): void {
