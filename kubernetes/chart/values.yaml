@@ -1,7 +1,7 @@
 # docs/kubernetes.md explains these values.
 
 # The image of scripts/packaging/Containerfile, in a registry that the nodes reach.
-image: ananta:0.3.0
+image: ananta:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 

@@ -409,7 +409,7 @@ spec:
       tolerations: [{"operator":"Exists"}]
       containers:
         - name: agent
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, agent]
           args:
@@ -468,7 +468,7 @@ spec:
       tolerations: []
       containers:
         - name: mux
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, mux]
           args:
@@ -523,7 +523,7 @@ spec:
       priorityClassName: system-cluster-critical
       containers:
         - name: controller
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, controller]
           args:
@@ -571,7 +571,7 @@ spec:
       priorityClassName: system-cluster-critical
       containers:
         - name: keeper
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, keep]
           args:
@@ -628,7 +628,7 @@ spec:
       tolerations: []
       containers:
         - name: manager
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, manager]
           args:

@@ -237,7 +237,7 @@ spec:
       tolerations: [{"operator":"Exists"}]
       containers:
         - name: agent
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, agent]
           args:
@@ -300,7 +300,7 @@ spec:
       priorityClassName: system-cluster-critical
       containers:
         - name: controller
-          image: "ananta:0.3.0"
+          image: "ananta:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, controller]
           args:
