@@ -1,8 +1,9 @@
 // Builds old commits, to run them beside this one. Fetches a commit that a shallow clone lacks.
 //
-//   node scripts/old-commit.mjs COMMIT    builds it if necessary, and prints the folder of the build
+//   node scripts/old-commit.mjs COMMIT          builds it if necessary, and prints the folder of the build
+//   node scripts/old-commit.mjs COMMIT --deb    makes its Debian package if necessary, and prints the path
 import { spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { root } from "./setup.mjs";
@@ -28,7 +29,15 @@ function run(command, args, cwd) {
   const { status, stdout, stderr, error } = spawnSync(command, args, { cwd, encoding: "utf8", maxBuffer: 2 ** 30 });
   const reason = error?.message ?? (stderr || stdout);
   if (status !== 0) throw new Error(`${command} ${args.slice(0, 2).join(" ")}: ${reason}`);
+  return stdout;
 }
+
+function hashOf(commit) {
+  const parse = ["rev-parse", "--verify", "--quiet", "--end-of-options", `${commit}^{commit}`];
+  return spawnSync("git", parse, { cwd: root, encoding: "utf8" }).stdout?.trim() || commit;
+}
+
+const folderOf = (hash) => join(root, ".ananta", "commits", hash.slice(0, 7));
 
 /** True when this clone's packages are exactly those in the lock file of `folder`. */
 function packagesAreEqual(folder) {
@@ -39,9 +48,8 @@ function packagesAreEqual(folder) {
 
 /** Builds a commit, once per clone, and returns the folder of the build. `commit` is a hash or another name for it. */
 export function buildCommit(commit) {
-  const parse = ["rev-parse", "--verify", "--quiet", "--end-of-options", `${commit}^{commit}`];
-  const hash = spawnSync("git", parse, { cwd: root, encoding: "utf8" }).stdout?.trim() || commit;
-  const folder = join(root, ".ananta", "commits", hash.slice(0, 7));
+  const hash = hashOf(commit);
+  const folder = folderOf(hash);
   const stamp = join(folder, "built"); // exists when the build is complete
   if (existsSync(stamp)) return folder;
   needCommit(root, hash);
@@ -65,9 +73,30 @@ export function buildCommit(commit) {
   return folder;
 }
 
+/**
+ * Makes the Debian package of a commit, once per clone, and returns its path. The commit's own `npm run package` runs
+ * in a checkout of its own, because it installs packages and asks git for the commit.
+ */
+function packageCommit(commit) {
+  const hash = hashOf(commit);
+  const [file, checkout] = [`${folderOf(hash)}.deb`, `${folderOf(hash)}-checkout`];
+  if (existsSync(file)) return file;
+  needCommit(root, hash);
+  process.stderr.write(`packaging commit ${hash.slice(0, 7)}\n`);
+  rmSync(checkout, { recursive: true, force: true });
+  run("git", ["init", "--quiet", checkout], root);
+  run("git", ["fetch", "--quiet", "--depth=1", root, hash], checkout);
+  run("git", ["checkout", "--quiet", hash], checkout);
+  const made = run(process.execPath, [join("scripts", "package.mjs"), "--fast", "--format", "deb"], checkout);
+  renameSync(made.trim(), file);
+  rmSync(checkout, { recursive: true });
+  return file;
+}
+
 if (process.argv[1] !== undefined && import.meta.url === pathToFileURL(resolve(process.argv[1])).href) {
   try {
-    process.stdout.write(buildCommit(process.argv[2] ?? ""));
+    const [commit = "", option] = process.argv.slice(2);
+    process.stdout.write(option === "--deb" ? packageCommit(commit) : buildCommit(commit));
   } catch (error) {
     process.stderr.write(`ananta: ${error.message}\n`);
     process.exitCode = 1;
