@@ -3,9 +3,10 @@
  * processes could never start, so the replica that gets such a request raises the level first, if all builds support
  * it.
  */
+import { LEVEL_OF } from "../lib/core/feature-level.js";
 import type { ReplicaView } from "./replica-view.js";
 import { withoutLevel } from "./stages/feature-level-check.js";
-import { type Command, SHARED_ADDRESS_LEVEL } from "./state/commands/commands.js";
+import { type Command } from "./state/commands/commands.js";
 import type { StateMachine } from "./state/state-machine.js";
 
 type Submit = ReplicaView["submit"];
@@ -17,14 +18,14 @@ export function raisingForSharedAddress(
 ): Submit {
   async function raise(deadlineMs: number): Promise<void> {
     const { env, state } = replica();
-    for (let level = state.featureLevel + 1; level <= SHARED_ADDRESS_LEVEL; level++)
+    for (let level = state.featureLevel + 1; level <= LEVEL_OF.sharedAddress; level++)
       if (!(await submit({ origin: null, command: { kind: "raise-level", level } }, deadlineMs)).ok) return;
-    env.log.warn("feature level raised: a MUX and a DIP share one server", { featureLevel: SHARED_ADDRESS_LEVEL });
+    env.log.warn("feature level raised: a MUX and a DIP share one server", { featureLevel: LEVEL_OF.sharedAddress });
   }
   return (submitted, deadlineMs, wanted) => {
     const { state } = replica();
-    const isNeeded = state.featureLevel < SHARED_ADDRESS_LEVEL && sharesAddress(state, submitted.command);
-    if (!isNeeded || withoutLevel(replica().raft(), SHARED_ADDRESS_LEVEL).length > 0)
+    const isNeeded = !state.has("sharedAddress") && sharesAddress(state, submitted.command);
+    if (!isNeeded || withoutLevel(replica().raft(), LEVEL_OF.sharedAddress).length > 0)
       return submit(submitted, deadlineMs, wanted);
     return raise(deadlineMs).then(() => submit(submitted, deadlineMs, wanted));
   };

@@ -1,6 +1,6 @@
 /** The work of an operator in a site inside the cluster: its feature level, its addresses, and deleted nodes. */
 import { cluster, type ObjectClient, operator } from "../../lib/client/index.js";
-import { ADDRESS_POOL_LEVEL } from "../../lib/objects/address-pool.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { Log } from "../../lib/runtime/env.js";
 
 const MANAGED_BY = "app.kubernetes.io/managed-by";
@@ -11,7 +11,7 @@ const MANAGED_BY = "app.kubernetes.io/managed-by";
  */
 export async function prepareSite(client: ObjectClient, addresses: readonly string[]): Promise<void> {
   const { response } = await client.read(operator.clusterStatus, {});
-  for (let featureLevel = response.featureLevel + 1; featureLevel <= ADDRESS_POOL_LEVEL; featureLevel++)
+  for (let featureLevel = response.featureLevel + 1; featureLevel <= LEVEL_OF.addressPools; featureLevel++)
     await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
   const metadata = { name: "kubernetes", labels: { [MANAGED_BY]: "ananta-keeper" } };
   const pool = { kind: "AddressPool", name: metadata.name } as const;

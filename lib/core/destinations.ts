@@ -1,8 +1,5 @@
 /** Destinations for which a machine's flows use an outbound VIP. */
 
-/** Feature level that brought them. */
-export const DESTINATIONS_LEVEL = 8;
-
 export const DESTINATIONS_MAX = 256;
 /** Enough for the single addresses of a large cluster's nodes. Hosts search the list once for each new flow. */
 export const EXCEPTIONS_MAX = 1_024;

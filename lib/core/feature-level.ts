@@ -1,17 +1,66 @@
 /**
  * The feature level of a cluster: what its log, its snapshots and the messages between its replicas may contain. It is
- * part of the replicated state, begins at 1, and only an operator raises it (`ananta cluster upgrade`). Replicas of
- * several builds can therefore run in one cluster, as long as each of them supports the cluster's level.
- * A level fixes two format versions, which are the first byte of a log entry and of a snapshot. docs/operations.md
- * names the first commit of each level.
+ * part of the replicated state. A new cluster begins at the newest level, and afterwards only an operator raises it
+ * (`ananta cluster upgrade`). Replicas of several builds can therefore run in one cluster, as long as each of them
+ * supports the cluster's level.
+ * A level fixes two format versions, which are the first byte of a log entry and of a snapshot.
  */
 import { AnantaError } from "./errors.js";
 
-/** Highest level that this build reads and writes. It reads and writes all lower ones too. */
-export const FEATURE_LEVEL_MAX = 8;
+/**
+ * First level of each feature. A released level never changes (test/released/releases.ts). All features of the next
+ * release share one new level, which begins to exist with its first row.
+ */
+export const LEVEL_OF = {
+  vipDescription: 2,
+  hostDrain: 2,
+  /** Any share of the hosts may be taken out as silent, and the state records since when. */
+  silentHosts: 2,
 
-/** Level of a new cluster, and of every build that reports no level. */
+  /** Commands name their caller; `record-action`. */
+  actors: 3,
+
+  /** GlobalEndpoints, and Vips for one region. */
+  regions: 4,
+
+  mirrors: 5,
+
+  /** The state forgets hosts, MUXes and DIPs, and a DIP loses its ports with its host. */
+  forgetting: 6,
+  /** Hosts accept the packets of a MUX that the leader has declared lost. */
+  lostMuxes: 6,
+  /** Silent hosts cannot empty a pool. */
+  lastResort: 6,
+  /** The outer address of a MUX may be the locator of a DIP: one server has both roles. */
+  sharedAddress: 6,
+
+  /** A DIP has no limit of SNAT ports by default, and a standing reserve (docs/snat.md). */
+  portReserve: 7,
+
+  /** AddressPools, and Vips that state no address. */
+  addressPools: 8,
+  /** A pool may outgrow its `maxMembers`, and that field may change. */
+  growingPools: 8,
+  allDownReject: 8,
+  /** Earlier generations of objects are kept for a rollback. */
+  generations: 8,
+  /** Servers that join, and their tokens. */
+  servers: 8,
+  /** DIPs have identities and names, and hosts change their DIPs on a running stream. */
+  dipIdentity: 8,
+  /** Several DIPs of a host may have one locator. */
+  sharedLocators: 8,
+  /** A machine's flows use an outbound VIP for some destinations only. */
+  destinations: 8,
+};
+
+export type Feature = keyof typeof LEVEL_OF;
+
+/** Level of release 0.1.0, and of every build that reports no level. */
 export const FEATURE_LEVEL_FIRST = 1;
+
+/** Highest level that this build reads and writes. It reads and writes all lower ones too. */
+export const FEATURE_LEVEL_MAX = Math.max(...Object.values(LEVEL_OF));
 
 export const levelMessage = (needed: number, level: number): string =>
   `needs feature level ${needed}, and the cluster is at level ${level}; raise it with: ananta cluster upgrade`;

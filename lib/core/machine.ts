@@ -3,9 +3,6 @@
  * machine from earlier and later ones with its address; the name is only for operators.
  */
 
-/** First feature level at which DIPs have identities and names, and hosts change their DIPs on a running stream. */
-export const IDENTITY_LEVEL = 8;
-
 export const IDENTITY_LENGTH_MAX = 128;
 /** A namespace, a slash and the longest name of a pod. */
 export const MACHINE_NAME_LENGTH_MAX = 317;

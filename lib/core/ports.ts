@@ -14,9 +14,6 @@ export const END_RANGE = 8192;
 export const RANGES_PER_SPACE = END_RANGE - FIRST_RANGE;
 export const PORTS_PER_SPACE = RANGES_PER_SPACE * PORTS_PER_RANGE;
 
-/** First feature level at which a DIP has no limit of SNAT ports by default, and a standing reserve (docs/snat.md). */
-export const PORT_RESERVE_LEVEL = 7;
-
 export type SnatProtocol = 6 | 17;
 
 export const SNAT_PROTOCOLS: readonly SnatProtocol[] = [6, 17];

@@ -1,12 +1,10 @@
 /** AddressPool: addresses from which the Managers choose that of a Vip (docs/decisions/0108). */
 import type { AddressFamily } from "../core/address.js";
 import { type AddressRange, familyOfRange, parseRange, rangeProblem } from "../core/address-range.js";
+import { LEVEL_OF } from "../core/feature-level.js";
 import type { Definition, ShownStatus } from "./definition.js";
 import { flag, list, name, record, seconds, text, type ValueOf } from "./fields.js";
 import { show } from "./problems.js";
-
-/** First feature level with AddressPools, and with Vips that state no address. */
-export const ADDRESS_POOL_LEVEL = 8;
 
 const range = text("a range, a prefix or an address", {
   advice: "write it as in 10.0.0.50-10.0.0.59, 10.0.1.0/28 or 10.0.0.7",
@@ -52,8 +50,8 @@ const counts =
     });
 
 export const ADDRESS_POOL: Definition<AddressPoolSpec> = {
-  description: `Addresses that the Managers give to Vips without one. It belongs to the site, and is stored in tenant default. Needs feature level ${ADDRESS_POOL_LEVEL} of the cluster.`,
-  level: ADDRESS_POOL_LEVEL,
+  description: `Addresses that the Managers give to Vips without one. It belongs to the site, and is stored in tenant default. Needs feature level ${LEVEL_OF.addressPools} of the cluster.`,
+  level: LEVEL_OF.addressPools,
   aliases: ["ap"],
   spec,
   columns: {

@@ -1,5 +1,6 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
-import { IDENTITY_LENGTH_MAX, IDENTITY_LEVEL, MACHINE_TEXT } from "../core/machine.js";
+import { LEVEL_OF } from "../core/feature-level.js";
+import { IDENTITY_LENGTH_MAX, MACHINE_TEXT } from "../core/machine.js";
 import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
@@ -20,15 +21,11 @@ import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping } from "./unchecked.js";
 
-/** First feature level at which a pool may outgrow its `maxMembers`, and that field may change. */
-export const GROWING_POOLS_LEVEL = 8;
 /** Maximum number of members of a pool. With all their fields they are half of what one request stores. */
 export const POOL_MEMBERS_MAX = 10_000;
-/** The same below `GROWING_POOLS_LEVEL`. */
+/** The same below `LEVEL_OF.growingPools`. */
 export const FIXED_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
-/** First feature level with `allDown: reject`. */
-const REJECT_LEVEL = 8;
 
 const member = record("a member with a dip", {
   dip: address("10.1.0.4", { description: "Address of a machine behind the VIPs (its DIP), unique in the pool." }),
@@ -46,12 +43,12 @@ const member = record("a member with a dip", {
     description: "up or down overrides the probe; none: the probe decides.",
   }),
   identity: since(
-    IDENTITY_LEVEL,
+    LEVEL_OF.dipIdentity,
     text("an identity", {
       lengthMax: IDENTITY_LENGTH_MAX,
       pattern: MACHINE_TEXT,
       advice: `write at most ${IDENTITY_LENGTH_MAX} ASCII characters without spaces`,
-      description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any machine with the address. Needs feature level ${IDENTITY_LEVEL} of the cluster.`,
+      description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any machine with the address. Needs feature level ${LEVEL_OF.dipIdentity} of the cluster.`,
     }),
   ),
 });
@@ -110,16 +107,16 @@ const spec = record("a mapping with members and maxMembers", {
   }),
   maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
     default: MAX_MEMBERS_DEFAULT,
-    description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${GROWING_POOLS_LEVEL} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
+    description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${LEVEL_OF.growingPools} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
   }),
   failoverPercent: integer("a share in percent", 0, 100, {
     default: 0,
     description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
   }),
   allDown: choice("an action", ["failOpen", "drop", "reject"], {
-    levels: { reject: REJECT_LEVEL },
+    levels: { reject: LEVEL_OF.allDownReject },
     default: "failOpen",
-    description: `When no member is up: new flows go to all members, are dropped, or get a TCP reset or "port unreachable". reject needs feature level ${REJECT_LEVEL} of the cluster.`,
+    description: `When no member is up: new flows go to all members, are dropped, or get a TCP reset or "port unreachable". reject needs feature level ${LEVEL_OF.allDownReject} of the cluster.`,
   }),
   tcpOnDown: choice("an action", ["persist", "reset"], {
     default: "persist",
@@ -183,7 +180,7 @@ function checkDips(members: unknown, complain: Complain): void {
 }
 
 function largeSize({ members, maxMembers }: BackendPoolSpec): LaterPart | null {
-  const level = GROWING_POOLS_LEVEL;
+  const level = LEVEL_OF.growingPools;
   if (members.length > maxMembers)
     return { path: "spec.members", level, subject: `${members.length} members exceed maxMembers ${maxMembers}, which` };
   return maxMembers > FIXED_MEMBERS_MAX

@@ -2,6 +2,7 @@
  * GlobalEndpoint: one DNS name for a service that runs in several regions. Every region applies the same object and
  * checks all regional endpoints by itself, so a region that is cut off goes on answering.
  */
+import { LEVEL_OF } from "../core/feature-level.js";
 import type { Definition } from "./definition.js";
 import { choice, dnsName, host, integer, list, name, numberChoice, record, seconds, type ValueOf } from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
@@ -100,7 +101,7 @@ export type GlobalEndpointSpec = ValueOf<typeof spec>;
 export const GLOBAL_ENDPOINT: Definition<GlobalEndpointSpec> = {
   description:
     "One DNS name for a service in several regions, answered with the best endpoint that is up. Needs feature level 4 of the cluster.",
-  level: 4,
+  level: LEVEL_OF.regions,
   aliases: ["ge"],
   spec,
   columns: {

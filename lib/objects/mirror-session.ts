@@ -2,6 +2,7 @@
  * MirrorSession: the host of a machine sends copies of all its packets to another machine of the same tenant
  * (docs/decisions/0037-mirror-in-vxlan.md).
  */
+import { LEVEL_OF } from "../core/feature-level.js";
 import { parseUtcTime } from "../core/utc-time.js";
 import type { Definition } from "./definition.js";
 import { address, integer, record, text, type ValueOf } from "./fields.js";
@@ -41,7 +42,7 @@ export type MirrorSessionSpec = ValueOf<typeof spec>;
 export const MIRROR_SESSION: Definition<MirrorSessionSpec> = {
   description:
     "Copies of all packets of a machine, sent to another machine of its tenant. Needs feature level 5 of the cluster.",
-  level: 5,
+  level: LEVEL_OF.mirrors,
   aliases: ["ms"],
   spec,
   columns: { DIP: ({ dip }) => dip, TARGET: ({ target }) => target, UNTIL: ({ until }) => until },

@@ -2,7 +2,8 @@
  * `outbound.maxPorts` of a Vip that states none. Its default depends on the cluster's feature level, so the Managers
  * fill it in. "No limit" is stored as the number of all ports: clients of every build read it and write it back.
  */
-import { PORT_RESERVE_LEVEL, PORTS_PER_SPACE } from "../core/ports.js";
+import { LEVEL_OF } from "../core/feature-level.js";
+import { PORTS_PER_SPACE } from "../core/ports.js";
 import type { ApplyObject, ObjectSpec } from "./kinds.js";
 import { isMapping } from "./unchecked.js";
 import { MAX_PORTS_DEFAULT } from "./vip.js";
@@ -11,7 +12,7 @@ import { MAX_PORTS_DEFAULT } from "./vip.js";
 export const NOT_STATED = 0;
 
 export const defaultMaxPorts = (level: number): number =>
-  level < PORT_RESERVE_LEVEL ? MAX_PORTS_DEFAULT : PORTS_PER_SPACE;
+  level < LEVEL_OF.portReserve ? MAX_PORTS_DEFAULT : PORTS_PER_SPACE;
 
 /** Returns null for objects without `outbound`. */
 export const maxPortsOf = (object: ObjectSpec): number | null =>

@@ -1,4 +1,5 @@
 /** Tenant: the owner of objects, with its weight and limits. */
+import { LEVEL_OF } from "../core/feature-level.js";
 import type { Definition } from "./definition.js";
 import { integer, list, prefix, record, since, type ValueOf } from "./fields.js";
 
@@ -19,7 +20,7 @@ const spec = record("a mapping with weight, addressSpaces, maxVips and maxRulesP
     description: "Maximum number of rules and inbound NAT ports in one Vip, 1 to 1500.",
   }),
   regionNetworks: since(
-    4,
+    LEVEL_OF.regions,
     prefixes(
       "Networks of this region, whose clients may use Vips with reach region, besides the machines of the site. Needs feature level 4 of the cluster.",
     ),

@@ -1,8 +1,8 @@
 /** Vip: a virtual address with its rules, its inbound NAT, and the pools that use it for outbound flows. */
 import type { IpAddress } from "../core/brands.js";
-import { DESTINATIONS_LEVEL, DESTINATIONS_MAX, EXCEPTIONS_MAX, PRIORITY_MAX } from "../core/destinations.js";
-import { PORT_RESERVE_LEVEL, PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
-import { ADDRESS_POOL_LEVEL } from "./address-pool.js";
+import { DESTINATIONS_MAX, EXCEPTIONS_MAX, PRIORITY_MAX } from "../core/destinations.js";
+import { LEVEL_OF } from "../core/feature-level.js";
+import { PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
 import type { Definition } from "./definition.js";
 import {
   address,
@@ -31,7 +31,7 @@ const RULES_MAX = 1_500;
 /** Value of `address` in a request that leaves it to the Managers; see `chosen-address.ts`. */
 export const NO_ADDRESS = "" as IpAddress;
 
-/** Default of `outbound.maxPorts` below `PORT_RESERVE_LEVEL`; see `port-limit.ts`. */
+/** Default of `outbound.maxPorts` below `LEVEL_OF.portReserve`; see `port-limit.ts`. */
 export const MAX_PORTS_DEFAULT = 1_024;
 
 /** Values of the enum `RuleProtocol` (operator.proto). */
@@ -115,11 +115,11 @@ const inboundNat = record("a mapping with name, protocol, ports, pool and backen
 
 const remotes = (max: number, description: string) =>
   since(
-    DESTINATIONS_LEVEL,
+    LEVEL_OF.destinations,
     list("prefixes", prefix("198.51.100.0/24"), {
       max,
       default: [],
-      description: `${description} At most ${max}. Needs feature level ${DESTINATIONS_LEVEL} of the cluster.`,
+      description: `${description} At most ${max}. Needs feature level ${LEVEL_OF.destinations} of the cluster.`,
     }),
   );
 
@@ -138,7 +138,7 @@ const outbound = record(
       multipleOf: PORTS_PER_RANGE,
       advice: `use a multiple of 8 from 8 to ${PORTS_PER_SPACE}`,
       default: MAX_PORTS_DEFAULT,
-      description: `Maximum number of SNAT ports that one DIP may own here, per protocol: a multiple of 8 from 8 to ${PORTS_PER_SPACE}, which is no limit. Left out: no limit; ${MAX_PORTS_DEFAULT} is the default only below feature level ${PORT_RESERVE_LEVEL}.`,
+      description: `Maximum number of SNAT ports that one DIP may own here, per protocol: a multiple of 8 from 8 to ${PORTS_PER_SPACE}, which is no limit. Left out: no limit; ${MAX_PORTS_DEFAULT} is the default only below feature level ${LEVEL_OF.portReserve}.`,
     }),
     minPorts: integer("a number of SNAT ports", 0, PORTS_PER_SPACE, {
       multipleOf: PORTS_PER_RANGE,
@@ -172,10 +172,10 @@ const outbound = record(
     ),
     except: remotes(EXCEPTIONS_MAX, "Prefixes that are not reached through this Vip, whatever destinations says."),
     priority: since(
-      DESTINATIONS_LEVEL,
+      LEVEL_OF.destinations,
       integer("a priority", 0, PRIORITY_MAX, {
         default: 0,
-        description: `If several Vips of a machine match with equally long prefixes, the highest priority wins; 0 to ${PRIORITY_MAX}. Needs feature level ${DESTINATIONS_LEVEL} of the cluster.`,
+        description: `If several Vips of a machine match with equally long prefixes, the highest priority wins; 0 to ${PRIORITY_MAX}. Needs feature level ${LEVEL_OF.destinations} of the cluster.`,
       }),
     ),
   },
@@ -203,13 +203,13 @@ const overload = record(
 /** Fields that `ananta describe` shows when they differ from their defaults. */
 export const VIP_FIELDS = {
   addressPool: since(
-    ADDRESS_POOL_LEVEL,
+    LEVEL_OF.addressPools,
     name("name an AddressPool", {
       description: "AddressPool that the address comes from. Left out: any automatic one that the tenant may use.",
     }),
   ),
   family: since(
-    ADDRESS_POOL_LEVEL,
+    LEVEL_OF.addressPools,
     choice("an address family", ["ipv4", "ipv6"], {
       description:
         "Family of the address that is chosen. Left out: that of the DIPs; without any, IPv4 if a pool has it.",
@@ -225,7 +225,7 @@ export const VIP_FIELDS = {
     description: "Flow of a DIP through the Vip to itself: it gets another source address, or is dropped.",
   }),
   description: since(
-    2,
+    LEVEL_OF.vipDescription,
     text("a description", {
       lengthMax: 256,
       pattern: /^\P{Cc}*$/u, // no control characters, because terminals show it
@@ -244,11 +244,11 @@ const reach = choice("a reach", ["global", "region"], {
 const spec = record("a mapping with address, rules and outbound", {
   address: address("203.0.113.10", {
     absent: "",
-    absentSince: ADDRESS_POOL_LEVEL,
-    description: `IPv4 or IPv6 address, unique in the site. Fixed at creation. Left out: one of an AddressPool, which needs feature level ${ADDRESS_POOL_LEVEL} of the cluster.`,
+    absentSince: LEVEL_OF.addressPools,
+    description: `IPv4 or IPv6 address, unique in the site. Fixed at creation. Left out: one of an AddressPool, which needs feature level ${LEVEL_OF.addressPools} of the cluster.`,
   }),
   ...VIP_FIELDS,
-  reach: since(4, reach) as Field<"region" | undefined>, // the default is not stored
+  reach: since(LEVEL_OF.regions, reach) as Field<"region" | undefined>, // the default is not stored
   securityGroups: groupNames("judge flows through the Vip"),
   overload,
   rules: list("rules", rule, {

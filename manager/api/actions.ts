@@ -1,11 +1,11 @@
 /** Handlers for what operators do to VIPs, MUXes and hosts, apart from changing objects. Each is one log entry. */
 import { AnantaError } from "../../lib/core/errors.js";
-import { needsLevel } from "../../lib/core/feature-level.js";
+import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { checkName } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
-import { type Command, HOST_DRAIN_LEVEL } from "../state/commands/commands.js";
+import { type Command } from "../state/commands/commands.js";
 import { budget, commit } from "./commit.js";
 import { hostConnections } from "./flows/host-connections.js";
 import { whenMuxesHave } from "./in-force.js";
@@ -127,8 +127,8 @@ export async function undrainHost(
 async function checkDrainLevel(replica: ReplicaView, call: CallContext): Promise<void> {
   const { state } = replica;
   // This replica may not have applied the latest feature level yet.
-  if (state.featureLevel < HOST_DRAIN_LEVEL) await readPoint(replica, false, budget(call));
-  if (state.featureLevel < HOST_DRAIN_LEVEL) needsLevel("host drain", HOST_DRAIN_LEVEL, state.featureLevel);
+  if (!state.has("hostDrain")) await readPoint(replica, false, budget(call));
+  if (!state.has("hostDrain")) needsLevel("host drain", LEVEL_OF.hostDrain, state.featureLevel);
 }
 
 function checkReason(text: string | null | undefined): string {

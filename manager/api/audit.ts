@@ -3,7 +3,7 @@ import { hex } from "../../lib/core/hex.js";
 import { identityPath } from "../../lib/core/identity.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
-import { ACTOR_LEVEL, type RecordActionCommand } from "../state/commands/commands.js";
+import { type RecordActionCommand } from "../state/commands/commands.js";
 
 type Caller = Pick<CallContext, "identity" | "peer">;
 
@@ -32,7 +32,7 @@ export async function recordAction(
   const { kind, tenant, name } = done.subject;
   const facts = { actor, action: done.action, kind, tenant, name };
   replica.env.log.info("an action of an operator", facts);
-  if (replica.state.featureLevel < ACTOR_LEVEL) return;
+  if (!replica.state.has("actors")) return;
   const origin = { session: hex(replica.env.entropy(16)), sequence: 1 };
   const submit = () => replica.submit({ origin, actor, command: { kind: "record-action", ...done } }, RECORD_MS);
   const { clock } = replica.env;

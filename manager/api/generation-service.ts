@@ -1,13 +1,12 @@
 /** Handlers for earlier generations of objects (proto/ananta/v1/operator.proto). Any replica answers. */
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_MAX, needsLevel } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_MAX, LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import { wireApplyObject, type WireObject } from "../../lib/documents/wire.js";
 import type { ObjectRef, ObjectSpec } from "../../lib/objects/kinds.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { checkOrigin } from "../projection/origin.js";
 import { displayName } from "../state/apply/object-request.js";
-import { GENERATIONS_LEVEL } from "../state/generations.js";
 import type { AnyStoredObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { budget } from "./commit.js";
@@ -59,7 +58,7 @@ function versionOf(state: StateMachine, current: AnyStoredObject, generation: nu
 }
 
 function notKept(state: StateMachine, ref: ObjectRef, generation: number, current: number): AnantaError {
-  if (state.featureLevel < GENERATIONS_LEVEL) needsLevel("a rollback", GENERATIONS_LEVEL, state.featureLevel);
+  if (!state.has("generations")) needsLevel("a rollback", LEVEL_OF.generations, state.featureLevel);
   const oldest = state.earlierGenerations(ref).at(-1);
   if (oldest === undefined)
     return new AnantaError("NOT_FOUND", `${displayName(ref)} is at generation ${current}, and no earlier one is kept`);

@@ -1,7 +1,6 @@
 /** Handlers that change and read objects (proto/ananta/v1/operator.proto). Any replica answers. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { checkOrigin } from "../projection/origin.js";
@@ -44,7 +43,7 @@ export async function applyObjects(
   const level = levelOfClient(request.featureLevel, given);
   const isOlder = level < FEATURE_LEVEL_MAX;
   const tenant = call.identity?.tenant ?? null;
-  const mayMissLevel = state.featureLevel < PORT_RESERVE_LEVEL && messages.some(leavesOutMaxPorts);
+  const mayMissLevel = !state.has("portReserve") && messages.some(leavesOutMaxPorts);
   if (isOlder || mayMissLevel || tenant !== null) await readPoint(replica, false, budget(call));
   const kept = isOlder ? withLaterFields(given, messages, level, state) : { objects: given, warnings: [] };
   const { objects, warnings } = withPortLimits(kept.objects, messages, level, state);

@@ -4,9 +4,8 @@
  *   requests -> window of their tenant (stream-windows.ts) -> checks -> the leader's SNAT stage -> answers
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
-import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { needsLevel } from "../../lib/core/feature-level.js";
+import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
@@ -142,7 +141,8 @@ export class AgentRequests {
 function checked({ host, request, isOwnDip }: HostRequest, level: number): SubmittedCommand {
   const origin = checkOrigin(request.origin);
   const command = snatCommand(host, request);
-  if ("groupId" in command && level < DESTINATIONS_LEVEL) needsLevel("allocate.group_id", DESTINATIONS_LEVEL, level);
+  if ("groupId" in command && level < LEVEL_OF.destinations)
+    needsLevel("allocate.group_id", LEVEL_OF.destinations, level);
   // Checked before the leader queues the request: requests wait there by DIP, and one for a foreign DIP would delay the
   // DIP's own.
   if (!isOwnDip) throw new AnantaError("PERMISSION_DENIED", `dip_id: ${command.dipId} is not a DIP of this host`);

@@ -8,7 +8,7 @@
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { IDENTITY_LEVEL } from "../../lib/core/machine.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
@@ -362,7 +362,7 @@ class AgentSession {
       }
       const { featureLevel } = replica.state;
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
-      if (featureLevel >= IDENTITY_LEVEL && hello.dipsRevision > 0)
+      if (featureLevel >= LEVEL_OF.dipIdentity && hello.dipsRevision > 0)
         command = { ...command, revision: hello.dipsRevision };
     } catch (caught) {
       this.end(AnantaError.from(caught));
@@ -395,7 +395,7 @@ class AgentSession {
         refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
         index: result.index,
         initialWindow: INITIAL_WINDOW,
-        takesDipLists: replica.state.featureLevel >= IDENTITY_LEVEL,
+        takesDipLists: replica.state.has("dipIdentity"),
         reserves: [...replica.state.snatReserves(hostId)],
       },
     });
@@ -409,7 +409,7 @@ class AgentSession {
     const { appliedIndex } = replica.state;
     const news = { ...this.#session.managers.take(), ...this.#leader.take() };
     const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];
-    const takesDipLists = replica.state.featureLevel >= IDENTITY_LEVEL;
+    const takesDipLists = replica.state.has("dipIdentity");
     this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, takesDipLists, ...news } });
   }
 

@@ -9,7 +9,7 @@
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { IDENTITY_LEVEL } from "../../lib/core/machine.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { ChangeDipsCommand, DeclaredDip } from "../state/commands/commands.js";
@@ -41,7 +41,7 @@ export class DeclaredDips {
 
   /** Throws INVALID_ARGUMENT. */
   take(host: Declaration["host"], { revision, dips }: ananta.v1.DipList): void {
-    const checked = checkDips(dips, IDENTITY_LEVEL);
+    const checked = checkDips(dips, LEVEL_OF.dipIdentity);
     if (new Set(checked.map(({ tenant, address }) => `${tenant}/${address}`)).size < checked.length)
       throw new AnantaError("INVALID_ARGUMENT", "dips: an address is listed twice; list each DIP once");
     if (!Number.isSafeInteger(revision) || revision < 1)
@@ -78,7 +78,7 @@ export class DeclaredDips {
   #nextStep({ host: { hostId, incarnation }, revision, dips: wanted }: Declaration): ChangeDipsCommand | null {
     const { state } = this.#replica;
     const host = state.host(hostId);
-    if (host?.incarnation !== incarnation || state.featureLevel < IDENTITY_LEVEL) return null;
+    if (host?.incarnation !== incarnation || !state.has("dipIdentity")) return null;
     const { name, bootId, declared } = host;
     const baseRevision = declared?.revision ?? 0;
     if (baseRevision > revision) return null;

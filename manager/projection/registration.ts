@@ -1,6 +1,7 @@
 /** Checks all fields of a host's registration, which arrives on its agent's stream or in the unary call. */
 import { AnantaError } from "../../lib/core/errors.js";
-import { IDENTITY_LENGTH_MAX, IDENTITY_LEVEL, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../../lib/core/machine.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { IDENTITY_LENGTH_MAX, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../../lib/core/machine.js";
 import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -22,7 +23,7 @@ const HELD_BLOCKS_MAX = 16_384;
  * level than the site. It would leave out the identities, and the leader would replace each of these DIPs.
  */
 export const mayMissIdentities = ({ state }: ReplicaView, dips: readonly ananta.v1.HostDip[]): boolean =>
-  state.featureLevel < IDENTITY_LEVEL && dips.some(({ identity, name }) => identity !== "" || name !== "");
+  !state.has("dipIdentity") && dips.some(({ identity, name }) => identity !== "" || name !== "");
 
 /** Returns the command that registers a process of a host. Throws INVALID_ARGUMENT. */
 export function registration(
@@ -48,7 +49,7 @@ export function registration(
   };
 }
 
-/** Leaves out identities and names below `IDENTITY_LEVEL`. Throws INVALID_ARGUMENT. */
+/** Leaves out identities and names below `LEVEL_OF.dipIdentity`. Throws INVALID_ARGUMENT. */
 export function checkDips(dips: readonly ananta.v1.HostDip[], featureLevel: number): readonly DeclaredDip[] {
   checkCount(dips, DIPS_MAX, "dips");
   return dips.map((dip, position) => {
@@ -58,7 +59,7 @@ export function checkDips(dips: readonly ananta.v1.HostDip[], featureLevel: numb
     const identity = machineText(dip.identity, IDENTITY_LENGTH_MAX, `${where}.identity`);
     const name = machineText(dip.name, MACHINE_NAME_LENGTH_MAX, `${where}.name`);
     const declared = { tenant: tenantOf(dip.tenant, `${where}.tenant`), address, locator };
-    return featureLevel < IDENTITY_LEVEL ? declared : { ...declared, ...given({ identity, name }) };
+    return featureLevel < LEVEL_OF.dipIdentity ? declared : { ...declared, ...given({ identity, name }) };
   });
 }
 

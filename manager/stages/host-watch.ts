@@ -16,7 +16,7 @@
  * health probe.
  */
 import type { HostId } from "../../lib/core/brands.js";
-import { levelMessage } from "../../lib/core/feature-level.js";
+import { LEVEL_OF, levelMessage } from "../../lib/core/feature-level.js";
 import { answersProbes, PROCESS_MARK_BYTES } from "../../lib/dataplane/host-probe.js";
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
 import { IP_IN_IP } from "../../lib/packet/tunnel.js";
@@ -88,7 +88,15 @@ export const isSilentText = (reason: string): boolean => reason.startsWith(HOST_
 
 type Facts = Pick<
   StateMachine,
-  "featureLevel" | "host" | "hostByName" | "hosts" | "memberHealth" | "muxes" | "probedMembersOf" | "silentSinceMs"
+  | "featureLevel"
+  | "has"
+  | "host"
+  | "hostByName"
+  | "hosts"
+  | "memberHealth"
+  | "muxes"
+  | "probedMembersOf"
+  | "silentSinceMs"
 >;
 type HostCommand = ExpireHostsCommand | RenewHostsCommand | ReportHealthCommand;
 
@@ -246,7 +254,7 @@ export class HostWatch {
     if (bad.length < reports.length || nowMs - suspect.proposedAtMs < REPEAT_MS) return; // (W2)
     const doMuxesHear = bad.every(({ hearsOthers }) => hearsOthers);
     // Replicas of build 0.1.0, which may run at level 1, do not pass questions on to their hosts.
-    const isAsked = doMuxesHear || state.featureLevel >= 2;
+    const isAsked = doMuxesHear || state.has("silentHosts");
     const isSilent = isAsked && suspect.askedAtMs !== null && nowMs - suspect.askedAtMs >= patience.answerMs;
     const isUnreached = nowMs - suspect.sinceMs >= this.#complaintOf(bad).patienceMs && doMuxesHear;
     if (!isSilent && !isUnreached) return;
@@ -297,7 +305,7 @@ export class HostWatch {
     if (transitions.length > 0) propose({ kind: "report-health", hostId, incarnation, transitions }, () => undefined);
     propose({ kind: "expire-hosts", hosts: [{ hostId, incarnation }] }, (refusal) => {
       if (refusal === null || !isFirst) return;
-      const level = state.featureLevel < 2 ? { needs: levelMessage(2, state.featureLevel) } : {};
+      const level = state.has("silentHosts") ? {} : { needs: levelMessage(LEVEL_OF.silentHosts, state.featureLevel) };
       log.warn("members without a probe of a silent host still get connections", {
         host: name,
         reason: refusal,

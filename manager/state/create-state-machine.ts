@@ -67,6 +67,7 @@ export function createStateMachine(): InspectableStateMachine {
     get featureLevel() {
       return state.featureLevel;
     },
+    has: (feature) => state.has(feature),
     get site() {
       return state.site;
     },

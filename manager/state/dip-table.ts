@@ -14,9 +14,6 @@ import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
 import type { Dip } from "./objects.js";
 
-/** Feature level from which several DIPs of a host may have one locator. */
-export const SHARED_LOCATOR_LEVEL = 8;
-
 export interface DipRecord extends Dip {
   /** Host that runs the DIP. Null together with `locator`: none. */
   hostId: HostId | null;

@@ -13,8 +13,6 @@ import { isMapping } from "../../lib/objects/unchecked.js";
 import type { AnyStoredObject } from "./objects.js";
 import { byText } from "./order.js";
 
-/** First feature level that keeps earlier generations. */
-export const GENERATIONS_LEVEL = 8;
 /** Maximum number of earlier generations of one object. */
 export const GENERATIONS_MAX = 10;
 /** Maximum size of all earlier generations in characters. Every snapshot and state digest includes them. */

@@ -3,6 +3,7 @@
  * same bytes: `digest()` is equal on all replicas at the same `appliedIndex`.
  */
 import type { DipId, HostId, IpAddress, LogIndex, NodeId, PoolId, VipId } from "../../lib/core/brands.js";
+import type { Feature } from "../../lib/core/feature-level.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { UnsettledEpoch } from "./cluster-epoch.js";
@@ -40,6 +41,8 @@ export interface StateMachine {
 
   /** Feature level of the cluster's log, snapshots and messages (lib/core/feature-level.ts); 1 before `bootstrap`. */
   readonly featureLevel: number;
+  /** True if that level includes the feature. */
+  has(feature: Feature): boolean;
 
   /** Epoch of the state, not of the configuration: 0 before `bootstrap`; `begin-epoch` raises it. */
   readonly clusterEpoch: number;

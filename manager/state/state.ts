@@ -1,6 +1,6 @@
 /** The whole replicated state, with one part per concept. `apply/` changes it; `snapshot` writes and reads it. */
 import type { HostId, LogIndex, NodeId } from "../../lib/core/brands.js";
-import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { type Feature, FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { TakenAddresses } from "./addresses/taken-addresses.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { ClusterEpoch } from "./cluster-epoch.js";
@@ -53,6 +53,7 @@ export interface State {
   site: Site | null;
   /** Feature level of the log and snapshots (lib/core/feature-level.ts). */
   featureLevel: number;
+  has(feature: Feature): boolean;
   readonly time: ClusterTime;
   readonly epoch: ClusterEpoch;
   readonly fences: Map<HostId, Fence>;
@@ -110,6 +111,7 @@ export function createState(): State {
     images,
     site: null,
     featureLevel: FEATURE_LEVEL_FIRST,
+    has: (feature) => state.featureLevel >= LEVEL_OF[feature],
     time: new ClusterTime(),
     epoch: new ClusterEpoch(),
     fences: new Map(),

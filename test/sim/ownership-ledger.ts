@@ -8,7 +8,6 @@
  */
 import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { DipId } from "../../lib/core/brands.js";
-import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
 import type { CommandBatch, RangeBlock } from "../../manager/state/commands/commands.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";
@@ -87,7 +86,7 @@ export class OwnershipLedger {
   }
 
   #grantedWithoutRequest({ index, muxChanges }: AppliedBatch, state: StateMachine): void {
-    if (state.featureLevel < PORT_RESERVE_LEVEL) return;
+    if (!state.has("portReserve")) return;
     for (const change of muxChanges) {
       if (change.op !== "upsert" || change.item.kind !== "snat") continue;
       const { vipId, protocol, range, dipId } = change.item;
@@ -155,7 +154,7 @@ export class OwnershipLedger {
   #released(dip: DipId, blocks: readonly RangeBlock[], index: number, state: StateMachine): void {
     this.releases++;
     const isOfAgent = state.hosts().some(({ dips, bootId }) => dips.includes(dip) && answersProbes(bootId));
-    const restMs = isOfAgent && state.featureLevel >= PORT_RESERVE_LEVEL ? AGENT_REST_MS : REST_MS;
+    const restMs = isOfAgent && state.has("portReserve") ? AGENT_REST_MS : REST_MS;
     for (const key of keysOf(blocks)) {
       const known = this.ranges.get(key);
       mustHold(

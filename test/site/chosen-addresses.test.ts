@@ -1,7 +1,7 @@
 /** An operator publishes a service without naming its address, and clients reach it. */
 import { expect, test } from "vitest";
 import { BACKEND_PORT } from "../../cli/start/site.js";
-import { ADDRESS_POOL_LEVEL } from "../../lib/objects/address-pool.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { startAnanta } from "./desk.js";
 import { destination, poolObject, WholeSite } from "./whole-site.js";
@@ -19,7 +19,7 @@ test("a Vip gets its address once, and the same file then shows no change", asyn
   expect((await run("apply -f web.yaml")).err).toContain(
     "spec.address: missing; to leave it out needs feature level 8",
   );
-  for (let featureLevel = 2; featureLevel <= ADDRESS_POOL_LEVEL; featureLevel++)
+  for (let featureLevel = 2; featureLevel <= LEVEL_OF.addressPools; featureLevel++)
     await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
 
   expect((await run("apply --dry-run -f web.yaml")).out).toContain("vip/web would have the address 203.0.113.50\n");

@@ -1,7 +1,7 @@
 /** A machine with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../cli/start/site.js";
-import { DESTINATIONS_LEVEL } from "../../lib/core/destinations.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { AGENT_FOLLOW, CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { ananta } from "./desk.js";
@@ -16,7 +16,7 @@ async function start(name: string, general: object = {}): Promise<WholeSite> {
     { name, hosts: [["10.0.1.1"]], muxes: 1, managers: 1 },
     poolObject("web", ["10.0.1.1"]),
   );
-  for (let featureLevel = 2; featureLevel <= DESTINATIONS_LEVEL; featureLevel++)
+  for (let featureLevel = 2; featureLevel <= LEVEL_OF.destinations; featureLevel++)
     await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await site.apply(
     vipObject("general", GENERAL, { outbound: { pools: ["web"], ...general } }),

@@ -1,7 +1,7 @@
 /** A pool that was stored at feature level 1 grows to 5,000 machines, while connections to it are open. */
 import { expect, test } from "vitest";
 import { BACKEND_PORT } from "../../cli/start/site.js";
-import { GROWING_POOLS_LEVEL } from "../../lib/objects/backend-pool.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
@@ -22,7 +22,7 @@ test("every connection keeps its machine, also when its MUX dies afterwards", { 
     vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
   );
   await expect(site.apply(web(21))).rejects.toThrow("needs feature level 8");
-  for (let featureLevel = 2; featureLevel <= GROWING_POOLS_LEVEL; featureLevel++)
+  for (let featureLevel = 2; featureLevel <= LEVEL_OF.growingPools; featureLevel++)
     await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
 
   const generations = [];

@@ -2,7 +2,7 @@
 import { afterEach, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
 import { SERVER_PORT } from "../../cli/start/site.js";
-import { IDENTITY_LEVEL } from "../../lib/core/machine.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { ananta } from "./desk.js";
@@ -36,7 +36,7 @@ async function start(name: string, second?: string): Promise<void> {
   site = await WholeSite.start({ name, hosts: [[STAYS, REUSED], [ELSEWHERE]], muxes: 1 }, poolObject("web", []));
   runs("first"); // the Managers take the identities when they have the level
   await site.advance(200);
-  for (let featureLevel = 2; featureLevel <= IDENTITY_LEVEL; featureLevel++)
+  for (let featureLevel = 2; featureLevel <= LEVEL_OF.dipIdentity; featureLevel++)
     await site.managers.call(site.managers.leader()!, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await until("the identities", () => identityAt(REUSED) === "first" && agent().status().standbyReplica !== null);
   const members = [

@@ -1,6 +1,6 @@
 /** `outbound.maxPorts` of a VIP that states none, at both sides of the feature level that changes its default. */
 import { beforeEach, expect, test } from "vitest";
-import { PORT_RESERVE_LEVEL } from "../../lib/core/ports.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { WireObject } from "../../lib/documents/wire.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_APPLY, OPERATOR_GET } from "../../manager/api/methods.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
@@ -8,7 +8,7 @@ import { poolObject, vipObject } from "./site-objects.js";
 import { VirtualManagers } from "./virtual-managers.js";
 
 const NONE = 64_512;
-const [OLDER, NEWER] = [0, PORT_RESERVE_LEVEL];
+const [OLDER, NEWER] = [0, LEVEL_OF.portReserve];
 
 let managers: VirtualManagers;
 let sequence = 0;
@@ -27,13 +27,13 @@ beforeEach(async () => {
   managers = new VirtualManagers(world, { count: 3 });
   await managers.startAll();
   await world.advance(1_000);
-  for (let level = 2; level < PORT_RESERVE_LEVEL; level++) await raise(level);
+  for (let level = 2; level < LEVEL_OF.portReserve; level++) await raise(level);
   await apply(poolObject("web", ["10.0.1.1"]), NEWER);
 });
 
 test("a VIP keeps the default of a lower level until a newer client applies it without the field", async () => {
   await apply(vip(), NEWER);
-  await raise(PORT_RESERVE_LEVEL);
+  await raise(LEVEL_OF.portReserve);
   expect(await limit()).toBe(1_024);
   expect((await apply(vip(), OLDER)).outcomes?.[0]?.change).toBe("unchanged");
   await apply(vip(), NEWER);
@@ -45,7 +45,7 @@ test.each([
   [1_024, 1_024],
   [64, 64],
 ])("maxPorts %i is stored as %i, which an older client reads and applies unchanged", async (stated, stored) => {
-  await raise(PORT_RESERVE_LEVEL);
+  await raise(LEVEL_OF.portReserve);
   await apply(vip(stated), NEWER, 2);
   expect(await limit()).toBe(stored);
   const { outcomes, warnings } = await apply(await get(), OLDER);
@@ -53,7 +53,7 @@ test.each([
 });
 
 test("an older client that puts its default on a VIP without a limit is told", async () => {
-  await raise(PORT_RESERVE_LEVEL);
+  await raise(LEVEL_OF.portReserve);
   await apply(vip(), OLDER);
   expect(await limit()).toBe(NONE);
   expect((await apply(vip(1_024), OLDER)).warnings?.[0]).toMatch(/^VIP default\/web gets a limit of 1024 SNAT ports/);

@@ -3,9 +3,9 @@ import { afterEach, describe, expect, it } from "vitest";
 import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
 import type { FlowGenerator } from "../../cli/start/flow-generator.js";
 import { BACKEND_PORT, SERVER_PORT } from "../../cli/start/site.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { operator } from "../../manager/api/methods.js";
-import { SHARED_LOCATOR_LEVEL } from "../../manager/state/dip-table.js";
 import { address, destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
@@ -29,7 +29,7 @@ afterEach(async () => {
 
 async function start(name: string, ...objects: readonly ReturnType<typeof web>[]): Promise<void> {
   const hosts = [node("10.0.0.1", ALONE, "fd00:1::1"), node("10.0.0.2", A, B, C, "fd00:2::1", "fd00:2::2")];
-  const options = { name: `shared locators: ${name}`, hosts, muxes: 3, featureLevel: SHARED_LOCATOR_LEVEL };
+  const options = { name: `shared locators: ${name}`, hosts, muxes: 3, featureLevel: LEVEL_OF.sharedLocators };
   site = await WholeSite.start(options, ...objects);
 }
 const startWeb = (name: string, pool = web(PODS)) => start(name, pool, vipObject("web", VIP, RULES));

@@ -2,7 +2,8 @@
  * [pure] Fills in `outbound.maxPorts` where a request leaves it out (lib/objects/port-limit.ts). A client of an older
  * build means 1,024 by that, so a Vip that has this limit keeps it.
  */
-import { PORT_RESERVE_LEVEL, PORTS_PER_SPACE } from "../../../lib/core/ports.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { PORTS_PER_SPACE } from "../../../lib/core/ports.js";
 import type { WireObject } from "../../../lib/documents/wire.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { defaultMaxPorts, withMaxPorts } from "../../../lib/objects/port-limit.js";
@@ -21,10 +22,10 @@ export function withPortLimits(
   objects: readonly ApplyObject[],
   messages: readonly WireObject[],
   clientLevel: number,
-  state: Pick<StateMachine, "object" | "featureLevel">,
+  state: Pick<StateMachine, "object" | "featureLevel" | "has">,
 ): { readonly objects: readonly ApplyObject[]; readonly warnings: readonly string[] } {
-  if (state.featureLevel < PORT_RESERVE_LEVEL) return { objects, warnings: [] };
-  const isOlder = clientLevel < PORT_RESERVE_LEVEL;
+  if (!state.has("portReserve")) return { objects, warnings: [] };
+  const isOlder = clientLevel < LEVEL_OF.portReserve;
   const warnings: string[] = [];
   const completed = objects.map((wanted, at) => {
     const message = messages[at] ?? {};

@@ -1,6 +1,5 @@
 /** Creates, fulfils and removes claims to a VIP's ports (see `snat/claims`). */
 import type { DipId } from "../../../lib/core/brands.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import type { Claim, PortSpace } from "../snat/port-space.js";
 import { type ClaimContext, lapseClaims, makeClaim, serveClaim } from "../snat/claims.js";
 import type { State } from "../state.js";
@@ -9,7 +8,7 @@ const contextOf = (state: State, nowMs: number): ClaimContext => ({
   recalls: state.snat.recalls,
   nowMs,
   canGive: (dip) => state.dips.must(dip).hostId !== null,
-  completesRecalls: state.featureLevel >= PORT_RESERVE_LEVEL,
+  completesRecalls: state.has("portReserve"),
 });
 
 /** Returns null when the DIP has its fair share already. */

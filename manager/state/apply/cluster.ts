@@ -1,15 +1,10 @@
 /** Commands about the cluster itself: bootstrap, and starts of its replicas. */
-import {
-  type BootstrapCommand,
-  FORGETTING_LEVEL,
-  type RaiseLevelCommand,
-  type StartReplicaCommand,
-} from "../commands/commands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { type BootstrapCommand, type RaiseLevelCommand, type StartReplicaCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import { forgetFencedHosts, forgetFormerMuxes } from "./forget.js";
-import { ANY_SHARE_LEVEL, putHost } from "./health.js";
+import { putHost } from "./health.js";
 import { orphanAll } from "./orphans.js";
-import { LAST_RESORT_LEVEL } from "../views/item-sources.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /** Sets the identity of the site. Only the first command counts, because a second leader may have proposed it too. */
@@ -31,13 +26,13 @@ export function raiseLevel(context: ApplyContext, { level }: RaiseLevelCommand):
   const { state } = context;
   const before = state.featureLevel;
   state.featureLevel = Math.max(before, level);
-  if (before < ANY_SHARE_LEVEL && state.featureLevel >= ANY_SHARE_LEVEL)
+  if (before < LEVEL_OF.silentHosts && state.has("silentHosts"))
     for (const host of state.hosts.all())
       if (host.isExpired && host.silentSinceMs === undefined)
         putHost(state, { ...host, silentSinceMs: context.wallMs });
-  if (before < LAST_RESORT_LEVEL && state.featureLevel >= LAST_RESORT_LEVEL)
+  if (before < LEVEL_OF.lastResort && state.has("lastResort"))
     for (const host of state.hosts.all()) if (host.isExpired) putHost(state, host); // derives its pools again
-  if (before < FORGETTING_LEVEL && state.featureLevel >= FORGETTING_LEVEL) {
+  if (before < LEVEL_OF.forgetting && state.has("forgetting")) {
     for (const dip of state.dips.all()) if (dip.hostId === null) orphanAll(context, dip);
     forgetFencedHosts(state);
     forgetFormerMuxes(state);

@@ -5,7 +5,6 @@
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { groupsOf } from "../../../lib/core/destinations.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import type { DipRecord } from "../dip-table.js";
 import type { AnyStoredObject } from "../objects.js";
 import { byNumber } from "../order.js";
@@ -47,7 +46,7 @@ export function grantFirstPorts(context: ApplyContext, dips: readonly DipId[], m
 /** Like `grantFirstPorts`, for the members of VIPs that are among the objects or name a pool among them. */
 export function grantFirstPortsOf(context: ApplyContext, objects: readonly AnyStoredObject[]): void {
   const { state } = context;
-  if (state.featureLevel < PORT_RESERVE_LEVEL) return;
+  if (!state.has("portReserve")) return;
   const addresses = new Set<IpAddress>();
   for (const object of objects) {
     const vips = isVip(object) ? [object] : isPool(object) ? state.objects.usersOf(object.poolId) : [];

@@ -4,7 +4,7 @@
  * former process can be taken for one of the new.
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import { FORGETTING_LEVEL, type RemoveHostCommand, type RemoveMuxCommand } from "../commands/commands.js";
+import { type RemoveHostCommand, type RemoveMuxCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Host } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
@@ -43,7 +43,7 @@ export function longFencedHosts({ fences, hosts }: State): readonly Host[] {
 }
 
 export function forgetFencedHosts(state: State): void {
-  if (state.featureLevel >= FORGETTING_LEVEL) for (const host of longFencedHosts(state)) forgetHost(state, host);
+  if (state.has("forgetting")) for (const host of longFencedHosts(state)) forgetHost(state, host);
 }
 
 export function removeMux(context: ApplyContext, { name }: RemoveMuxCommand): CommandResult {
@@ -58,8 +58,9 @@ export function removeMux(context: ApplyContext, { name }: RemoveMuxCommand): Co
 }
 
 /** Removes those that joined longest ago. */
-export function forgetFormerMuxes({ featureLevel, muxes, projection }: State): void {
-  if (featureLevel < FORGETTING_LEVEL) return;
+export function forgetFormerMuxes(state: State): void {
+  if (!state.has("forgetting")) return;
+  const { muxes, projection } = state;
   for (const mux of muxes.former().slice(FORMER_MUXES_MAX)) muxes.remove(mux);
   projection.muxesChanged();
 }
@@ -71,7 +72,7 @@ export function forgetFormerMuxes({ featureLevel, muxes, projection }: State): v
 export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: readonly { readonly dip: DipId }[]): void {
   const { dips, snat, tables, drains } = state;
   const isDue = Math.floor(dips.nextId / DIPS_PER_SWEEP) > Math.floor(nextIdBefore / DIPS_PER_SWEEP);
-  if (!isDue || state.featureLevel < FORGETTING_LEVEL) return;
+  if (!isDue || !state.has("forgetting")) return;
   const claims = snat.contested().flatMap((space) => [...space.claims.values()]);
   const named = new Set([...ended, ...snat.quarantines, ...claims].map(({ dip }) => dip));
   for (const dip of dips.all()) {

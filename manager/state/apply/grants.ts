@@ -1,7 +1,6 @@
 /** Chooses the VIP and the ranges of a grant, for a request (`snat.ts`) or for a new DIP (`first-ports.ts`). */
 import { assert } from "../../../lib/core/assert.js";
 import type { DipId } from "../../../lib/core/brands.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { OutboundVip } from "../snat/outbound-index.js";
@@ -35,7 +34,7 @@ export function grantRanges(
   const choice = choose(context, vips, { dip: dip.dipId, protocol, need, room });
   if (typeof choice === "string") return choice;
   const { space, most } = choice;
-  const from = state.featureLevel < PORT_RESERVE_LEVEL ? undefined : EPHEMERAL_FIRST;
+  const from = state.has("portReserve") ? EPHEMERAL_FIRST : undefined;
   const blocks = state.snat.grant(space, dip.dipId, need, most, context.index, from);
   assert(blocks.length > 0, "a chosen VIP has a free range that the DIP may own");
   for (const block of blocks) state.projection.rangesGranted(block, dip);

@@ -12,8 +12,6 @@ import { type ApplyContext, nothing, refuse } from "./outcome.js";
  * only hosts that MUXes do not reach either, so a fault of the Managers or of their network takes out no host.
  */
 export const EXPIRED_SHARE_MAX = 0.3;
-/** First feature level without this limit. */
-export const ANY_SHARE_LEVEL = 2;
 
 /**
  * Records changes of the health of a host's own DIPs. Reports about other DIPs, and about pools without the DIP or
@@ -49,7 +47,7 @@ export function expireHosts(context: ApplyContext, command: ExpireHostsCommand):
   const silent = present(state, command.hosts).filter((host) => !host.isExpired);
   const serving = state.hosts.all().filter((host) => host.dips.length > 0);
   const out = serving.filter((host) => host.isExpired || silent.includes(host)).length;
-  const hasRule = state.featureLevel < ANY_SHARE_LEVEL;
+  const hasRule = !state.has("silentHosts");
   if (hasRule && out > Math.max(1, serving.length * EXPIRED_SHARE_MAX)) {
     const message = `${out} of ${serving.length} hosts are silent together: more than 30 %, so none is taken out`;
     return refuse(context, "FAILED_PRECONDITION", message, { silent: out, hosts: serving.length });

@@ -10,9 +10,10 @@
 import { familyOf } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
 import type { ErrorFacts } from "../../../lib/core/errors.js";
-import { type ChangeDipsCommand, type DeclaredDip, SHARED_ADDRESS_LEVEL } from "../commands/commands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { type ChangeDipsCommand, type DeclaredDip } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";
-import { type DipRecord, SHARED_LOCATOR_LEVEL } from "../dip-table.js";
+import { type DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import type { State } from "../state.js";
 import { grantFirstPorts } from "./first-ports.js";
@@ -47,15 +48,15 @@ export function dipProblem(
     return { message, facts: { locator, mux: short.name } };
   }
   const reached = state.dips.atLocator(locator);
-  const mayShare = state.featureLevel >= SHARED_LOCATOR_LEVEL;
+  const mayShare = state.has("sharedLocators");
   if (reached !== null && (reached.hostId !== hostId || !(mayShare || freesLocator(reached)))) {
     const host = reached.hostId === null ? "" : state.hosts.must(reached.hostId).name;
     const message = `locator ${locator} of DIP ${name} already reaches DIP ${reached.tenant}/${reached.address} of host ${host}`;
     return { message, facts: { locator, host } };
   }
   const mux = state.muxes.liveAt(locator);
-  if (mux !== null && state.featureLevel < SHARED_ADDRESS_LEVEL) {
-    const message = `locator ${locator} of DIP ${name} is the outer address of MUX ${mux.name}; that needs feature level ${SHARED_ADDRESS_LEVEL}`;
+  if (mux !== null && !state.has("sharedAddress")) {
+    const message = `locator ${locator} of DIP ${name} is the outer address of MUX ${mux.name}; that needs feature level ${LEVEL_OF.sharedAddress}`;
     return { message, facts: { locator, mux: mux.name } };
   }
   for (const text of [address, locator]) {

@@ -14,15 +14,9 @@
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { given } from "../../../lib/core/present.js";
-import {
-  type DeclaredDip,
-  FORGETTING_LEVEL,
-  type HeldRange,
-  type RangeBlock,
-  type RegisterHostCommand,
-} from "../commands/commands.js";
+import { type DeclaredDip, type HeldRange, type RangeBlock, type RegisterHostCommand } from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
-import { type DipRecord, SHARED_LOCATOR_LEVEL } from "../dip-table.js";
+import { type DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import { END_RANGE, FIRST_RANGE, type SnatProtocol, isRangeBlock } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
@@ -65,7 +59,7 @@ export function registerHost(context: ApplyContext, command: RegisterHostCommand
   const orphanable =
     sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
 
-  const keeping = new Set(state.featureLevel < FORGETTING_LEVEL ? declaring : dips);
+  const keeping = new Set(state.has("forgetting") ? dips : declaring);
   const held = heldByDip(state, command.heldRanges, keeping);
   // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
   let orphaned = 0;
@@ -122,7 +116,7 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
       return refuse(context, "INVALID_ARGUMENT", `host ${command.name} lists DIP ${name} twice`, { dip: address });
     names.add(name);
     const twin = locators.get(locator);
-    if (twin !== undefined && state.featureLevel < SHARED_LOCATOR_LEVEL) {
+    if (twin !== undefined && !state.has("sharedLocators")) {
       const message = `host ${command.name} gives locator ${locator} to two DIPs: ${twin.tenant}/${twin.address} and ${name}`;
       return refuse(context, "INVALID_ARGUMENT", message, { locator });
     }

@@ -1,13 +1,9 @@
 /** Registers MUXes that join, leave or are lost. */
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import {
-  type JoinMuxCommand,
-  type LeaveMuxCommand,
-  type LoseMuxCommand,
-  SHARED_ADDRESS_LEVEL,
-} from "../commands/commands.js";
+import { type JoinMuxCommand, type LeaveMuxCommand, type LoseMuxCommand } from "../commands/commands.js";
 import { formerBootsAfter } from "../former-boots.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -96,8 +92,8 @@ function addressTaken(context: ApplyContext, { name }: JoinMuxCommand, address: 
     const message = `outer address ${address} is the VIP ${vip.ref.tenant}/${vip.ref.name}`;
     return refuse(context, "FAILED_PRECONDITION", message);
   }
-  if (dip === null || state.featureLevel >= SHARED_ADDRESS_LEVEL) return null;
-  const message = `outer address ${address} is the locator of DIP ${dip.tenant}/${dip.address}; that needs feature level ${SHARED_ADDRESS_LEVEL}`;
+  if (dip === null || state.has("sharedAddress")) return null;
+  const message = `outer address ${address} is the locator of DIP ${dip.tenant}/${dip.address}; that needs feature level ${LEVEL_OF.sharedAddress}`;
   return refuse(context, "FAILED_PRECONDITION", message);
 }
 

@@ -5,7 +5,6 @@ import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../../lib/objects/
 import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
 import { storeObject } from "../configuration.js";
 import { isEqual } from "../../../lib/core/equal.js";
-import { GENERATIONS_LEVEL } from "../generations.js";
 import type { AnyStoredObject } from "../objects.js";
 import { byText } from "../order.js";
 import type { CommandResult, ObjectOutcome } from "../commands/results.js";
@@ -61,7 +60,7 @@ function store({ state, index }: ApplyContext, { request, before, isChanged }: C
   let object = before === null ? created(request, index) : configured(before, request, index);
   if (before === null) object = behaviour.create?.(state, object) ?? object;
   if (behaviour.activation === "immediate") object = activated(object, object.updatedIndex);
-  if (before !== null && state.featureLevel >= GENERATIONS_LEVEL) state.generations.replaced(before, object);
+  if (before !== null && state.has("generations")) state.generations.replaced(before, object);
   storeObject(state, object);
 }
 

@@ -4,7 +4,6 @@ import type { IpAddress } from "../../../lib/core/brands.js";
 import {
   type BackendPoolSpec,
   FIXED_MEMBERS_MAX,
-  GROWING_POOLS_LEVEL,
   POOL_MEMBERS_MAX,
   type PoolMember,
 } from "../../../lib/objects/backend-pool.js";
@@ -19,7 +18,7 @@ const DRAIN_TIMEOUT_SECONDS_MAX = 3_600;
 
 export function checkPool(request: ObjectRequest, object: CheckedObject, spec: BackendPoolSpec): void {
   const { before } = object;
-  const mayGrow = request.state.featureLevel >= GROWING_POOLS_LEVEL;
+  const mayGrow = request.state.has("growingPools");
   const most = mayGrow ? POOL_MEMBERS_MAX : FIXED_MEMBERS_MAX;
   if (!isInteger(spec.maxMembers, 1, most)) {
     request.add(object, "INVALID_ARGUMENT", "spec.maxMembers", `maxMembers is 1 to ${most}, not ${spec.maxMembers}`);

@@ -7,23 +7,17 @@ import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../li
 import { assert } from "../../../lib/core/assert.js";
 import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { DESTINATIONS_LEVEL } from "../../../lib/core/destinations.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, needsLevel } from "../../../lib/core/feature-level.js";
-import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
 import { utf8 } from "../../../lib/core/utf8.js";
 import { address, count, integer, label, list, malformed, protocol, text, tuple } from "./command-fields.js";
 import {
-  ACTOR_LEVEL,
   type AllocateSnatCommand,
   type Command,
   COMMAND_FORMAT_VERSION,
   type CommandBatch,
   commandFormatOf,
-  FORGETTING_LEVEL,
   type HealthTransition,
   type HeldRange,
-  HOST_DRAIN_LEVEL,
   levelOfCommandFormat,
   type Origin,
   type RangeBlock,
@@ -48,7 +42,7 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
   const commands = batch.commands.map(({ origin, command, actor }) => {
     const fields = encodeCommand(command, level);
     const sent = origin === null ? fields : [origin.session, origin.sequence, ...fields];
-    return actor === undefined || level < ACTOR_LEVEL ? sent : [ACTOR_MARK + actor, ...sent];
+    return actor === undefined || level < LEVEL_OF.actors ? sent : [ACTOR_MARK + actor, ...sent];
   });
   const json = JSON.stringify([batch.clusterTimeMs, batch.wallMs, batch.muxSafeIndex, commands]);
   return utf8(String.fromCharCode(batch.formatVersion) + json); // below 128, so it is one byte
@@ -107,7 +101,7 @@ function decodeSubmitted(value: unknown, level: number): SubmittedCommand {
   const fields = value as readonly unknown[];
   const first = text(fields[0], "kind");
   if (!first.startsWith(ACTOR_MARK)) return decodeRequest(fields, first, level);
-  if (level < ACTOR_LEVEL) malformed(`an actor needs feature level ${ACTOR_LEVEL}`);
+  if (level < LEVEL_OF.actors) malformed(`an actor needs feature level ${LEVEL_OF.actors}`);
   if (first.length === 1 || first.length > ACTOR_LENGTH_MAX) malformed("the actor is empty or too long");
   const rest = fields.slice(1);
   return { ...decodeRequest(rest, text(rest[0], "kind"), level), actor: first.slice(1) };
@@ -144,7 +138,7 @@ function encodeCommand(command: Command, level: number): Fields {
       return [kind, command.name, command.reason];
     case "remove-host":
     case "remove-mux":
-      if (level < FORGETTING_LEVEL) needsLevel(kind, FORGETTING_LEVEL, level);
+      if (level < LEVEL_OF.forgetting) needsLevel(kind, LEVEL_OF.forgetting, level);
       return [kind, command.name];
     case "raise-level":
       if (level < command.level) needsLevel(kind, command.level, level);
@@ -158,14 +152,14 @@ function encodeCommand(command: Command, level: number): Fields {
     case "activate":
       return [kind, command.upToIndex];
     case "reclaim-ranges":
-      if (level < PORT_RESERVE_LEVEL) needsLevel(kind, PORT_RESERVE_LEVEL, level);
+      if (level < LEVEL_OF.portReserve) needsLevel(kind, LEVEL_OF.portReserve, level);
       return [kind, command.vips.map(({ vip, hosts }) => [vip, hosts])];
     case "register-host": {
       const { name, bootId, revision } = command;
       const dips = command.dips.map((dip) => encodeDip(dip, level));
       const held = command.heldRanges.map((block) => [...encodeBlock(block), block.dip, block.tenant]);
       if (revision === undefined) return [kind, name, bootId, dips, held];
-      if (level < IDENTITY_LEVEL) needsLevel("a numbered list of DIPs", IDENTITY_LEVEL, level);
+      if (level < LEVEL_OF.dipIdentity) needsLevel("a numbered list of DIPs", LEVEL_OF.dipIdentity, level);
       return [kind, name, bootId, dips, held, revision];
     }
     case "change-dips":
@@ -194,7 +188,7 @@ function encodeCommand(command: Command, level: number): Fields {
       return [kind, command.hosts.map(({ hostId, incarnation }) => [hostId, incarnation])];
     case "drain-host":
     case "undrain-host":
-      if (level < HOST_DRAIN_LEVEL) needsLevel(kind, HOST_DRAIN_LEVEL, level);
+      if (level < LEVEL_OF.hostDrain) needsLevel(kind, LEVEL_OF.hostDrain, level);
       return kind === "drain-host" ? [kind, command.name, command.reason] : [kind, command.name];
     case "leave-mux":
     case "lose-mux":
@@ -206,7 +200,7 @@ function encodeCommand(command: Command, level: number): Fields {
     case "allocate-snat": {
       const fields = [kind, command.hostId, command.incarnation, command.dipId, command.protocol, command.ports];
       if (command.groupId === undefined) return fields;
-      if (level < DESTINATIONS_LEVEL) needsLevel("groupId", DESTINATIONS_LEVEL, level);
+      if (level < LEVEL_OF.destinations) needsLevel("groupId", LEVEL_OF.destinations, level);
       return [...fields, command.groupId];
     }
     case "release-snat":
@@ -217,7 +211,7 @@ function encodeCommand(command: Command, level: number): Fields {
     case "change-servers":
       return [kind, encodeServerChange(command.change, level)];
     case "record-action": {
-      if (level < ACTOR_LEVEL) needsLevel(kind, ACTOR_LEVEL, level);
+      if (level < LEVEL_OF.actors) needsLevel(kind, LEVEL_OF.actors, level);
       const { subject } = command;
       return [kind, command.action, subject.kind, subject.tenant, subject.name];
     }
@@ -239,7 +233,7 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
   };
   switch (kind) {
     case "allocate-snat":
-      expect(length < 6 || level < DESTINATIONS_LEVEL ? 5 : 6);
+      expect(length < 6 || level < LEVEL_OF.destinations ? 5 : 6);
       return { ...decodeAllocation(fields, at + 1), groupId: count(f, "groupId") };
     case "release-snat":
       expect(4);
@@ -281,7 +275,7 @@ function decodeCommand(fields: Fields, at: number, level: number): Command {
       expect(1);
       return { kind, vips: list(a, "vips", decodeReclaimed) };
     case "register-host":
-      expect(length === 5 && level >= IDENTITY_LEVEL ? 5 : 4);
+      expect(length === 5 && level >= LEVEL_OF.dipIdentity ? 5 : 4);
       return {
         kind,
         name: label(a, "name"),

@@ -41,16 +41,10 @@ export interface SubmittedCommand {
   readonly command: Command;
   /**
    * Caller that requested the command, for the history of changes: an identity such as "operator/anna", or the address
-   * of a caller without one. Not stored below `ACTOR_LEVEL`. Absent: the Managers themselves, or not recorded.
+   * of a caller without one. Not stored below `LEVEL_OF.actors`. Absent: the Managers themselves, or not recorded.
    */
   readonly actor?: string;
 }
-
-/** First feature level with actors and `record-action`. */
-export const ACTOR_LEVEL = 3;
-
-/** Feature level from which the outer address of a MUX may be the locator of a DIP: one server has both roles. */
-export const SHARED_ADDRESS_LEVEL = 6;
 
 /** Identifies one request of one client. A retry has the same pair and gets the same answer. */
 export interface Origin {
@@ -164,7 +158,7 @@ export interface ActivateCommand {
   readonly upToIndex: LogIndex;
 }
 
-/** Takes back ranges of deleted VIPs from hosts that have the removal in force. From `PORT_RESERVE_LEVEL` on. */
+/** Takes back ranges of deleted VIPs from hosts that have the removal in force. From `LEVEL_OF.portReserve` on. */
 export interface ReclaimRangesCommand {
   readonly kind: "reclaim-ranges";
   readonly vips: readonly { readonly vip: IpAddress; readonly hosts: readonly HostId[] }[];
@@ -229,9 +223,6 @@ export interface RenewHostsCommand {
   readonly hosts: ExpireHostsCommand["hosts"];
 }
 
-/** First feature level with the next two commands. */
-export const HOST_DRAIN_LEVEL = 2;
-
 /**
  * Drains a host before a reboot: its DIPs get no new flows, also after restarts of its agent, until it is undrained.
  */
@@ -260,13 +251,13 @@ export interface RegisterHostCommand {
   /** Ranges that the agent has on disk. Owned ranges that it does not declare are orphaned. */
   readonly heldRanges: readonly HeldRange[];
   /**
-   * Number of this list of DIPs within the process, from `IDENTITY_LEVEL` on. A numbered list is complete, and a DIP
+   * Number of this list of DIPs within the process, from `dipIdentity` on. A numbered list is complete, and a DIP
    * that the host cannot have is left out instead of refusing the command.
    */
   readonly revision?: number;
 }
 
-/** A machine as its host declares it. Identity and name need `IDENTITY_LEVEL`. */
+/** A machine as its host declares it. Identity and name need `LEVEL_OF.dipIdentity`. */
 export interface DeclaredDip {
   readonly tenant: string;
   readonly address: IpAddress;
@@ -275,7 +266,7 @@ export interface DeclaredDip {
   readonly name?: string;
 }
 
-/** Changes the DIPs of a running agent from its list `baseRevision` to its list `revision`. Needs `IDENTITY_LEVEL`. */
+/** Changes the DIPs of a running agent from its list `baseRevision` to its list `revision`. Needs `dipIdentity`. */
 export interface ChangeDipsCommand {
   readonly kind: "change-dips";
   readonly name: string;
@@ -286,12 +277,6 @@ export interface ChangeDipsCommand {
   /** DIPs that are new, or have another locator or name. */
   readonly dips: readonly DeclaredDip[];
 }
-
-/**
- * First feature level at which the state forgets hosts, MUXes and DIPs, a DIP loses its ports with its host, and hosts
- * accept the packets of lost MUXes.
- */
-export const FORGETTING_LEVEL = 6;
 
 /** Removes a fenced host. */
 export interface RemoveHostCommand {

@@ -1,7 +1,6 @@
 /** Codec of the DIPs that hosts declare; see `command-codec`. */
 import type { DipId } from "../../../lib/core/brands.js";
-import { needsLevel } from "../../../lib/core/feature-level.js";
-import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
+import { LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { address, count, label, list, text, tuple } from "./command-fields.js";
 import type { ChangeDipsCommand, DeclaredDip } from "./commands.js";
@@ -9,12 +8,12 @@ import type { ChangeDipsCommand, DeclaredDip } from "./commands.js";
 export function encodeDip(dip: DeclaredDip, level: number): readonly unknown[] {
   const fields = [dip.tenant, dip.address, dip.locator];
   if (dip.identity === undefined && dip.name === undefined) return fields;
-  if (level < IDENTITY_LEVEL) needsLevel("the identity or name of a DIP", IDENTITY_LEVEL, level);
+  if (level < LEVEL_OF.dipIdentity) needsLevel("the identity or name of a DIP", LEVEL_OF.dipIdentity, level);
   return [...fields, dip.identity ?? "", dip.name ?? ""];
 }
 
 export function decodeDip(value: unknown, level: number): DeclaredDip {
-  const isNamed = level >= IDENTITY_LEVEL && Array.isArray(value) && value.length === 5;
+  const isNamed = level >= LEVEL_OF.dipIdentity && Array.isArray(value) && value.length === 5;
   const [tenant, dip, locator, identity = "", name = ""] = tuple(value, isNamed ? 5 : 3, "a DIP");
   return {
     tenant: label(tenant, "tenant"),
@@ -26,7 +25,7 @@ export function decodeDip(value: unknown, level: number): DeclaredDip {
 
 export function encodeDipChange(command: ChangeDipsCommand, level: number): readonly unknown[] {
   const { kind, name, bootId, baseRevision, revision, removed, dips } = command;
-  if (level < IDENTITY_LEVEL) needsLevel(kind, IDENTITY_LEVEL, level);
+  if (level < LEVEL_OF.dipIdentity) needsLevel(kind, LEVEL_OF.dipIdentity, level);
   return [kind, name, bootId, baseRevision, revision, removed, dips.map((dip) => encodeDip(dip, level))];
 }
 

@@ -1,9 +1,9 @@
 /** Changes of servers and tokens, and their fields in the log. All are idempotent, and so need no origin. */
 import { assertNever } from "../../../lib/core/assert.js";
-import { needsLevel } from "../../../lib/core/feature-level.js";
+import { LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
 import { isServerRole, type ServerRole } from "../../../lib/core/join-token.js";
 import { address, count, integer, label, list, malformed, text, tuple } from "../commands/command-fields.js";
-import { type Server, SERVERS_LEVEL, type Token } from "./server-table.js";
+import { type Server, type Token } from "./server-table.js";
 
 export interface ChangeServersCommand {
   readonly kind: "change-servers";
@@ -34,7 +34,7 @@ export interface Join {
 }
 
 export function encodeServerChange(change: ServerChange, level: number): readonly unknown[] {
-  if (level < SERVERS_LEVEL) needsLevel("a change of servers or tokens", SERVERS_LEVEL, level);
+  if (level < LEVEL_OF.servers) needsLevel("a change of servers or tokens", LEVEL_OF.servers, level);
   const { kind } = change;
   switch (kind) {
     case "create-token": {

@@ -2,9 +2,6 @@
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { ServerRole } from "../../../lib/core/join-token.js";
 
-/** First feature level with servers and tokens. */
-export const SERVERS_LEVEL = 8;
-
 /** Maximum number of servers that run a Manager. */
 export const MANAGERS_MAX = 5;
 

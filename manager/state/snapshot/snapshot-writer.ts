@@ -7,13 +7,11 @@
  * Derived data is not written: indexes, bitmaps, counts, excluded ranges, projections.
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
-import { FEATURE_LEVEL_FIRST } from "../../../lib/core/feature-level.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { Reading } from "./before-images.js";
-import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
 import type { DownMember } from "../health-table.js";
-import { GROWING_POOLS_LEVEL } from "../../../lib/objects/backend-pool.js";
 import { OBJECT_KINDS } from "../../../lib/objects/kinds.js";
 import { byNumber } from "../order.js";
 import type { OverloadBackoff } from "../overload-backoff.js";
@@ -101,7 +99,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     dipLines(state.dips.all(), reading, featureLevel),
     hostLines(state.hosts.all(), featureLevel),
     muxLines(state.muxes.all()),
-    featureLevel < FORGETTING_LEVEL ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
+    featureLevel < LEVEL_OF.forgetting ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
     ...OBJECT_KINDS.map((kind) => objectLines(kind, [...objects.all(kind)], featureLevel)),
     state.generations.all().map(({ tenant, key, text }): Line => ["generation", tenant, key, text]),
     [...regionLines(state.regions)],
@@ -141,7 +139,7 @@ function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: n
     const { tenant, address, hostId, locator, identity = "", name = "", isReplaced = false } = reading.of(dip);
     const line = ["dip", tenant, address, hostId ?? 0, locator ?? 0] as const;
     if (identity !== "" || name !== "" || isReplaced) yield [...line, dip.dipId, [identity, name, isReplaced ? 1 : 0]];
-    else yield featureLevel < FORGETTING_LEVEL ? [...line] : [...line, dip.dipId];
+    else yield featureLevel < LEVEL_OF.forgetting ? [...line] : [...line, dip.dipId];
   }
 }
 
@@ -159,7 +157,7 @@ function* hostLines(hosts: readonly Host[], featureLevel: number): Iterable<Line
       host.formerBootIds,
       host.isExpired ? 1 : 0,
     ];
-    if (featureLevel > FEATURE_LEVEL_FIRST) {
+    if (featureLevel >= LEVEL_OF.silentHosts) {
       line.push(silentSinceMs ?? 0);
       line.push(drain === undefined ? 0 : [drain.reason, drain.sinceMs]);
     }
@@ -230,7 +228,7 @@ function* tableLines(pools: readonly PoolTables[], featureLevel: number): Iterab
   for (const { poolId, nextRevision, tables } of pools) {
     const tuples = tables.map(({ revision, capacity, members }): TableTuple => {
       const weights = members.map(({ dipId, weight }) => [dipId, weight] as const);
-      return featureLevel < GROWING_POOLS_LEVEL ? [revision, weights] : [revision, weights, capacity];
+      return featureLevel < LEVEL_OF.growingPools ? [revision, weights] : [revision, weights, capacity];
     });
     yield ["tables", poolId, nextRevision, tuples];
   }

@@ -15,7 +15,6 @@
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { groupId, groupsOf } from "../../../lib/core/destinations.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
 import { answersProbes } from "../../../lib/dataplane/host-probe.js";
 import type { DipRecord } from "../dip-table.js";
 import type { State } from "../state.js";
@@ -40,7 +39,7 @@ const VIP_SHARE = 1 / 2;
  * would not learn of ports that they did not request.
  */
 export const hasReserve = (state: State, { hostId }: DipRecord): boolean =>
-  state.featureLevel >= PORT_RESERVE_LEVEL && hostId !== null && answersProbes(state.hosts.must(hostId).bootId);
+  state.has("portReserve") && hostId !== null && answersProbes(state.hosts.must(hostId).bootId);
 
 export const isSilent = (state: State, { hostId }: DipRecord): boolean =>
   hostId === null || state.hosts.must(hostId).isExpired;

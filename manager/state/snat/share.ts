@@ -12,7 +12,7 @@
  * same.
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import { PORT_RESERVE_LEVEL } from "../../../lib/core/ports.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { RANGES_PER_SPACE } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
 
@@ -23,7 +23,7 @@ import type { PortSpace } from "./port-space.js";
 export const SCARCE_BELOW = RANGES_PER_SPACE / 16;
 
 /** Number of future DIPs that share the last sixteenth. Without one, a VIP's only member could take all ports. */
-export const newcomersAt = (featureLevel: number): number => (featureLevel < PORT_RESERVE_LEVEL ? 0 : 1);
+export const newcomersAt = (featureLevel: number): number => (featureLevel < LEVEL_OF.portReserve ? 0 : 1);
 
 /**
  * Number of ranges that the DIP may get of the space, 0..freeCount. Values above `enough` may be too low, which saves

@@ -4,6 +4,7 @@
  * may use now or after the next activation.
  */
 import type { IpAddress, PoolId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { hostPrefix } from "../../../lib/core/prefix.js";
 import { given } from "../../../lib/core/present.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
@@ -29,7 +30,6 @@ import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { byNumber } from "../order.js";
 import { type SnatProtocol, rangeOfPort } from "../snat/port-ranges.js";
 import type { SnatAllocator } from "../snat/allocator.js";
-import { FORGETTING_LEVEL } from "../commands/commands.js";
 import type { MuxPool } from "../mux-pool.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import type { PoolObject, VipObject } from "../objects.js";
@@ -119,9 +119,6 @@ export const DISTRIBUTIONS = {
   clientIp: DISTRIBUTION_CLIENT,
 } as const;
 
-/** First feature level at which silent hosts cannot empty a pool. */
-export const LAST_RESORT_LEVEL = 6;
-
 /** "in-force": as MUXes use it. "health": members of silent hosts are out, even if they are the last resort. */
 export type PoolView = "in-force" | "health";
 
@@ -138,7 +135,7 @@ export function poolItems(sources: ItemSources, pool: PoolObject, view: PoolView
  */
 export function poolItem(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec): MuxPoolItem {
   const item = buildPoolItem(sources, pool, spec, true);
-  if (sources.featureLevel < LAST_RESORT_LEVEL || servingMembers(item).length > 0) return item;
+  if (sources.featureLevel < LEVEL_OF.lastResort || servingMembers(item).length > 0) return item;
   const lastResort = buildPoolItem(sources, pool, spec, false);
   return servingMembers(lastResort).length > 0 ? lastResort : item;
 }
@@ -218,7 +215,7 @@ const LOST_MUXES_MAX = 16;
  */
 export function hostMuxItems(muxes: MuxPool, featureLevel: number): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
-  const lost = (featureLevel < FORGETTING_LEVEL ? [] : muxes.former()).filter(
+  const lost = (featureLevel < LEVEL_OF.lostMuxes ? [] : muxes.former()).filter(
     (mux) => mux.state === "lost" && mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6),
   );
   return [...muxes.all().filter((mux) => mux.state === "live"), ...lost.slice(0, LOST_MUXES_MAX)].map(

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { HOST_DRAIN_LEVEL } from "../../../manager/state/commands/commands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { CALL, edge, origins } from "../edge.js";
 import { apiOf } from "../edge-api.js";
 
@@ -10,7 +10,7 @@ test.each([
 ] as const)("a host is drained through a replica that does not know it yet, and %s", async (_, learns, connections) => {
   const scene = edge();
   scene.site.register("host-1", ["10.0.0.1"]);
-  for (let level = 2; level <= HOST_DRAIN_LEVEL; level++)
+  for (let level = 2; level <= LEVEL_OF.hostDrain; level++)
     scene.submit({ origin: null, command: { kind: "raise-level", level } });
   let isBehind = true;
   scene.onReadPoint(() => (isBehind = !learns));

@@ -1,8 +1,8 @@
 /** Section "Through the API" of docs/messages.md: requests that the API refuses, from any client. */
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";
 import { Watches } from "../../../manager/api/watch.js";
-import { GENERATIONS_LEVEL } from "../../../manager/state/generations.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -52,7 +52,7 @@ function mirroring({ replica, next, ...made }: Scene, until: string): Promise<un
 
 /** Rolls back a Vip whose label has had each of the values. */
 function rollingBack({ service, site, next }: Scene, values: readonly string[], toGeneration: number) {
-  for (let level = 2; level <= GENERATIONS_LEVEL; level++) site.apply({ kind: "raise-level", level });
+  for (let level = 2; level <= LEVEL_OF.generations; level++) site.apply({ kind: "raise-level", level });
   for (const value of ["a", ...values]) site.applyObjects({ ...vip("web", "198.51.100.1"), labels: { value } });
   return service.rollback({ origin: next(), ref: { kind: "Vip", name: "web" }, toGeneration }, CALL);
 }

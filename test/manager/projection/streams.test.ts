@@ -1,7 +1,7 @@
 /** Streams of agents and MUXes: authorisation of their requests, and the reports that are kept. */
 import { describe, expect, test } from "vitest";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
-import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -193,7 +193,7 @@ test("a replica that does not know a new DIP yet reads the newest state before i
 
 test.each(["stream", "call"])("a replica that lacks the feature level keeps the identities of a %s", async (way) => {
   const scene = edge();
-  scene.onReadPoint(() => scene.site.apply({ kind: "raise-level", level: IDENTITY_LEVEL }));
+  scene.onReadPoint(() => scene.site.apply({ kind: "raise-level", level: LEVEL_OF.dipIdentity }));
   const request = { dips: [{ address: "10.0.0.1", identity: "pod-a" }], origin: origins("a")() };
   if (way === "stream") await agent(scene, "a", { identity: "pod-a" });
   else await apiOf(scene).snat.register({ ...request, host: "host-1", bootId: bootIdOf("a") }, CALL);

@@ -1,6 +1,7 @@
 /** The leader's judgement on a host while the leader itself gets too little processor time. */
 import { expect, test } from "vitest";
 import type { DipId, HostId, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import { type Feature, LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { HostWatch, SHARED_MACHINE_PATIENCE } from "../../../manager/stages/host-watch.js";
 import type { Host, Mux } from "../../../manager/state/hosts-and-muxes.js";
 import { silentLog } from "../../kit/silent-log.js";
@@ -30,6 +31,7 @@ test("finds a dead host although the leader stalls every two seconds, and the MU
     patience: SHARED_MACHINE_PATIENCE,
     state: {
       featureLevel: 2,
+      has: (feature: Feature) => 2 >= LEVEL_OF[feature],
       host: () => host,
       hostByName: () => host,
       hosts: () => [host],

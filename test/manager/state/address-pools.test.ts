@@ -1,8 +1,8 @@
 /** Addresses that the log chooses for Vips, and section "Addresses of pools" of docs/messages.md. */
 import { describe, expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
-import { ADDRESS_POOL_LEVEL } from "../../../lib/objects/address-pool.js";
 import { addressOf } from "../../../lib/objects/chosen-address.js";
 import type { ApplyObject, ObjectKind } from "../../../lib/objects/kinds.js";
 import { createStateMachine } from "../../../manager/state/index.js";
@@ -22,7 +22,7 @@ const addresses = (name: string, list: string, spec: object = {}) =>
 
 function siteWith(...objects: readonly ApplyObject[]): Site {
   const site = smallSite();
-  site.apply({ kind: "raise-level", level: ADDRESS_POOL_LEVEL });
+  site.apply({ kind: "raise-level", level: LEVEL_OF.addressPools });
   if (objects.length > 0) site.configure(...objects);
   return site;
 }
@@ -154,7 +154,7 @@ describe("the address of a deleted Vip", () => {
 
 test("below its feature level, the log takes no Vip without an address", () => {
   const site = smallSite();
-  site.apply({ kind: "raise-level", level: ADDRESS_POOL_LEVEL - 1 });
+  site.apply({ kind: "raise-level", level: LEVEL_OF.addressPools - 1 });
   expect(() => site.applyObjects(vip("a"))).toThrow("spec.address: needs feature level 8");
 });
 

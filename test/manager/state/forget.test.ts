@@ -1,13 +1,14 @@
 /** Hosts, MUXes and machines come and go, and the state stays small. */
 import { describe, expect, it } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
-import { type Command, commandFormatOf, FORGETTING_LEVEL } from "../../../manager/state/commands/commands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";
 import { held, pool, registerHost, type Site, smallSite } from "./fixture.js";
 import { assertInvariants } from "./invariants.js";
 
-const RAISE = { kind: "raise-level", level: FORGETTING_LEVEL } as const;
+const RAISE = { kind: "raise-level", level: LEVEL_OF.forgetting } as const;
 const fence = (name: string): Command => ({ kind: "fence-host", name, reason: "scaled in" });
 
 function raised(): Site {
@@ -122,7 +123,7 @@ it("10,000 machines come, get ports and go, and the state does not grow", () => 
     const index = ++site.index as LogIndex;
     const time = { clusterTimeMs: site.nowMs, wallMs: site.nowMs, muxSafeIndex: (index - 1) as LogIndex };
     const submitted = commands.map((command) => ({ origin: null, command }));
-    const batch = { formatVersion: commandFormatOf(FORGETTING_LEVEL), ...time, commands: submitted };
+    const batch = { formatVersion: commandFormatOf(LEVEL_OF.forgetting), ...time, commands: submitted };
     expect(machine.apply(batch, index).results.filter(({ ok }) => !ok)).toEqual([]);
   };
   const bytes: number[] = [];

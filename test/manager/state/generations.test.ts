@@ -1,10 +1,11 @@
 /** Earlier generations of objects: exact, small, bounded, and the same on a replica that starts from a snapshot. */
 import { expect, test } from "vitest";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { createRandom } from "../../../lib/core/random.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { changesOf } from "../../../manager/history/changes.js";
 import { createStateMachine } from "../../../manager/state/create-state-machine.js";
-import { Generations, GENERATIONS_LEVEL, GENERATIONS_MAX } from "../../../manager/state/generations.js";
+import { Generations, GENERATIONS_MAX } from "../../../manager/state/generations.js";
 import type { AnyStoredObject } from "../../../manager/state/objects.js";
 import { testSeed } from "../../kit/virtual-world.js";
 import { pool, poolRef, type Site, smallSite } from "./fixture.js";
@@ -21,7 +22,7 @@ function siteAt(level: number): Site {
 
 test("the last ten generations come back as they were written, also from a snapshot", () => {
   const random = createRandom(testSeed("generations"));
-  const site = siteAt(GENERATIONS_LEVEL);
+  const site = siteAt(LEVEL_OF.generations);
   const written = Array.from({ length: 25 }, (_, at) => {
     const members = dips(12).filter(() => random.below(5) > 0);
     members.push(...members.splice(random.below(8), 2)); // another order
@@ -42,7 +43,7 @@ test("the last ten generations come back as they were written, also from a snaps
 });
 
 test("a deleted object leaves no generations to a new one of its name", () => {
-  const site = siteAt(GENERATIONS_LEVEL);
+  const site = siteAt(LEVEL_OF.generations);
   for (const count of [1, 2, 3]) site.configure(pool("own", dips(count)));
   site.delete(poolRef("own"));
   site.activate();
@@ -50,7 +51,7 @@ test("a deleted object leaves no generations to a new one of its name", () => {
 });
 
 test("lower feature levels keep none, because their snapshots have no place for them", () => {
-  const site = siteAt(GENERATIONS_LEVEL - 1);
+  const site = siteAt(LEVEL_OF.generations - 1);
   for (const count of [1, 2]) site.configure(pool("own", dips(count)));
   expect(site.machine.inspect().generations.all()).toEqual([]);
 });
@@ -74,7 +75,7 @@ test("in a full table, the tenant that has most loses its oldest generations", (
 });
 
 test("the history has the first fields of each change, also of two changes in one entry", () => {
-  const site = siteAt(GENERATIONS_LEVEL);
+  const site = siteAt(LEVEL_OF.generations);
   site.configure(pool("own", dips(1)));
   const commands = [pool("own", dips(1), { labels: { a: "b" } }), pool("own", dips(20))].map(
     (object) => ({ kind: "apply-objects", objects: [object] }) as const,

@@ -1,6 +1,6 @@
 /** DIPs that come and go while their agent runs, and machines that get the address of an earlier one. */
 import { expect, test, vi } from "vitest";
-import { IDENTITY_LEVEL } from "../../../lib/core/machine.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { Command, DeclaredDip } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/create-state-machine.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";
@@ -29,7 +29,7 @@ function change(site: Site, name: string, revision: number, wanted: readonly Dec
 function cluster(): Site {
   const site = new Site();
   site.bootstrap();
-  site.apply({ kind: "raise-level", level: IDENTITY_LEVEL });
+  site.apply({ kind: "raise-level", level: LEVEL_OF.dipIdentity });
   site.join("mux-1", "192.0.2.1");
   site.ok("host-registered", hello("node-1", 1, [pod(A, "a"), pod(B, "b")]));
   const members = [{ ...member(A), identity: "a" }, member(B)];

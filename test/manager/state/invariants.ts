@@ -4,10 +4,10 @@
  */
 import { InvariantError, assert } from "../../../lib/core/assert.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import { isEqual } from "../../../lib/core/equal.js";
-import { SHARED_LOCATOR_LEVEL } from "../../../manager/state/dip-table.js";
 import { assignNatPorts } from "../../../manager/state/nat-ports.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import { byNumber } from "../../../manager/state/order.js";
@@ -311,7 +311,7 @@ export function assertDipsAndHosts({ dips, hosts, featureLevel }: State): void {
       () => `the locator of DIP ${dip.dipId} reaches it, and no other host`,
     );
     holds(
-      !locators.has(dip.locator) || featureLevel >= SHARED_LOCATOR_LEVEL,
+      !locators.has(dip.locator) || featureLevel >= LEVEL_OF.sharedLocators,
       () => `the locator of DIP ${dip.dipId} reaches it alone`,
     );
     locators.add(dip.locator);

@@ -1,8 +1,8 @@
 /** Sizes of the Maglev tables of a pool that grows and shrinks, as MUXes and hosts get them. */
 import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { buildMaglevTable, maglevSize } from "../../../lib/dataplane/maglev.js";
-import { GROWING_POOLS_LEVEL } from "../../../lib/objects/backend-pool.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { itemBytes } from "../../../manager/state/views/item-bytes.js";
 import { pool, Site, vip } from "./fixture.js";
@@ -17,7 +17,7 @@ function siteOf(machines: number, maxMembers = 20): Site {
   const all = dips(machines);
   for (let at = 0; at < machines; at += 1_000) site.register(`host-${at}`, all.slice(at, at + 1_000));
   site.configure(web(2, maxMembers), vip("web", "198.51.100.1", { rules: ["tcp/80 -> web"] }));
-  site.apply({ kind: "raise-level", level: GROWING_POOLS_LEVEL });
+  site.apply({ kind: "raise-level", level: LEVEL_OF.growingPools });
   return site;
 }
 

@@ -2,8 +2,7 @@
 import { expect, test } from "vitest";
 import type { DipId, HostId, LogIndex, MuxId, NodeId, PoolId } from "../../../../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../../../../lib/core/cluster-epoch.js";
-import { DESTINATIONS_LEVEL } from "../../../../lib/core/destinations.js";
-import { FEATURE_LEVEL_MAX } from "../../../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../../../lib/core/feature-level.js";
 import {
   COMMAND_FORMAT_VERSION,
   commandFormatOf,
@@ -180,7 +179,7 @@ test("a request for ports of a group of VIPs needs the level of destinations", (
   const batch = newestOf({ ...EVERY_KIND["allocate-snat"], groupId: 7 });
   const bytes = encodeBatch(batch);
   expect(decodeBatch(bytes)).toEqual(batch);
-  const formatVersion = commandFormatOf(DESTINATIONS_LEVEL - 1);
+  const formatVersion = commandFormatOf(LEVEL_OF.destinations - 1);
   expect(() => encodeBatch({ ...batch, formatVersion })).toThrow("needs feature level 8");
   expect(() => decodeBatch(Uint8Array.of(formatVersion, ...bytes.subarray(1)))).toThrow("6 fields instead of 5");
 });

@@ -1,7 +1,7 @@
 /** Standing reserves, and the other rules for SNAT ports that come with their feature level. */
 import { describe, expect, test } from "vitest";
 import type { LogIndex } from "../../../../lib/core/brands.js";
-import { PORT_RESERVE_LEVEL } from "../../../../lib/core/ports.js";
+import { LEVEL_OF } from "../../../../lib/core/feature-level.js";
 import { agentBootId } from "../../../../lib/dataplane/host-probe.js";
 import { createStateMachine } from "../../../../manager/state/create-state-machine.js";
 import { blockText, LARGE, pool, Site, vip, vipRef } from "../fixture.js";
@@ -12,7 +12,10 @@ const boot = (start: number): string => agentBootId(new Uint8Array(16).fill(star
 const others = (count: number): string[] => Array.from({ length: count }, (_, at) => `10.1.0.${at + 1}`);
 
 /** Host Agents run A and B. The VIP has these members. */
-function siteWith(members: readonly string[], { level = PORT_RESERVE_LEVEL, maxPorts = 64_512, table = 200_000 } = {}) {
+function siteWith(
+  members: readonly string[],
+  { level = LEVEL_OF.portReserve, maxPorts = 64_512, table = 200_000 } = {},
+) {
   const site = new Site();
   site.bootstrap();
   site.ok("none", { kind: "raise-level", level });
@@ -61,7 +64,7 @@ describe("a machine gets its reserve", () => {
     ["half of its limit", siteWith([A], { maxPorts: 1_024 }), 512],
     ["its limit, if that is tiny", siteWith([A], { maxPorts: 8 }), 8],
     ["a quarter of a small table among all DIPs", siteWith([A], { table: 1_024 }), 512],
-    ["nothing below the feature level", siteWith([A], { level: PORT_RESERVE_LEVEL - 1 }), 0],
+    ["nothing below the feature level", siteWith([A], { level: LEVEL_OF.portReserve - 1 }), 0],
   ])("within %s", (_what, site, ports) => {
     expect(portsOf(site, A)).toBe(ports);
   });
