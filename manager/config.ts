@@ -17,6 +17,8 @@ export interface ManagerConfig {
   readonly dataFolder: string;
   /** True formats the empty data folder of a new cluster. Otherwise an empty folder counts as lost state. */
   readonly bootstrap: boolean;
+  /** Feature level of a new cluster, if its founders support it. It has no effect on a cluster that exists. */
+  readonly initialFeatureLevel: number;
   /**
    * True formats the empty data folder of a replica that joins a running cluster with a node id that was never used.
    */
@@ -106,6 +108,7 @@ export type ManagerOptions = Omit<
   | "opsAddress"
   | "healthAddress"
   | "bootstrap"
+  | "initialFeatureLevel"
   | "join"
   | "trustDataFolder"
   | "clusterEpoch"
@@ -113,6 +116,7 @@ export type ManagerOptions = Omit<
   readonly opsAddress?: string | null;
   readonly healthAddress?: string | null;
   readonly bootstrap?: boolean;
+  readonly initialFeatureLevel?: number | undefined;
   readonly join?: boolean;
   readonly trustDataFolder?: boolean;
   readonly clusterEpoch?: number;
@@ -134,6 +138,7 @@ export function managerConfig(options: ManagerOptions): ManagerConfig {
     opsAddress: options.opsAddress ?? null,
     healthAddress: options.healthAddress ?? null,
     bootstrap: options.bootstrap ?? false,
+    initialFeatureLevel: options.initialFeatureLevel ?? 1,
     join: options.join ?? false,
     trustDataFolder: options.trustDataFolder ?? false,
     clusterEpoch: options.clusterEpoch ?? 1,

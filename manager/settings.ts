@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { nodeId } from "../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
 import { clusterId, logLevel } from "../lib/runtime/setting-parts.js";
 import { hostPort } from "../lib/runtime/settings.js";
@@ -30,6 +31,8 @@ export const managerSettings = z.object({
   clusterEpoch: z.number().int().min(1).max(CLUSTER_EPOCH_MAX).default(1),
   dataFolder: z.string().min(1),
   bootstrap: z.boolean().default(false),
+  /** Absent: the newest level of this build. */
+  initialFeatureLevel: z.number().int().min(FEATURE_LEVEL_FIRST).max(FEATURE_LEVEL_MAX).optional(),
   join: z.boolean().default(false),
   trustDataFolder: z.boolean().default(false),
   leaseReads: z.boolean().default(false),
@@ -78,6 +81,7 @@ export function configOf(settings: ManagerSettings): ManagerConfig {
     clusterEpoch,
     dataFolder,
     bootstrap,
+    initialFeatureLevel: settings.initialFeatureLevel,
     join,
     trustDataFolder: settings.trustDataFolder,
     raft: {
