@@ -53,33 +53,32 @@ function groupOf(file: string): string {
 }
 
 /** Two projects for the files of a group: GROUP, and GROUP-slow with those that test/slow.ts lists. */
-function projects(group: string, limitMs: number, options: object = {}): readonly TestProjectInlineConfiguration[] {
+function projects(group: string, test: object = {}): readonly TestProjectInlineConfiguration[] {
   const files = FILES.filter((file) => groupOf(file) === group);
-  const test = { ...options, testTimeout: limitMs, hookTimeout: limitMs };
   return [
     { extends: true, test: { ...test, name: group, include: files.filter((file) => !isSlow(file)) } },
     { extends: true, test: { ...test, name: `${group}-slow`, include: files.filter(isSlow) } },
   ];
 }
 
-/** A guard against loops only: virtual time must not depend on how busy the machine is. */
-const UNIT_MS = 120_000;
-/** Real processes on loopback, on a machine that may have two slow and busy cores. */
-const E2E_MS = 600_000;
+/** Time limit in ms of a test: a guard against loops. It is above the deadline of `until`, which says what is missing. */
+const LIMIT_MS = 600_000;
 
 export default defineConfig({
   test: {
     globalSetup: "scripts/vitest-setup.mjs",
     pool: "forks", // classic-level is a native addon: worker threads would share it
     maxWorkers: 2,
+    testTimeout: LIMIT_MS,
+    hookTimeout: LIMIT_MS,
     env: { ANANTA_TEST_SEED: seed },
     restoreMocks: true,
     server: { deps: { external: [/\/proto\/gen\//] } }, // transforming megabytes of generated code takes seconds
     coverage: { provider: "v8", include: PRODUCT.map((folder) => `${folder}/**/*.ts`) },
     projects: [
-      ...projects("unit", UNIT_MS),
-      ...projects("unit-shared", UNIT_MS, { isolate: false, ...loadedByNode }),
-      ...projects("e2e", E2E_MS),
+      ...projects("unit"),
+      ...projects("unit-shared", { isolate: false, ...loadedByNode }),
+      ...projects("e2e"),
     ],
   },
 });

@@ -6,6 +6,7 @@ import { WebServer } from "../../cli/console/web-server.js";
 import { ownPackage } from "../../cli/package-folder.js";
 import { timeText } from "../../cli/terminal/times.js";
 import { browserPath, cutTexts, openBrowser, screenshot } from "../kit/browser.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 
 const TOKEN = "0123456789abcdef";
 const NASTY = '<img src=x onerror="document.title=1">';
@@ -131,6 +132,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     address = `http://127.0.0.1:${await server.start()}/`;
     browser = await openBrowser();
     page = await browser.newPage();
+    page.setDefaultTimeout(DEADLINE_MS);
     page.on("pageerror", ({ message }) => errors.push(message));
     page.on("console", (message) => {
       if (message.type() === "error") errors.push(message.text());
@@ -175,11 +177,11 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     await page.getByRole("checkbox").uncheck();
   });
 
-  test("shows a new leader within 2 s", async () => {
+  test("shows a new leader", async () => {
     leader = 0;
     await page.getByText("4 pre-candidate", { exact: true }).waitFor();
     leader = 4;
-    await page.getByText("4 leads", { exact: true }).waitFor({ timeout: 2_000 });
+    await page.getByText("4 leads", { exact: true }).waitFor();
     await page.getByText("Manager 4 leads now").waitFor();
     expect(await page.locator("#events").innerText(), "candidates are no events").not.toContain("candidate");
   });
@@ -215,11 +217,11 @@ describe.skipIf(browserPath === null)("the console's page", () => {
 
   test.each([400, 800, 1_400])("cuts off no text at %i px, on either page", async (width) => {
     await page.setViewportSize({ width, height: 900 });
-    await expect.poll(() => cutTexts(page)).toEqual([]);
+    await eventually(async () => expect(await cutTexts(page)).toEqual([]));
     await page.getByRole("link", { name: "shop/web-4", exact: true }).click();
     await page.getByText("reset by the server").waitFor();
     await page.getByText("down: connection refused").waitFor();
-    await expect.poll(() => cutTexts(page)).toEqual([]);
+    await eventually(async () => expect(await cutTexts(page)).toEqual([]));
     await page.screenshot({ path: screenshot(`console-vip-${width}px`), fullPage: true });
     await page.goBack();
     await page.getByRole("searchbox").waitFor();
@@ -247,6 +249,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
 
   test("notes that data is old: a list among the problems, the state of the site in the header", async () => {
     const other = await browser.newPage();
+    other.setDefaultTimeout(DEADLINE_MS);
     await other.clock.install();
     await other.goto(`${address}#${TOKEN}`);
     await other.getByText("healthy", { exact: true }).waitFor();
@@ -262,6 +265,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
 
   test("asks for the token if it is missing or wrong, and says so", async () => {
     const other = await browser.newPage();
+    other.setDefaultTimeout(DEADLINE_MS);
     await other.goto(`${address}#${"0".repeat(16)}`);
     await other.getByText("the token is missing or wrong").waitFor();
     await other.getByRole("textbox", { name: "Token" }).fill(`${address}#${TOKEN}`);

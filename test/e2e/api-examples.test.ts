@@ -14,6 +14,7 @@ import { managerConfig } from "../../manager/config.js";
 import { createManager } from "../../manager/manager.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { TestAuthority } from "../kit/test-certificates.js";
+import { eventually } from "../kit/until.js";
 import { Site } from "./embedded-site.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
@@ -94,7 +95,7 @@ async function startManager(folder: string, tls: TlsSettings): Promise<number> {
     env.tls?.store.stop();
     rmSync(folder, { recursive: true });
   });
-  await expect.poll(() => manager.state.site, { timeout: 20_000 }).not.toBeNull();
+  await eventually(() => expect(manager.state.site).not.toBeNull());
   return port;
 }
 

@@ -4,6 +4,7 @@
 import { spawnSync } from "node:child_process";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { DEADLINE_MS } from "../kit/until.js";
 import { Site } from "./embedded-site.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
@@ -16,7 +17,12 @@ afterAll(async () => {
 
 function run(args: readonly string[], endpoints: string): string {
   const env = { ...process.env, ANANTA_ENDPOINTS: endpoints };
-  const { stdout, stderr } = spawnSync(process.execPath, args, { cwd: ROOT, encoding: "utf8", env, timeout: 60_000 });
+  const { stdout, stderr } = spawnSync(process.execPath, args, {
+    cwd: ROOT,
+    encoding: "utf8",
+    env,
+    timeout: DEADLINE_MS,
+  });
   return stdout + stderr;
 }
 

@@ -3,10 +3,10 @@ import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_proces
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { rangeKey, rangesOf } from "../../cli/start/ownership.js";
 import { ManagerApi, type ReplicaView } from "../../cli/start/control/manager-api.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { DEADLINE_MS, type Probe, Unreachable, until } from "../kit/until.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const CLI = join(ROOT, "dist/cli/main.js");
@@ -14,7 +14,7 @@ const CLI = join(ROOT, "dist/cli/main.js");
 const variables = (endpoints: string): NodeJS.ProcessEnv => ({
   ...process.env,
   ANANTA_ENDPOINTS: endpoints,
-  ANANTA_TIMEOUT: "60s",
+  ANANTA_TIMEOUT: `${DEADLINE_MS / 1_000}s`,
   NO_COLOR: "1",
 });
 
@@ -38,8 +38,6 @@ export interface Status {
   readonly replicas: readonly ReplicaRow[];
 }
 
-/** Guard in ms against conditions that never hold. On a busy machine the processes take many times longer. */
-const WAIT_MS = 240_000;
 /** Deadline in ms of one question to a replica. */
 const ASK_MS = 5_000;
 
@@ -97,7 +95,7 @@ export class Site {
       cwd: ROOT,
       encoding: "utf8",
       env: variables(endpoints),
-      timeout: WAIT_MS,
+      timeout: 2 * DEADLINE_MS, // the test's own limit cannot end a synchronous call
     });
     return { code: run.status ?? -1, stdout: run.stdout, stderr: run.stderr };
   }
@@ -143,26 +141,15 @@ export class Site {
     return JSON.parse(this.ananta("status", "-o", "json").stdout) as Status;
   }
 
-  /** Calls `look` five times a second until it returns something. */
-  async until<T>(
-    what: string,
-    look: () => Promise<T | null | undefined | false> | T | null | undefined | false,
-    timeoutMs = WAIT_MS,
-  ): Promise<T> {
-    const untilMs = Date.now() + timeoutMs;
-    for (;;) {
-      let found: T | null | undefined | false = null;
-      try {
-        found = await look();
-      } catch {
-        found = null; // not yet: the processes are starting, or one was just killed
-      }
-      if (found !== null && found !== undefined && found !== false) return found;
-      if (this.#exitCode !== null)
-        throw new Error(`the site ended with ${this.#exitCode} while waiting for ${what}:\n${this.#output}`);
-      if (Date.now() > untilMs)
-        throw new Error(`${what} did not come within ${timeoutMs} ms; the site said:\n${this.#output}`);
-      await sleep(200);
+  /** The shared `until`, which also fails when the site ends, and then shows its output. */
+  async until<T>(what: string, probe: Probe<T>): Promise<T> {
+    try {
+      return await until(what, () => {
+        if (this.#exitCode !== null) throw new Unreachable(`the site ended with ${this.#exitCode}`);
+        return probe();
+      });
+    } catch (cause) {
+      throw new Error(`no sign of ${what}; the site said:\n${this.#output}`, { cause });
     }
   }
 
@@ -179,15 +166,15 @@ export class Site {
   async stop(): Promise<number> {
     this.api.close();
     if (this.#exitCode === null) this.#process.kill("SIGINT");
-    const untilMs = Date.now() + 20_000;
-    while (this.#exitCode === null && Date.now() < untilMs) await sleep(50);
-    if (this.#exitCode === null) this.#process.kill("SIGKILL");
-    return this.#exitCode ?? -1;
+    try {
+      return await this.stopped();
+    } finally {
+      this.#process.kill("SIGKILL");
+    }
   }
 
-  async stopped(): Promise<number> {
-    while (this.#exitCode === null) await sleep(50);
-    return this.#exitCode;
+  stopped(): Promise<number> {
+    return until("the site to end", () => this.#exitCode);
   }
 
   removeData(): void {

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { afterAll, describe, expect, test, vi } from "vitest";
+import { afterAll, describe, expect, test } from "vitest";
 import { foundSite, joinSite, leaveSite, registerFounder } from "../../cli/enrolment/enrol.js";
 import { joinedServer } from "../../cli/enrolment/joined-server.js";
 import { enrolment, operator, servers } from "../../lib/client/methods.js";
@@ -22,11 +22,11 @@ import {
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
 import { silentLog } from "../kit/silent-log.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { provokeAll } from "../manager/messages/document.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const PORTS = { raft: 19_310, api: 19_311 };
-const WAIT = { timeout: 60_000, interval: 200 };
 const DAY_MS = 86_400_000;
 
 const top = mkdtempSync(join(tmpdir(), "ananta-enrolment-"));
@@ -84,12 +84,12 @@ function outputOfMux(n: number): Promise<string> {
   writeFileSync(join(top, "mux.json"), JSON.stringify({ ...settings, ...identitySettings(folderOf(n), "host") }));
   const words = [join(ROOT, "dist/mux/main.js"), "--config", join(top, "mux.json")];
   return new Promise((done) =>
-    execFile(process.execPath, words, { timeout: 60_000 }, (_error, _out, err) => done(err)),
+    execFile(process.execPath, words, { timeout: DEADLINE_MS }, (_error, _out, err) => done(err)),
   );
 }
 
 const untilListed = (n: number, pattern: RegExp): Promise<void> =>
-  vi.waitFor(async () => expect(await ananta(n, "server list")).toMatch(pattern), { ...WAIT, interval: 1_000 });
+  eventually(async () => expect(await ananta(n, "server list")).toMatch(pattern));
 
 /** Gives a server the certificates that it would have got `agoMs` ago. */
 async function age(n: number, agoMs: number): Promise<void> {
@@ -103,11 +103,11 @@ afterAll(async () => {
   rmSync(top, { recursive: true });
 });
 
-test("a site is founded, and three servers join it", { timeout: 120_000 }, async () => {
+test("a site is founded, and three servers join it", async () => {
   const founder = await foundSite({ ...serverOf(1), roles: ["host"], certificateSeconds: 3_600, setup: "choices" });
   expect(await foundSite({ ...serverOf(1), roles: ["host"] })).toEqual(founder);
   start(1, "manager");
-  await registerFounder({ folder: folderOf(1), timeoutMs: 60_000 });
+  await registerFounder({ folder: folderOf(1), timeoutMs: DEADLINE_MS });
   token = /^ananta join 127\.0\.0\.11:19311 (\S+)$/m.exec(await ananta(1, "token create"))![1]!;
   expect(await joinSite({ ...joining(4), roles: ["host"], dryRun: true })).toMatchObject({ setup: "choices" });
   expect(existsSync(folderOf(4))).toBe(false);
@@ -119,13 +119,13 @@ test("a site is founded, and three servers join it", { timeout: 120_000 }, async
     start(n, "manager");
   }
   await untilListed(3, /web4 .* connected\n.*web2 .* voter .*\n.*web3 .* voter /);
-  await vi.waitFor(() => expect(knownManagers(folderOf(4))).toEqual([1, 2, 3].map(endpointOf)), WAIT);
+  await eventually(() => expect(knownManagers(folderOf(4))).toEqual([1, 2, 3].map(endpointOf)));
 });
 
 test("a caller without a certificate reaches only the methods for servers, with small requests", async () => {
   const network = new GrpcNetwork({ clock: nodeClock, log: silentLog, insecure: false, pin: parseToken(token).pin });
   const channel = network.connect(endpointOf(1));
-  const limits = { deadlineMs: 30_000 };
+  const limits = { deadlineMs: DEADLINE_MS };
   await expect(channel.call(operator.list, { kind: "Vip" }, limits)).rejects.toThrow("this method needs a certificate");
   await expect(channel.call(servers.createToken, {}, limits)).rejects.toThrow("this method needs a certificate");
   await expect(channel.call(enrolment.join, { name: "x".repeat(5_000) }, limits)).rejects.toThrow("up to 4096 bytes");
@@ -159,13 +159,13 @@ describe("mistakes", () => {
   );
 });
 
-test("a process renews its certificate when half of its life is over", { timeout: 120_000 }, async () => {
+test("a process renews its certificate when half of its life is over", async () => {
   await age(4, 1_800_000);
   const { serialNumber } = certificateOf(4, "host");
-  await vi.waitFor(() => expect(certificateOf(4, "host").serialNumber).not.toBe(serialNumber), WAIT);
+  await eventually(() => expect(certificateOf(4, "host").serialNumber).not.toBe(serialNumber));
 });
 
-test("a site whose certificates have all expired starts, without its first server", { timeout: 120_000 }, async () => {
+test("a site whose certificates have all expired starts, without its first server", async () => {
   await kill(...running.keys());
   for (const n of [2, 3, 4]) await age(n, 7 * DAY_MS);
   expect(isValid(2, "operator") || isValid(4, "host")).toBe(false);
@@ -174,16 +174,16 @@ test("a site whose certificates have all expired starts, without its first serve
   await untilListed(2, /web1 .* voter, unreachable .*\n.*web4 .* {2}connected\n/);
 });
 
-test("a removed server is cut off and stays so, also when its name comes back", { timeout: 120_000 }, async () => {
+test("a removed server is cut off and stays so, also when its name comes back", async () => {
   cpSync(folderOf(4), folderOf(9), { recursive: true });
   const { network, tls } = createNodeEnv({ logLevel: "silent", tls: identitySettings(folderOf(9), "host") });
   tls?.store.stop();
   const channel = network.connect(endpointOf(2));
   const refusal = (): Promise<string> =>
-    channel.call(operator.list, {}, { deadlineMs: 30_000 }).then(String, (caught: unknown) => String(caught));
+    channel.call(operator.list, {}, { deadlineMs: DEADLINE_MS }).then(String, (caught: unknown) => String(caught));
   expect(await refusal()).toContain("host/web4 may not list objects");
   expect(await ananta(3, "server remove web4")).toContain("server/web4 removed");
-  await vi.waitFor(async () => expect(await refusal()).toContain("server web4 was removed from the site"), WAIT);
+  await eventually(async () => expect(await refusal()).toContain("server web4 was removed from the site"));
   await kill("agent-4");
   // The first answer comes from the Managers, the second one from the folder.
   expect(await outputOfMux(9)).toContain("server web4 was removed from the site; run ananta leave there");
@@ -193,13 +193,13 @@ test("a removed server is cut off and stays so, also when its name comes back", 
   );
   await leaveSite({ folder: folderOf(4) });
   rmSync(folderOf(4), { recursive: true });
-  await joinSite({ ...joining(4), endpoint: endpointOf(2), roles: ["host"], timeoutMs: 60_000 });
+  await joinSite({ ...joining(4), endpoint: endpointOf(2), roles: ["host"], timeoutMs: DEADLINE_MS });
   expect(await ananta(3, "get hosts")).not.toContain("web4");
   expect(await refusal()).toContain("server web4 was removed from the site");
   channel.close();
 });
 
-test("a backup is restored on one server, and another one joins again", { timeout: 120_000 }, async () => {
+test("a backup is restored on one server, and another one joins again", async () => {
   const backup = join(top, "backup.snap");
   await ananta(2, `cluster snapshot save ${backup}`);
   await kill("manager-2", "manager-3");
@@ -221,14 +221,10 @@ test("a backup is restored on one server, and another one joins again", { timeou
   expect(await ananta(2, `server remove web3 --certificates ${join(top, "anna")}`)).toContain("viewer/anna may not");
 });
 
-test(
-  "the dead first server is removed, another one leaves, and the last one cannot",
-  { timeout: 120_000 },
-  async () => {
-    expect(await ananta(2, "server remove web1")).toContain("server/web1 removed");
-    expect(await leaveSite({ folder: folderOf(2), timeoutMs: 60_000 })).toEqual({ voters: ["web3"] });
-    await kill("manager-2");
-    await leaveSite({ folder: folderOf(4) });
-    await expect(leaveSite({ folder: folderOf(3) })).rejects.toMatchObject({ facts: { isLast: true } });
-  },
-);
+test("the dead first server is removed, another one leaves, and the last one cannot", async () => {
+  expect(await ananta(2, "server remove web1")).toContain("server/web1 removed");
+  expect(await leaveSite({ folder: folderOf(2), timeoutMs: DEADLINE_MS })).toEqual({ voters: ["web3"] });
+  await kill("manager-2");
+  await leaveSite({ folder: folderOf(4) });
+  await expect(leaveSite({ folder: folderOf(3) })).rejects.toMatchObject({ facts: { isLast: true } });
+});

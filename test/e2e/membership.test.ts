@@ -11,6 +11,7 @@ import { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { DEADLINE_MS } from "../kit/until.js";
 import { Site } from "./embedded-site.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
@@ -58,7 +59,7 @@ class Writer {
 const site = new Site(18_300, { args: ["--no-restart"] });
 const endpoints = [1, 2, 3, 4, 5, 6].map((id) => site.endpoint(id)).join(",");
 const env = createNodeEnv({ name: "writer", dataFolder: site.dataFolder, logLevel: "error", insecure: false });
-const client = new Client({ env, endpoints: endpoints.split(","), timeoutMs: 10_000 });
+const client = new Client({ env, endpoints: endpoints.split(","), timeoutMs: DEADLINE_MS });
 const writer = new Writer(client);
 let sixth: ChildProcess | null = null;
 
@@ -108,7 +109,7 @@ test("a sixth joins, is promoted, the leader is removed, another is killed, and 
   writer.start();
   const enough = async (what: string): Promise<void> => {
     const target = writer.acknowledged.length + 20;
-    await site.until(`writes going on ${what}`, () => writer.acknowledged.length >= target, 20_000);
+    await site.until(`writes going on ${what}`, () => writer.acknowledged.length >= target);
   };
   await enough("before");
 
@@ -122,7 +123,7 @@ test("a sixth joins, is promoted, the leader is removed, another is killed, and 
   expect(added.stdout).toMatch(/6 +learner/);
   await enough("with a learner");
 
-  expect(site.anantaAt(endpoints, "cluster", "promote", "6", "--timeout", "30s")).toMatchObject({ code: 0 });
+  expect(site.anantaAt(endpoints, "cluster", "promote", "6")).toMatchObject({ code: 0 });
   expect(membershipOf(6)).toBe("voter");
   await enough("with six voters");
 

@@ -22,6 +22,7 @@ import { listenForQueries } from "../../lib/runtime/node/query-listener.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { testSeed } from "../kit/virtual-world.js";
 
 const ECHO = { path: "/test.v1.Odd/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
@@ -58,7 +59,8 @@ async function serve(tls: TlsMode) {
     await server.stop(0);
     env.tls?.store.stop();
   });
-  const echo = async (): Promise<string> => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: 60_000 })).text;
+  const echo = async (): Promise<string> =>
+    (await channel.call(ECHO, { text: "hi" }, { deadlineMs: DEADLINE_MS })).text;
   return { port: Number(server.address.split(":")[1]), channel, echo };
 }
 
@@ -110,7 +112,7 @@ describe("a tenant holds at most 64 MB on all its connections, and others are se
     const sessions = [sessionOfAnna(port), sessionOfAnna(port)];
     const streams = Array.from({ length: count }, (_, at) => begin(sessions[at % 2]!));
     const kept = (): number => streams.filter(({ closed }) => !closed).length;
-    await expect.poll(kept, { timeout: 60_000 }).toBeLessThanOrEqual(keptMax);
+    await eventually(() => expect(kept()).toBeLessThanOrEqual(keptMax));
     expect(kept()).toBeGreaterThanOrEqual(keptMax / 2);
     expect(await echo()).toBe("hi");
   });

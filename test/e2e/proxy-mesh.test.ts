@@ -4,13 +4,15 @@ import { once } from "node:events";
 import { afterEach, expect, test } from "vitest";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { ProxyMesh } from "../chaos/proxy-mesh.js";
+import { until } from "../kit/until.js";
 
 let server: Server;
 let mesh: ProxyMesh;
 let client: Socket;
+let markerPort = 0;
 const accepted: Socket[] = [];
 
-/** One link from "a" to "b", an echo server. Its answers are collected. */
+/** Links from "a" and "c" to "b", an echo server. Its answers to "a" are collected. */
 async function start(): Promise<{ readonly port: number; readonly received: () => string }> {
   server = createServer((socket) => {
     accepted.push(socket);
@@ -19,8 +21,12 @@ async function start(): Promise<{ readonly port: number; readonly received: () =
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port: targetPort } = server.address() as AddressInfo;
-  const listenPort = await freePortBlock(1, 24_600);
-  mesh = await ProxyMesh.start([{ from: "a", to: "b", listenPort, targetPort }]);
+  const listenPort = await freePortBlock(2, 24_600);
+  markerPort = listenPort + 1;
+  mesh = await ProxyMesh.start([
+    { from: "a", to: "b", listenPort, targetPort },
+    { from: "c", to: "b", listenPort: markerPort, targetPort },
+  ]);
   return { port: listenPort, received: dial(listenPort) };
 }
 
@@ -38,8 +44,13 @@ afterEach(() => {
   server.close();
 });
 
-const until = (condition: () => boolean): Promise<void> => expect.poll(condition, { timeout: 10_000 }).toBe(true);
-const aWhile = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 150));
+/** Waits until bytes have gone both ways over a link without a cut, which takes longer than on an open connection. */
+async function marker(): Promise<void> {
+  const socket = connect(markerPort, "127.0.0.1");
+  socket.write("marker");
+  await once(socket, "data");
+  socket.destroy();
+}
 
 test.each([
   ["there", ["a"], ["b"]],
@@ -50,7 +61,7 @@ test.each([
   await until(() => received() === "1");
   mesh.cut(from, to);
   client.write("2");
-  await aWhile();
+  await marker();
   expect(received()).toBe("1");
   mesh.heal(false);
   await until(() => received() === "12");
@@ -58,13 +69,13 @@ test.each([
 
 test("a connection over a cut link hangs until the link is repaired", async () => {
   const { port } = await start();
+  await until(() => accepted.length === 1);
   client.destroy();
   mesh.cut(["b"], ["a"]);
-  const before = accepted.length;
   const received = dial(port);
   client.write("1");
-  await aWhile();
-  expect(accepted.length).toBe(before);
+  await marker();
+  expect(accepted, "the first connection, and the marker").toHaveLength(2);
   mesh.heal(false);
   await until(() => received() === "1");
 });

@@ -85,7 +85,7 @@ describe("LevelDB's own log, damaged", () => {
       expect(cut.voting.kind, `cut to ${length} bytes`).not.toBe("full");
     }
     expect(noticed).toBeGreaterThan(size / 18); // LevelDB itself opened in all those cases
-  }, 300_000);
+  });
 });
 
 /** Mounts a small file system; null when this user may not do that. */

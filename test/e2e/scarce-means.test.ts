@@ -6,6 +6,7 @@ import { type Socket, connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { eventually, until } from "../kit/until.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const PORTS = { api: 17_961, raft: 17_962, ops: 17_963, health: 17_964, dns: 17_965 };
@@ -43,7 +44,7 @@ async function startManager(stdio: StdioOptions) {
     manager.kill("SIGKILL");
     await ended;
   });
-  await expect.poll(async () => manager.exitCode ?? (await isReady()), { timeout: 300_000 }).toBe(true);
+  expect(await until("the Manager to be ready", async () => manager.exitCode ?? (await isReady()))).toBe(true);
   return { manager, ended };
 }
 
@@ -55,7 +56,7 @@ test("idle connections to all ports leave files free, and a new client is answer
       onTestFinished(() => void socket.destroy());
       await once(socket.resume(), "connect");
     }
-    await expect.poll(isReady, { timeout: 60_000 }).toBe(true);
+    await eventually(async () => expect(await isReady()).toBe(true));
     expect(readdirSync(`/proc/${manager.pid}/fd`).length, `port ${port}`).toBeLessThan(FILES_MAX / 2);
   }
 });

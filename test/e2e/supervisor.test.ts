@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { bind, checked, close, MSG_DONTWAIT, recvfrom, socket } from "../../lib/linux/system.js";
+import { until } from "../kit/until.js";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const AF_UNIX = 1;
@@ -49,12 +50,9 @@ it("tells systemd of the start, of its life and of the stop", async () => {
   onTestFinished(() => void manager.kill("SIGKILL"));
   const ended = once(manager, "exit");
   const next = async (): Promise<readonly string[]> => {
-    for (;;) {
-      const message = receive();
-      if (message !== null) return message.split("\n");
-      if (manager.exitCode !== null) throw new Error(`the Manager ended with ${manager.exitCode}`);
-      await new Promise((wake) => setTimeout(wake, 20));
-    }
+    const message = await until("a message of the Manager", () => receive() ?? manager.exitCode);
+    if (typeof message === "number") throw new Error(`the Manager ended with ${message}`);
+    return message.split("\n");
   };
 
   const first = await next();

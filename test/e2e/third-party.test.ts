@@ -4,6 +4,7 @@ import { join, resolve } from "node:path";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { DEADLINE_MS } from "../kit/until.js";
 import { Site } from "./embedded-site.js";
 
 const PROTO = resolve(import.meta.dirname, "../../proto");
@@ -17,7 +18,7 @@ type Client = grpc.Client & Record<string, Call>;
 
 function call(client: Client, method: string, request: object): Promise<Record<string, unknown>> {
   return new Promise((done, fail) => {
-    client[method]?.(request, { deadline: Date.now() + 10_000 }, (error, response) =>
+    client[method]?.(request, { deadline: Date.now() + DEADLINE_MS }, (error, response) =>
       error === null ? done(response) : fail(error),
     );
   });

@@ -230,7 +230,7 @@ describe("mini-tcp", () => {
       expect(pair.at(1).state).toBe("closed");
       expect(pair.at(0).deadlineMs).toBeNull();
     }
-  }, 60_000);
+  });
 
   it("retransmits after 200 ms, then at doubled intervals, and breaks after 30 s without progress", () => {
     const pair = new Pair(4, CLEAN);

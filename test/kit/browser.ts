@@ -2,6 +2,7 @@
 import { accessSync, constants, mkdirSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
+import { DEADLINE_MS } from "./until.js";
 
 const NAMES = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -29,7 +30,7 @@ if (browserPath === null) console.warn("Chromium is not installed: the console's
 const QUIET = ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update"];
 
 export const openBrowser = (): Promise<Browser> =>
-  chromium.launch({ executablePath: browserPath ?? "", args: [...QUIET, "--disable-sync"] });
+  chromium.launch({ executablePath: browserPath ?? "", args: [...QUIET, "--disable-sync"], timeout: DEADLINE_MS });
 
 /** Returns the path of a screenshot, in a folder that git ignores. */
 export function screenshot(name: string): string {

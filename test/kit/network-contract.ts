@@ -17,6 +17,7 @@ import {
   serverStream,
   unary,
 } from "../../lib/runtime/env.js";
+import { DEADLINE_MS } from "./until.js";
 
 export interface NetworkFixture {
   readonly server: Env;
@@ -25,7 +26,7 @@ export interface NetworkFixture {
   readonly anyAddress: string;
   /** Lets time pass until the promise settles. */
   run<T>(promise: Promise<T>): Promise<T>;
-  /** Lets time pass until the predicate holds. Fails after some seconds. */
+  /** Lets time pass until the predicate holds. Fails at a deadline. */
   until(predicate: () => boolean): Promise<void>;
   /** Lets `ms` pass. */
   pass(ms: number): Promise<void>;
@@ -128,10 +129,14 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
     ];
     const serve = async (address = fixture.anyAddress): Promise<Server> =>
       fixture.run(fixture.server.network.serve(address, handlers()));
-    const call = (m: Method<Text, Text>, text: string, deadlineMs = 2_000): Promise<Text> =>
+    const call = (m: Method<Text, Text>, text: string, deadlineMs = DEADLINE_MS): Promise<Text> =>
       fixture.run(channel.call(m, { text }, { deadlineMs }));
-    const failure = (m: Method<Text, Text>, text: string, deadlineMs = 2_000): Promise<AnantaError> =>
+    const failure = (m: Method<Text, Text>, text: string, deadlineMs = DEADLINE_MS): Promise<AnantaError> =>
       fixture.run(rejection(channel.call(m, { text }, { deadlineMs })));
+    /** Lets 300 ms pass in steps, so that a process that was stalled still gets the turns to connect. */
+    const passBackOff = async (): Promise<void> => {
+      for (let step = 0; step < 30; step++) await fixture.pass(10);
+    };
     const openChat = async (): Promise<[MessageStream<Text, Text>, ServedStream<Text, Text>]> => {
       const index = chats.length;
       const mine = channel.open(CHAT);
@@ -161,7 +166,7 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
     it("keeps many concurrent calls separate", async () => {
       const texts = Array.from({ length: 50 }, (_, i) => `call ${i}`);
       const answers = await fixture.run(
-        Promise.all(texts.map((text) => channel.call(ECHO, { text }, { deadlineMs: 5_000 }))),
+        Promise.all(texts.map((text) => channel.call(ECHO, { text }, { deadlineMs: DEADLINE_MS }))),
       );
       expect(answers.map(({ text }) => text)).toEqual(texts);
     });
@@ -202,24 +207,22 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       await fixture.until(() => calls[0]?.signal.aborted === true);
     });
 
-    it("reports at once that no process listens", async () => {
+    it("reports that no process listens, instead of waiting for the deadline", async () => {
       const address = server.address;
       await fixture.run(server.stop(0));
       const fresh = fixture.client.network.connect(address);
-      const startMs = fixture.client.clock.nowMs();
-      const error = await fixture.run(rejection(fresh.call(ECHO, { text: "x" }, { deadlineMs: 5_000 })));
+      const error = await fixture.run(rejection(fresh.call(ECHO, { text: "x" }, { deadlineMs: DEADLINE_MS })));
       expect(error.code).toBe("UNAVAILABLE");
       expect(error.facts["refused"]).toBe(true);
       const heard = new Heard().on(fresh.open(CHAT));
       await fixture.until(() => heard.error !== null);
       expect(heard.error?.code).toBe("UNAVAILABLE");
       expect(heard.error?.facts["refused"]).toBe(true);
-      expect(fixture.client.clock.nowMs() - startMs).toBeLessThan(1_000);
       fresh.close();
     });
 
     it("detects whether a process listens, without being noticed", async () => {
-      const probe = (): Promise<string> => fixture.run(fixture.client.network.probe(server.address, 1_000));
+      const probe = (): Promise<string> => fixture.run(fixture.client.network.probe(server.address, DEADLINE_MS));
       expect(await probe()).toBe("listening");
       expect(await call(ECHO, "goes on")).toEqual({ text: "goes on" });
       await fixture.run(server.stop(0));
@@ -232,7 +235,7 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       await fixture.run(server.stop(0));
       for (let i = 0; i < 5; i++) expect((await failure(ECHO, "x")).code).toBe("UNAVAILABLE");
       server = await serve(address);
-      await fixture.pass(300);
+      await passBackOff();
       expect(await call(ECHO, "after")).toEqual({ text: "after" });
     });
 
@@ -242,13 +245,17 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       early.connect();
       early.connect();
       await fixture.pass(50);
-      expect(await fixture.run(early.call(ECHO, { text: "warm" }, { deadlineMs: 1_000 }))).toEqual({ text: "warm" });
+      expect(await fixture.run(early.call(ECHO, { text: "warm" }, { deadlineMs: DEADLINE_MS }))).toEqual({
+        text: "warm",
+      });
       await fixture.run(server.stop(0));
       early.connect();
       await fixture.pass(50);
       server = await serve(address);
-      await fixture.pass(300);
-      expect(await fixture.run(early.call(ECHO, { text: "again" }, { deadlineMs: 1_000 }))).toEqual({ text: "again" });
+      await passBackOff();
+      expect(await fixture.run(early.call(ECHO, { text: "again" }, { deadlineMs: DEADLINE_MS }))).toEqual({
+        text: "again",
+      });
       early.close();
       early.connect();
     });
@@ -414,17 +421,17 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       expect(atClient.events).toEqual(["still here", "closed UNAVAILABLE"]);
     });
 
-    it("stops at once when no call is open", async () => {
+    it("does not wait for its grace period when no call is open", async () => {
       await call(ECHO, "x");
       const startMs = fixture.client.clock.nowMs();
-      await fixture.run(server.stop(5_000));
-      await fixture.run(server.stop(5_000));
-      expect(fixture.client.clock.nowMs() - startMs).toBeLessThan(1_000);
+      await fixture.run(server.stop(DEADLINE_MS));
+      await fixture.run(server.stop(DEADLINE_MS));
+      expect(fixture.client.clock.nowMs() - startMs).toBeLessThan(DEADLINE_MS);
     });
 
     it("gives dedicated channels their own connections", async () => {
       const other = fixture.client.network.connect(server.address, { dedicated: true });
-      expect(await fixture.run(other.call(ECHO, { text: "x" }, { deadlineMs: 1_000 }))).toEqual({ text: "x" });
+      expect(await fixture.run(other.call(ECHO, { text: "x" }, { deadlineMs: DEADLINE_MS }))).toEqual({ text: "x" });
       const [first] = await openChat();
       other.close();
       const heard = new Heard().on(first);

@@ -13,7 +13,7 @@ const PAUSE_MS = { min: 2, max: 200 };
 export class Unreachable extends Error {}
 
 type NotYet = false | null | undefined;
-type Probe<T> = () => T | NotYet | Promise<T | NotYet>;
+export type Probe<T> = () => T | NotYet | Promise<T | NotYet>;
 
 /**
  * Repeats `probe` until it returns something other than false, null or undefined, and returns that. An error counts as

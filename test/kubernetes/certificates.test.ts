@@ -10,6 +10,7 @@ import { keepCertificate, keeperAsIssuer, newKey, publicKeyOf } from "../../kube
 import { REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
 import { type Author, identityOf, serverNameOf, signerOf } from "../../kubernetes/pods/identities.js";
 import { identityPath } from "../../lib/core/identity.js";
+import { eventually } from "../kit/until.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { FakeApi } from "./fake-api.js";
 
@@ -55,12 +56,11 @@ async function startKeeper() {
   const end = new AbortController();
   onTestFinished(() => end.abort());
   /** Keys and files are made outside virtual time, which therefore passes in small steps. */
-  const eventually = <Result>(read: () => Result): Promise<Result> =>
-    vi.waitFor(() => world.advance(10).then(read), { interval: 1, timeout: 30_000 });
+  const advancing = <Result>(read: () => Result): Promise<Result> => eventually(() => world.advance(10).then(read));
   const run = <Result>(work: Promise<Result>): Promise<Result> => {
     const ended = vi.fn();
     work.then(ended, ended);
-    return eventually(() => expect(ended).toHaveBeenCalled()).then(() => work);
+    return advancing(() => expect(ended).toHaveBeenCalled()).then(() => work);
   };
   /** As the real server does, it writes the author into each request. */
   const apiOf = (pod: Author): KubernetesApi => ({
@@ -75,7 +75,7 @@ async function startKeeper() {
   const authority = await open();
   void authority.sign(end.signal, () => undefined);
   const issuerOf = (pod: Author) => keeperAsIssuer(env, apiOf(pod), signerOf("ananta"), "pod", end.signal);
-  return { world, env, server, signal: end.signal, eventually, run, open, issuerOf };
+  return { world, env, server, signal: end.signal, advancing, run, open, issuerOf };
 }
 
 const certificatesIn = (pem: string): readonly X509Certificate[] =>
@@ -107,18 +107,18 @@ test.each([
   ["of a wrong account", author("ananta:default"), "system:serviceaccount:ananta:default is not a pod of this site"],
   ["without a usable key", author("ananta:ananta-agent"), "the key is not one of ECDSA on P-256"],
 ])("a request %s fails, also if somebody has approved it", async (_, pod, message) => {
-  const { eventually, server } = await startKeeper();
+  const { advancing, server } = await startKeeper();
   const approved = { type: "Approved" };
   const request = { metadata: {}, spec: { ...pod, request: btoa("no PEM") }, status: { conditions: [approved] } };
   server.create(REQUESTS, request);
-  await eventually(() => expect(server.all<SigningRequest>(REQUESTS)[0]!.status?.conditions).toHaveLength(2));
+  await advancing(() => expect(server.all<SigningRequest>(REQUESTS)[0]!.status?.conditions).toHaveLength(2));
   const { status } = server.all<SigningRequest>(REQUESTS)[0]!;
   expect(status).toMatchObject({ conditions: [approved, { type: "Failed", message }] });
   expect(status?.certificate).toBeUndefined();
 });
 
 test("a pod keeps its certificate over a restart, and renews it after half of its life", async () => {
-  const { world, env, server, signal, eventually, run, issuerOf } = await startKeeper();
+  const { world, env, server, signal, advancing, run, issuerOf } = await startKeeper();
   const folder = mkdtempSync(join(tmpdir(), "ananta-pod-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const issuer = issuerOf(author("ananta:ananta-agent"));
@@ -134,5 +134,5 @@ test("a pod keeps its certificate over a restart, and renews it after half of it
   await world.advance(373_000 - issueMs);
   expect(server.all(REQUESTS)).toHaveLength(1);
   await world.advance(2_000 + issueMs);
-  await eventually(() => expect(validTo()).not.toBe(firstValidTo));
+  await advancing(() => expect(validTo()).not.toBe(firstValidTo));
 });

@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
+import { eventually, until } from "../kit/until.js";
 import { enterNetwork, ip, isRoot, Network, needsRoot, showNetworkInSys } from "./namespace.js";
 
 const VIPS = ["203.0.113.10", "2001:db8:113::10"] as IpAddress[];
@@ -24,13 +25,8 @@ describe.skipIf(!isRoot)(`the responder for addresses (${needsRoot})`, () => {
       ip("neigh", "replace", address, "dev", "near", "nud", "none");
       ip("neigh", "replace", address, "dev", "near", "use"); // the kernel asks now
     });
-    for (let attempt = 0; attempt < 150; attempt++) {
-      const mac = /lladdr (\S+)/.exec(show())?.[1];
-      if (mac !== undefined) return mac;
-      if (show().includes("FAILED")) return null;
-      await new Promise((wake) => setTimeout(wake, 20));
-    }
-    return null;
+    const [, mac] = await until(`the kernel's verdict on ${address}`, () => /lladdr (\S+)|FAILED/.exec(show()));
+    return mac ?? null;
   }
 
   it("answers the kernel's ARP and neighbour discovery for its addresses only, corrects neighbours, and finds theirs", async () => {
@@ -55,9 +51,7 @@ describe.skipIf(!isRoot)(`the responder for addresses (${needsRoot})`, () => {
       asker.run(() => ip("neigh", "replace", vip, "lladdr", wrong, "dev", "near", "nud", "stale"));
     responder.announce(VIPS);
     const known = (vip: string): string => asker!.run(() => execFileSync("ip", ["neigh", "show", vip]).toString());
-    for (let attempt = 0; attempt < 100 && VIPS.some((vip) => known(vip).includes(wrong)); attempt++)
-      await new Promise((wake) => setTimeout(wake, 20));
-    expect(VIPS.map((vip) => known(vip).includes(String(mac)))).toEqual([true, true]);
+    await eventually(() => expect(VIPS.map((vip) => known(vip).includes(String(mac)))).toEqual([true, true]));
 
     const own = asker.run(() => /ether (\S+)/.exec(execFileSync("ip", ["link", "show", "near"]).toString())?.[1]);
     const taken = ["10.9.0.1", "fd00:9::1"] as IpAddress[];

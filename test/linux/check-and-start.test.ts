@@ -4,12 +4,12 @@ import { once } from "node:events";
 import { mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { programFile } from "../../lib/linux/bpf/bpf.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import { enterOwnNetwork, isRoot } from "../kit/own-network.js";
+import { until } from "../kit/until.js";
 
 type Role = "mux" | "agent";
 
@@ -68,10 +68,8 @@ async function refusal(situation: Situation): Promise<string> {
 /** Resolves when the process has started and listens at `OPS_ADDRESS`. Rejects if it ends. */
 async function start(situation: Situation): Promise<void> {
   const { child, output } = launch({ ...situation, settings: { opsAddress: OPS_ADDRESS } });
-  while (!sh("ss -Hltn").includes(OPS_ADDRESS)) {
-    if (child.exitCode !== null) throw new Error(output.text);
-    await sleep(100);
-  }
+  await until("the process to listen", () => sh("ss -Hltn").includes(OPS_ADDRESS) || child.exitCode !== null);
+  if (child.exitCode !== null) throw new Error(output.text);
 }
 
 describe.runIf(isRoot)("--check and a start (needs root)", () => {

@@ -4,7 +4,7 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, renameSync, rmdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { DipConfig, DiscoveryConfig } from "../../agent/config.js";
 import { Discovery } from "../../agent/discovery/discovery.js";
 import type { Roster } from "../../agent/discovery/roster.js";
@@ -12,13 +12,12 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
+import { eventually } from "../kit/until.js";
 import { enterNetwork, ip, isRoot, needsRoot, Network, showNetworkInSys } from "./namespace.js";
 
 const SERVER = "192.0.2.11" as IpAddress;
 const NO_HOLD = { sources: [], destinations: [], except: [] };
-const until = (check: () => void): Promise<void> => vi.waitFor(check, { timeout: 20_000, interval: 5 });
-
-describe.skipIf(!isRoot)(`discovery (${needsRoot})`, { timeout: 60_000 }, () => {
+describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
   let folder = "";
   let network: HostNetwork;
   /** Steps that undo a test, the last one first. */
@@ -119,16 +118,16 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, { timeout: 60_000 }, () => 
     const { found } = discover();
     const early = sandbox("10.244.0.2");
     const late = pod();
-    await until(() => expect(network.view.linkNamed(late.veth)?.hasFarEnd).toBe(true));
+    await eventually(() => expect(network.view.linkNamed(late.veth)?.hasFarEnd).toBe(true));
     late.add("10.244.0.3");
-    await until(() => expect(found()).toEqual([`10.244.0.3 ${late.uid}`]));
+    await eventually(() => expect(found()).toEqual([`10.244.0.3 ${late.uid}`]));
     const uid = randomUUID();
     early.run(`pod${uid.replaceAll("-", "_")}.slice`);
-    await until(() => expect(found()).toEqual([`10.244.0.2 ${uid}`, `10.244.0.3 ${late.uid}`]));
+    await eventually(() => expect(found()).toEqual([`10.244.0.2 ${uid}`, `10.244.0.3 ${late.uid}`]));
     early.remove();
     const next = pod("10.244.0.2");
     late.remove();
-    await until(() => expect(found()).toEqual([`10.244.0.2 ${next.uid}`]));
+    await eventually(() => expect(found()).toEqual([`10.244.0.2 ${next.uid}`]));
   });
 
   it("corrects the owner when the first process was only a visitor", async () => {
@@ -136,10 +135,10 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, { timeout: 60_000 }, () => 
     const { found } = discover();
     const made = sandbox("10.244.0.2");
     const visitor = made.run(`pod${plugin}`);
-    await until(() => expect(found()).toEqual([`10.244.0.2 ${plugin}`]));
+    await eventually(() => expect(found()).toEqual([`10.244.0.2 ${plugin}`]));
     visitor.kill();
     made.run(`pod${uid}`);
-    await until(() => expect(found()).toEqual([`10.244.0.2 ${uid}`]));
+    await eventually(() => expect(found()).toEqual([`10.244.0.2 ${uid}`]));
   });
 
   it("leaves out the uplink, listed machines, other networks, plain namespaces and a second claim to an address", () => {
@@ -164,13 +163,15 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, { timeout: 60_000 }, () => 
     mkdirSync(`${folder}/later`);
     const good = { hold: NO_HOLD, machines: { [uid]: { name: "shop/web 1", hold: [] } } };
     write(good);
-    await until(() => expect(heard.dips[0]?.name).toBe("shop/web_1"));
+    await eventually(() => expect(heard.dips[0]?.name).toBe("shop/web_1"));
     expect(discovery.warnings()).toEqual([]);
     write({ ...good, hold: { ...NO_HOLD, sources: ["everything"] } });
-    await until(() => expect(discovery.warnings()[0]).toContain("stays in force: hold.sources.0: is not a prefix"));
+    await eventually(() =>
+      expect(discovery.warnings()[0]).toContain("stays in force: hold.sources.0: is not a prefix"),
+    );
     expect(heard.rosters).toEqual([good]);
     write({ hold: NO_HOLD, machines: {} });
-    await until(() => expect(heard.rosters).toHaveLength(2));
+    await eventually(() => expect(heard.rosters).toHaveLength(2));
     expect(discovery.warnings()).toEqual([]);
     expect(heard.dips[0]?.name).toBe("shop/web_1");
   });

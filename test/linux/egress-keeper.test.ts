@@ -2,7 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
 import type { Roster } from "../../agent/discovery/roster.js";
 import { EgressKeeper, holdAtOnce } from "../../agent/io/egress-keeper.js";
@@ -13,12 +13,12 @@ import { forgetConnections } from "../../lib/linux/netfilter/conntrack.js";
 import { removeTable } from "../../lib/linux/netfilter/nft-table.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import { silentLog } from "../kit/silent-log.js";
+import { eventually } from "../kit/until.js";
 import { virtualTime } from "../kit/virtual-time.js";
 import { CLIENT } from "./host-site.js";
 import { enterNetwork, ip, isRoot, needsRoot } from "./namespace.js";
 import { nft } from "./routed-site.js";
 
-const PATIENCE = { timeout: 20_000, interval: 10 };
 /** Time in ms from a change to its write, and from there to a search in the kernel's connections. */
 const [SETTLE_MS, SEARCH_MS] = [5, 20];
 const ALL = { destinations: ["0.0.0.0/0", "::/0"], except: [] };
@@ -86,14 +86,14 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
   it("forgets the flows of VIPs that are lost right after a restart, those of IPv6 in one search", async () => {
     const earlier = keep(DIPS);
     await time.advance(SETTLE_MS);
-    await vi.waitFor(() => expect(rules()).toContain("goto by_vip"), PATIENCE);
+    await eventually(() => expect(rules()).toContain("goto by_vip"));
     earlier.stop();
     for (const dip of DIPS) await sendDatagram(dip);
     const keeper = keep(DIPS);
     await time.advance(SETTLE_MS);
     keeper.setItems(viewOf([]));
     await time.advance(SETTLE_MS);
-    await vi.waitFor(() => expect(keeper.mayMark).toBe(false), PATIENCE);
+    await eventually(() => expect(keeper.mayMark).toBe(false));
     expect(DIPS.map(isTracked)).toEqual([true, true, true]);
     await time.advance(2 * SEARCH_MS);
     expect(DIPS.map(isTracked)).toEqual([false, false, false]);
@@ -109,7 +109,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
     expect(keeper.warnings()).toEqual([expect.stringContaining(`of ${IPV4.address} and 1 more, `)]);
     keeper.setItems(viewOf([IPV4]));
     await time.advance(SETTLE_MS);
-    await vi.waitFor(() => expect(keeper.warnings()[0]).toContain(`of ${IPV6.address}, `), PATIENCE);
+    await eventually(() => expect(keeper.warnings()[0]).toContain(`of ${IPV6.address}, `));
   });
 
   it("holds at once where there is no table, and leaves that of an earlier agent", async () => {

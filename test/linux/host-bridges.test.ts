@@ -9,18 +9,18 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
-import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
 
 const BYTES = new Uint8Array(500_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");
-const PATIENCE = { timeout: 60_000, interval: 20 };
 const NUMBERS = { app: 51, db: 52, other: 53 } as const;
 type Name = keyof typeof NUMBERS;
 const DIP_NAMES = ["app", "db"] as const;
@@ -170,9 +170,9 @@ describe.skipIf(!isRoot).each([
   });
 
   it("pass their health probes", async () => {
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(agent.health.states().map(({ healthy }) => healthy)).toEqual(dips.map(() => true));
-    }, PATIENCE);
+    });
   });
 
   it("are served at a new port, as after a restart of their container", async () => {

@@ -4,17 +4,17 @@ import { createHash } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { IpAddress, PoolId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { setsockopt } from "../../lib/linux/system.js";
+import { eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { type Call, CLIENT, CONFIG, dipIdOf, DIPS, FAMILIES, HostSite, items, PLACES, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, type Network } from "./namespace.js";
 
 const BYTES = new Uint8Array(300_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");
-const PATIENCE = { timeout: 60_000, interval: 20 };
 const SOL_UDP = 17;
 const UDP_SEGMENT = 103;
 const CONTAINER = PLACES[0]!;
@@ -48,11 +48,11 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
   };
   /** Waits until a whole round of answers passes this interface of the outside. */
   const expectAnswersAt = (name: string, calls = open): Promise<void> =>
-    vi.waitFor(async () => {
+    eventually(async () => {
       const before = receivedAt(name);
       for (const call of calls) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
       expect(receivedAt(name) - before).toBeGreaterThan(calls.length * BYTES.length);
-    }, PATIENCE);
+    });
   /** Adds a router with a hardware address of its own to the host's link. */
   const addRouter = (number: number): void =>
     run(
@@ -118,11 +118,11 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     const calls: Call[] = [];
     for (let count = 0; count < 42; count++)
       calls.push(await site.call(site.outside, PLACES[count % 3]!.vips.ipv4, 80));
-    await vi.waitFor(async () => {
+    await eventually(async () => {
       const before = [receivedAt("r8"), receivedAt("r9")];
       for (const call of calls) await call.echo("x".repeat(1_000));
       expect(Math.min(receivedAt("r8") - before[0]!, receivedAt("r9") - before[1]!)).toBeGreaterThan(2_000);
-    }, PATIENCE);
+    });
     run(site.outside, "link del r8");
     for (const call of calls) expect(await call.echo("still here")).toBe("still here");
     for (const { socket } of calls) socket.resetAndDestroy();
@@ -162,16 +162,16 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     for (const { vips } of PLACES)
       expect((await site.call(site.outside, vips.ipv4, 80)).peer.address, "the client").toBe("10.9.0.1");
     run(site.outside, `route replace 203.0.113.0/24 via 10.9.0.2 src ${CLIENT.ipv4} mtu 1500`);
-    await vi.waitFor(async () => {
+    await eventually(async () => {
       await site.knock(site.outside, CONTAINER.vips.ipv4, 80);
       expect(agent.io.counters.lost["no_route"]).toBeGreaterThan(0);
-    }, PATIENCE);
+    });
     expect(agent.io.problem).toBe("the default route is gone");
   });
 
   it("is not ready while its router is silent, or its uplink is down", async () => {
     const expectProblem = (problem: unknown): Promise<void> =>
-      vi.waitFor(() => expect(agent.io.problem).toEqual(problem), PATIENCE);
+      eventually(() => expect(agent.io.problem).toEqual(problem));
     ip("route", "replace", "default", "via", "10.9.0.77");
     await expectProblem("router 10.9.0.77 does not answer on eth0");
     ip("link", "set", "eth0", "down");
@@ -183,12 +183,12 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
 
   it("names a silent IPv6 router, and the missing link of a member without a probe", async () => {
     ip("route", "replace", "default", "via", "fd00:9::77");
-    await vi.waitFor(() => expect(agent.io.problem).toBe("router fd00:9::77 does not answer on eth0"), PATIENCE);
+    await eventually(() => expect(agent.io.problem).toBe("router fd00:9::77 does not answer on eth0"));
     site.raise("eth0");
     ip("link", "set", "con0", "down");
-    await vi.waitFor(() => expect(agent.io.problem).toBe("con0, the interface of 10.1.1.1, is down"), PATIENCE);
+    await eventually(() => expect(agent.io.problem).toBe("con0, the interface of 10.1.1.1, is down"));
     site.raise("con0");
-    await vi.waitFor(() => expect(agent.io.problem).toBeNull(), PATIENCE);
+    await eventually(() => expect(agent.io.problem).toBeNull());
   });
 
   it("follows new hardware addresses of the uplink, the router, and both ends of a cable", async () => {
@@ -207,7 +207,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
 
   it("gives new connections an MSS that fits a lower MTU", async () => {
     ip("link", "set", "eth0", "mtu", "1400");
-    await vi.waitFor(() => expect(agent.io.mtuBytes).toBe(1_400), PATIENCE);
+    await eventually(() => expect(agent.io.mtuBytes).toBe(1_400));
     agent.apply(items()); // with a tick
     const before = agent.io.counters.lost["too_long"];
     for (const call of await callAll()) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
@@ -217,10 +217,10 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
 
   it("tells machines with open connections that their packets no longer fit the route", async () => {
     run(site.host, "route replace default via 10.9.0.1 mtu 1300", "route replace default via fd00:9::1 mtu 1300");
-    await vi.waitFor(async () => {
+    await eventually(async () => {
       for (const call of open) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
       expect(agent.io.counters.lost["too_long"]).toBeGreaterThanOrEqual(4);
-    }, PATIENCE);
+    });
   });
 
   it("restores the addresses of probes after an interface was down", async () => {
@@ -239,9 +239,9 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
       };
     });
     agent.apply([...items(), ...probes]);
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(agent.health.states().map(({ healthy }) => healthy)).toEqual(DIPS.map(() => true));
-    }, PATIENCE);
+    });
     agent.apply(items());
   });
 
@@ -262,14 +262,14 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     const lengths: number[] = [];
     client.on("message", ({ length }) => lengths.push(length));
     server.send(new Uint8Array(3_000), client.address().port, CLIENT.ipv4); // the first packet passes the agent
-    await vi.waitFor(() => expect(lengths).toEqual([1_200, 1_200, 600]), PATIENCE);
+    await eventually(() => expect(lengths).toEqual([1_200, 1_200, 600]));
     for (const socket of [server, client]) socket.close();
     await expectService();
   });
 
   it("reports another address of the uplink, and is not ready while its own DIP is missing", async () => {
     run(site.host, "addr del 10.9.0.2/24 dev eth0", "addr add 10.9.0.3/24 dev eth0");
-    await vi.waitFor(() => expect(addresses).toEqual(["10.9.0.3"]), PATIENCE);
+    await eventually(() => expect(addresses).toEqual(["10.9.0.3"]));
     expect(agent.io.problem).toBe("this server does not have the address of its DIP 10.9.0.2");
     run(site.host, "addr del 10.9.0.3/24 dev eth0");
     site.raise("eth0");

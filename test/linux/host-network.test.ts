@@ -6,6 +6,7 @@ import { claimServer } from "../../lib/linux/instance.js";
 import { Neighbour } from "../../lib/linux/network/neighbour.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { until } from "../kit/until.js";
 
 const ROUTER = "10.0.0.1" as IpAddress;
 const FIRST_MAC = "02:00:00:00:00:01";
@@ -17,11 +18,6 @@ const macText = ({ mac }: Neighbour): string | null =>
     : Buffer.from(mac.buffer)
         .toString("hex")
         .replace(/..(?!$)/g, "$&:");
-
-/** Waits for a notification of the kernel. The time limit only prevents an endless wait. */
-async function until(test: () => boolean): Promise<void> {
-  while (!test()) await new Promise((resolve) => setTimeout(resolve, 5));
-}
 
 describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
   let network: HostNetwork;

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -14,14 +14,13 @@ import { idleMs } from "../../lib/linux/bpf/seen-clock.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { type HookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { silentLog } from "../kit/silent-log.js";
+import { eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { type Call, CLIENT, CONFIG, dipIdOf, DIPS, FAMILIES, HostSite, items, PLACES, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot } from "./namespace.js";
 
 const BYTES = new Uint8Array(2_000_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");
-/** Interfaces are checked every second, and the machine may be busy. */
-const PATIENCE = { timeout: 60_000, interval: 50 };
 
 it("a flow whose packet came just now is not idle", () => {
   expect([idleMs(5, 6), idleMs(6, 6), idleMs(1, 0xffff_ffff)]).toEqual([0, 0, (2 * 2 ** 20) / 1e6]);
@@ -79,9 +78,9 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
   ] as const)("known flows survive it, and the next process takes them over: %s, then %s", async (hooks, nextHooks) => {
     agent = await start(hooks);
     const calls = await callAll();
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(agent.gauge("known-flows")).toBe(calls.length);
-    }, PATIENCE);
+    });
     const ports = portsTaken();
     agent.kill();
     await expectAlive(calls);
@@ -106,9 +105,9 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     const calls: Call[] = [];
     for (const place of PLACES)
       for (const family of FAMILIES) calls.push(await site.call(site.outside, place.vips[family], 80));
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(agent.gauge("known-flows")).toBe(calls.length);
-    }, PATIENCE);
+    });
     agent.kill();
     agent = await BareAgent.start({ config: { ...CONFIG, fast: false }, dips: DIPS, items: items() });
     await expectAlive(calls);
@@ -175,9 +174,9 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     const again = await site.call(site.outside, container!.vips.ipv4, 80);
 
     ip("link", "set", "eth0", "down");
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(programsAt("eth0")).toContain("ananta_wire");
-    }, PATIENCE);
+    });
     site.raise("eth0");
     expect(await again.echo("up")).toBe("up");
 
@@ -191,10 +190,10 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     agent = await start("tcx");
     const { dips } = PLACES[0]!;
     const resolved = (): string => execFileSync("ip", ["-4", "neigh", "show", "dev", "con0"], { encoding: "utf8" });
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(resolved()).toContain(dips.ipv4);
       expect(HostNetwork.shared.view.neighbours.map(({ address }) => address)).toContain(dips.ipv4);
-    }, PATIENCE);
+    });
     agent.apply(items()); // as after each welcome of a Manager
     expect(resolved()).toContain(dips.ipv4);
     agent.setDips(DIPS.filter(({ address }) => address !== dips.ipv4));
@@ -241,11 +240,11 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
   it("restores its programs when other software removed them", async () => {
     agent = await start("classic");
     for (const name of ["con0", "eth0"]) execFileSync("tc", ["qdisc", "del", "dev", name, "clsact"]);
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(programsAt("con0")).toContain("ananta_cable");
       expect(programsAt("eth0")).toContain("ananta_wire");
       expect(programsAt("eth0", "egress")).toContain("ananta_leaving");
-    }, PATIENCE);
+    });
   });
 
   it("logs once how to correct an interface that accepts larger packets than the uplink", async () => {
@@ -253,9 +252,9 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     const log = { ...silentLog, warn: (event: string) => void told.push(event) };
     agent = await BareAgent.start({ config: CONFIG, dips: DIPS, items: items(), log });
     ip("link", "set", "con0", "mtu", "9000");
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(told).toEqual([expect.stringContaining("ip link set con0 mtu 1500")]);
-    }, PATIENCE);
+    });
     ip("link", "set", "con0", "mtu", "1500");
   });
 
@@ -266,9 +265,9 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     for (const hook of hooks) hook.attach(other.program("encapsulate"), "encapsulate");
     const places = (): readonly string[] => [hooks[0]!.placeOf("ananta_cable"), hooks[1]!.placeOf("ananta_wire")];
     expect(places()).toEqual(["behind", "behind"]);
-    await vi.waitFor(() => {
+    await eventually(() => {
       expect(places()).toEqual(["first", "first"]);
-    }, PATIENCE);
+    });
     expect(hooks.map((hook) => hook.placeOf("encapsulate"))).not.toContain("gone");
     execFileSync("nft", ["flush", "ruleset"]);
     await callAll();

@@ -7,6 +7,7 @@ import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { XdpIoConfig } from "../../mux/config.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { eventually, until } from "../kit/until.js";
 import { dipItem, SITE, VIP } from "../mux/dataplane/mux-kit.js";
 import { read, tcp } from "../packet/packet-kit.js";
 import {
@@ -17,7 +18,6 @@ import {
   MuxOnCable,
   removeCable,
   ROUTER_MAC,
-  until,
   Wire,
 } from "./mux-on-cable.js";
 
@@ -67,15 +67,14 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
 
   /** Waits until the process and the kernel's program both forward all new flows to exactly these hops. */
   async function forwardsTo(hops: string, at = wire): Promise<void> {
-    const patience = { timeout: 20_000, interval: 20 };
     const fromVip = (client: string): Uint8Array => tcp(client.replace(/^[^:]*/, VIP), `${VIP}:80`, "S");
-    await expect.poll(() => sample(fromVip, at), patience).toBe(hops); // these are for the process
+    await eventually(async () => expect(await sample(fromVip, at)).toBe(hops)); // these are for the process
     const byKernel = async (): Promise<readonly unknown[]> => {
       const before = mux.dataplane.forwardedByKernel().packets;
       const seen = await sample((client) => tcp(client, `${VIP}:80`, "S"), at);
       return [seen, mux.dataplane.forwardedByKernel().packets - before];
     };
-    await expect.poll(byKernel, patience).toEqual([hops, FLOWS]);
+    await eventually(async () => expect(await byKernel()).toEqual([hops, FLOWS]));
   }
 
   it("follows several routers, the loss of one, a new gateway and an IPv6 next hop", async () => {
@@ -145,8 +144,7 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
     addRouter();
     start("10.0.0.1");
     await forwardsTo("02>01");
-    const says = (problem: string | null): Promise<void> =>
-      expect.poll(() => mux.io.problem, { timeout: 20_000 }).toBe(problem);
+    const says = (problem: string | null): Promise<void> => eventually(() => expect(mux.io.problem).toBe(problem));
     ip("route del default");
     await says("no host can be reached: there is no route to 10.0.0.1");
     wire.send(tcp("198.51.100.7:80", `${VIP}:80`, "S"));
@@ -192,9 +190,9 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
       return frame === undefined ? 0 : read(frame.subarray(ETHERNET_BYTES)).protocol;
     };
     ip("link set eth0 mtu 1400");
-    await expect.poll(() => protocolFor(1_390), { timeout: 20_000 }).toBe(1);
+    await eventually(async () => expect(await protocolFor(1_390)).toBe(1));
     for (const name of ["far", "eth0"]) ip(`link set ${name} mtu 2000`);
-    await expect.poll(() => protocolFor(1_900), { timeout: 20_000 }).toBe(4); // too long for a frame of AF_XDP
+    await eventually(async () => expect(await protocolFor(1_900)).toBe(4)); // too long for a frame of AF_XDP
 
     for (const words of ["eth0 down", "eth0 name card", "card up"]) ip(`link set ${words}`);
     addRouter("card");

@@ -204,8 +204,3 @@ export function removeCable(): void {
   HostNetwork.shared.close();
   ip("link del eth0");
 }
-
-/** Waits for an effect in the kernel. The test's own timeout ends an endless wait. */
-export async function until(test: () => boolean): Promise<void> {
-  while (!test()) await new Promise((resolve) => setTimeout(resolve, 2));
-}

@@ -12,15 +12,15 @@ import { VIP_INTERFACE } from "../../lib/linux/network/vip-interface.js";
 import { finishChecksum } from "../../lib/linux/ports/unfinished-checksum.js";
 import { markRelayed } from "../../lib/packet/relay-mark.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { eventually, until } from "../kit/until.js";
 import { dipItem, ruleItem, SITE, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
-import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, until, Wire } from "./mux-on-cable.js";
+import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, Wire } from "./mux-on-cable.js";
 import { VIP6 } from "./over-ipv6.js";
 
 const ETHERNET_BYTES = 14;
 const OUTER_BYTES = 20;
 const ITEMS = [...SITE, vipItem(2, VIP6), ruleItem(2, 53, 17)];
-const PATIENCE = { timeout: 20_000, interval: 20 };
 const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
 const RUN_TS = new URL("../../scripts/run-ts.mjs", import.meta.url).href;
 
@@ -66,7 +66,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
             finishChecksum(new DataView(buffer), OUTER_BYTES, length - OUTER_BYTES);
           return tunnels.map((packet) => readEncapsulated(packet).inner.destination);
         };
-        await expect.poll(tunnelled, PATIENCE).toContain(vip);
+        await eventually(() => expect(tunnelled()).toContain(vip));
       }
     }
 
@@ -99,23 +99,15 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       closing(new LocatorPublisher()).publish({ interface: at, locators: [locator as IpAddress] });
       const agent = closing(new Wire(at, false));
       let port = 1_024;
-      const arrived = (packet: (client: string) => Uint8Array) => (): readonly string[] => {
-        wire.send(packet(`198.51.100.7:${port++}`));
-        return agent.receive().map((frame) => read(frame.subarray(ETHERNET_BYTES)).destination);
-      };
-      await expect
-        .poll(
-          arrived((client) => udp(client, `${VIP}:53`)),
-          PATIENCE,
-        )
-        .toContain(locator);
-      await expect.poll(() => agent.receive().length, PATIENCE).toBe(0);
-      await expect
-        .poll(
-          arrived((client) => tcp(client, `${VIP}:80`, "S")),
-          PATIENCE,
-        )
-        .toContain(locator);
+      for (const packet of [(from: string) => udp(from, `${VIP}:53`), (from: string) => tcp(from, `${VIP}:80`, "S")]) {
+        const sent: Buffer[] = [];
+        await eventually(() => {
+          sent.push(Buffer.from(packet(`198.51.100.7:${port++}`)));
+          wire.send(sent.at(-1)!);
+          const frames = agent.receive().filter((frame) => sent.some((inner) => Buffer.from(frame).includes(inner)));
+          expect(frames.map((frame) => read(frame.subarray(ETHERNET_BYTES)).destination)).toContain(locator);
+        });
+      }
       expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
     });
 
@@ -136,7 +128,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
         await until(() => mux.dataplane.telemetry.totals().drops.no_rule > before.drops.no_rule);
         return mux.dataplane.telemetry.totals().received.packets - before.received.packets === 2;
       };
-      await expect.poll(() => takes(segment), PATIENCE).toBe(false);
+      await eventually(async () => expect(await takes(segment)).toBe(false));
       const taken = [];
       for (const packet of [probe(1), probe(2), probe(3), relay, strayFlows]) taken.push(await takes(packet));
       expect(taken).toEqual([false, true, true, true, true]);
@@ -149,7 +141,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
     const remembers = async (mac: string, change: () => void): Promise<void> => {
       ip(`neigh replace ${VIP} lladdr 02:00:00:00:00:77 nud stale dev far`);
       change();
-      await expect.poll(() => ip(`neigh show ${VIP} dev far`), PATIENCE).toContain(mac);
+      await eventually(() => expect(ip(`neigh show ${VIP} dev far`)).toContain(mac));
     };
     await remembers("02:00:00:00:00:99", () => ip("link set eth0 address 02:00:00:00:00:99"));
     ip("link del eth0");
@@ -171,7 +163,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       wire.send(udp("10.9.0.3:46802", "10.9.0.2:46802"), undefined, [], MUX_MAC); // a living MUX would take it
       return received;
     };
-    await expect.poll(count, PATIENCE).toBeGreaterThan(0);
+    await eventually(() => expect(count()).toBeGreaterThan(0));
     const filters = (): string => String(execFileSync("tc", ["filter", "show", "dev", "eth0", "ingress"]));
     expect(filters()).toContain("ananta_mux_in");
     expect(removeStubs()).toEqual(["filters of a MUX at eth0"]);

@@ -1,9 +1,10 @@
 /** After a restore, the Managers give ids anew to the DIPs that came after the snapshot. */
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import { silentLog } from "../kit/silent-log.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { CLIENT, CONFIG, FAMILIES, items } from "./host-site.js";
 import { isRoot, needsRoot } from "./namespace.js";
@@ -29,13 +30,13 @@ test.skipIf(!isRoot || !hasNft)(
       removeFromInterfaces();
       site.close();
     });
-    await vi.waitFor(() => expect(nft("list ruleset")).toContain(dips[0]!.mac), { timeout: 20_000, interval: 20 });
+    await eventually(() => expect(nft("list ruleset")).toContain(dips[0]!.mac));
 
     agent.apply(viewOf(pods.map((pod, at) => ({ ...pod, number: pods[1 - at]!.number }))));
     for (const family of FAMILIES) {
       const outside = await site.udp(site.outside, family, PORT);
       for (const { network, vips } of pods) {
-        const arrival = once(outside, "message", { signal: AbortSignal.timeout(20_000) });
+        const arrival = once(outside, "message", { signal: AbortSignal.timeout(DEADLINE_MS) });
         (await site.udp(network, family)).send("from a pod", PORT, CLIENT[family]);
         expect((await arrival)[1]).toMatchObject({ address: vips[family] });
       }

@@ -9,6 +9,7 @@ import { DATAGRAMS, type Segmentation } from "../../lib/linux/ports/port.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { XdpSocket } from "../../lib/linux/ports/xdp-socket.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { until } from "../kit/until.js";
 import { batchOf, packetsOf, read, udp } from "../packet/packet-kit.js";
 
 /** To all, from the machine, IPv4. */
@@ -40,11 +41,11 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
 
   async function nextCopies(): Promise<readonly Uint8Array[]> {
     const batch = new PacketBatch();
-    for (;;) {
+    await until("copies", () => {
       batch.clear();
-      if (tap.receive(batch) === 0) await new Promise((wake) => setTimeout(wake, 1));
-      else if (batch.packet(0)[0]! >> 4 === 4) return packetsOf(batch); // the kernel itself sends IPv6 packets
-    }
+      return tap.receive(batch) > 0 && batch.packet(0)[0]! >> 4 === 4; // the kernel itself sends IPv6 packets
+    });
+    return packetsOf(batch);
   }
 
   it("copy the right bytes of long packets also after the interface was down", async () => {

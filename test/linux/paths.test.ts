@@ -6,6 +6,7 @@ import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
 import type { Path, PathQuery } from "../../lib/linux/network/path.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
+import { eventually } from "../kit/until.js";
 import { enterNetwork, isRoot, Network } from "./namespace.js";
 
 const ip = (...lines: readonly string[]): void => void execFileSync("ip", ["-batch", "-"], { input: lines.join("\n") });
@@ -46,7 +47,7 @@ describe.skipIf(!isRoot)("the path to a destination (needs root)", () => {
   function follow(query: Partial<Record<keyof PathQuery, string>> = {}): (expected: string) => Promise<void> {
     let told: Path;
     told = network.follow({ destination: ELSEWHERE.ipv4, ...query } as PathQuery, (path) => (told = path)).current;
-    return (expected) => expect.poll(() => text(told), { timeout: 20_000, interval: 5 }).toBe(expected);
+    return (expected) => eventually(() => expect(text(told)).toBe(expected));
   }
 
   it("needs no default route, and tells local, direct and routed destinations apart", async () => {
@@ -118,7 +119,7 @@ describe.skipIf(!isRoot)("the path to a destination (needs root)", () => {
     await onSecond("router 10.0.2.1 does not answer on eth2");
     atRouters("address add 10.0.2.1/24 dev far2");
     await onSecond(`routed, ${SECOND}`);
-  }, 60_000);
+  });
 
   it.each([
     { flood: "routes", line: (n: number) => `route add 10.200.${n >> 8}.${n & 255}/32 dev lo` },

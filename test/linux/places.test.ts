@@ -2,10 +2,11 @@
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { PoolId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
 import type { HostItem, SecurityRuleItem } from "../../lib/dataplane/host-items.js";
+import { eventually } from "../kit/until.js";
 import { SEED } from "../packet/packet-kit.js";
 import { BareAgent } from "./bare-agent.js";
 import { redirects } from "./fastpath-redirects.js";
@@ -27,8 +28,6 @@ import { isRoot, needsRoot } from "./namespace.js";
 
 const run = promisify(execFile);
 const CASES = PLACES.flatMap((place) => FAMILIES.map((family) => [place.name, family, place] as const));
-/** Long, because the machine may be busy. */
-const PATIENCE = { timeout: 60_000, interval: 20 };
 const ANY = { ipv4: "0.0.0.0/0", ipv6: "::/0" };
 
 const random = createRandom(SEED);
@@ -92,7 +91,7 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       ] as const) {
         const before = tracked();
         await begin();
-        await vi.waitFor(() => expect(tracked()).toBeGreaterThanOrEqual(before + packets), PATIENCE);
+        await eventually(() => expect(tracked()).toBeGreaterThanOrEqual(before + packets));
       }
     });
 
@@ -119,9 +118,9 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       agent.apply(guarded({ protocol: "udp" }, { direction: "out", protocol: "udp" }));
       const before = drops();
       const calls = [await site.knock(site.outside, vip, 80), await site.knock(where(), CLIENT[family], SERVICE)];
-      await vi.waitFor(() => {
+      await eventually(() => {
         expect(drops()).toBeGreaterThanOrEqual(before + 2);
-      }, PATIENCE);
+      });
       expect(await site.ask(site.outside, vip, 80)).toBe(CLIENT[family]);
       expect(await site.ask(where(), CLIENT[family], SERVICE)).toBe(vip);
       expect(calls.every(({ connecting }) => connecting)).toBe(true);
@@ -142,14 +141,14 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
         ...(protocol === "udp" ? { send: "00" } : {}),
       });
       agent.apply([...items(), probe(1, "tcp", SERVICE), probe(2, "udp", SERVICE), probe(3, "tcp", 9)]);
-      await vi.waitFor(() => {
+      await eventually(() => {
         const states = agent.health.states().map(({ poolId, healthy }) => [poolId, healthy]);
         expect(states.sort()).toEqual([
           [1, true],
           [2, true],
           [3, false],
         ]);
-      }, PATIENCE);
+      });
     });
 
     it("exchanges packets directly with a machine of another host (FastPath)", async () => {
@@ -166,10 +165,10 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       }))
         agent.hear(packet);
       expect(agent.dataplane.fastpath().redirected).toBe(before.redirected + 2);
-      await vi.waitFor(async () => {
+      await eventually(async () => {
         expect(await call.echo("straight")).toBe("straight");
         expect(agent.dataplane.fastpath().sent).toBeGreaterThan(before.sent);
-      }, PATIENCE);
+      });
       const { sent, received } = agent.dataplane.fastpath();
       expect(await call.hashOfEcho(bytes)).toBe(hash);
       const after = agent.dataplane.fastpath();

@@ -11,6 +11,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { silentLog } from "../kit/silent-log.js";
+import { eventually, until } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { redirects } from "./fastpath-redirects.js";
 import {
@@ -47,7 +48,6 @@ import {
 
 const BYTES = new Uint8Array(1_000_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");
-const PATIENCE = { timeout: 20_000, interval: 20 };
 const RECORDER = 9_000;
 const OWN_DIPS = DIPS.filter(({ nic }) => nic === null);
 const OWN_IDS = OWN_DIPS.map(({ address }) => dipIdOf(address));
@@ -78,13 +78,13 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
   }
   const hasTable = (): boolean => nft("list tables").includes("inet ananta");
   const tableHas = (text: string): Promise<void> =>
-    vi.waitFor(() => expect(hasTable() ? nft("list table inet ananta") : "").toContain(text), PATIENCE);
+    eventually(() => expect(hasTable() ? nft("list table inet ananta") : "").toContain(text));
   /** Waits until the table sends flows of the pod through a VIP. */
   const leaves = ({ dips }: Pick<Pod, "dips">): Promise<void> =>
-    vi.waitFor(() => {
+    eventually(() => {
       const rules = hasTable() ? nft("list chain inet ananta leaving").replaceAll(/,\n/g, ",") : "";
       expect(rules).toMatch(new RegExp(`${dips[0]!.mac}.*goto by_vip`));
-    }, PATIENCE);
+    });
   const sourceOf = async (from: Pick<Pod, "network">, to: string): Promise<string> =>
     (await site.call(from.network, to, SERVICE)).peer.address;
   const sourcesOf = (text: string): string[] =>
@@ -97,7 +97,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
   /** Returns the source with which one datagram arrives. */
   async function sourceOfDatagram(socket: Socket, to: string): Promise<string> {
     const text = send(socket, to);
-    return vi.waitUntil(() => sourcesOf(text)[0], PATIENCE);
+    return until(() => sourcesOf(text)[0]);
   }
   /** A later datagram to an address that is not held shows that the first one would have arrived. */
   async function expectHeld(pod: Pod): Promise<void> {
@@ -193,7 +193,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     for (const family of FAMILIES) {
       (await site.udp(site.outside, family)).send(BYTES.subarray(0, 1_400), 81, narrow.vips[family]);
       const route = (): string => execFileSync("ip", ["route", "get", narrow.vips[family]], { encoding: "utf8" });
-      await vi.waitFor(() => expect(site.outside.run(route)).toContain("mtu 1300"), PATIENCE);
+      await eventually(() => expect(site.outside.run(route)).toContain("mtu 1300"));
     }
     site.unplug(narrow);
   });
@@ -216,17 +216,17 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
       const ends = { initiator: endOf(bridged, call.peer.port), responder: endOf(routed, 80) };
       const { received } = agent.dataplane.fastpath();
       for (const packet of redirects({ ...ends, mux, key: FASTPATH_KEY })) agent.hear(packet);
-      await vi.waitFor(async () => {
+      await eventually(async () => {
         await expectAlive([call]);
         expect(agent.dataplane.fastpath().received).toBeGreaterThan(received + 1);
-      }, PATIENCE);
+      });
       expect(await call.hashOfEcho(BYTES)).toBe(HASH);
       calls.push(await site.call(bridged.network, CLIENT[family], SERVICE));
     }
     expect(invalidPackets()).toBe(before);
     await expectAlive(calls);
     agent.dataplane.flows.reset({}, () => undefined);
-    await vi.waitFor(() => expect(calls.map(({ socket }) => socket.destroyed)).toEqual([true, true]), PATIENCE);
+    await eventually(() => expect(calls.map(({ socket }) => socket.destroyed)).toEqual([true, true]));
   });
 
   it("answer health probes", async () => {
@@ -240,7 +240,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     );
     agent.apply([...viewOf([bridged, routed]), ...probes]);
     const states = (): boolean[] => agent.health.states().map(({ healthy }) => healthy);
-    await vi.waitFor(() => expect(states()).toEqual(probes.map(() => true)), PATIENCE);
+    await eventually(() => expect(states()).toEqual(probes.map(() => true)));
   });
 
   it("keep their connections while 250 other pods come and go, and without an agent", async () => {
@@ -272,7 +272,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     await expectHeld(bridged);
     await start([bridged, routed], [bridged, routed], "later");
     await expectAlive(calls);
-    await vi.waitFor(() => expect(agent.io.problem).toBe("the roster has not been read yet"), PATIENCE);
+    await eventually(() => expect(agent.io.problem).toBe("the roster has not been read yet"));
     await leaves(bridged);
     expect(await sourceOf(bridged, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
   });
@@ -310,10 +310,10 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     async function moveTo(sources: Addresses): Promise<void> {
       for (const family of FAMILIES) {
         const texts: string[] = [];
-        await vi.waitFor(() => {
+        await eventually(() => {
           texts.push(send(sockets[family], CLIENT[family]));
           expect(texts.flatMap(sourcesOf)).toContain(sources[family]);
-        }, PATIENCE);
+        });
       }
     }
     await moveTo(NODE);
@@ -366,12 +366,12 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     nft("flush chain inet ananta unmasqueraded");
     vi.stubEnv("PATH", "/nowhere");
     try {
-      await vi.waitFor(() => expect(agent.io.problem).toContain("the program nft is not in PATH"), PATIENCE);
+      await eventually(() => expect(agent.io.problem).toContain("the program nft is not in PATH"));
       await expectHeld(bridged); // its packets are masqueraded, and the program drops them
     } finally {
       vi.stubEnv("PATH", PATH);
     }
-    await vi.waitFor(() => expect(agent.io.problem).toBeNull(), PATIENCE);
+    await eventually(() => expect(agent.io.problem).toBeNull());
     agent.kill();
     expect(removeFromInterfaces()).toContain("nftables table ananta");
     expect(hasTable()).toBe(false);

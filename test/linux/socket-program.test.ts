@@ -1,6 +1,5 @@
 /** The filters of MUX and agent work on kernels that leave a socket little room for one. */
 import { existsSync, writeFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -10,6 +9,7 @@ import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { until } from "../kit/until.js";
 import { batchOf, packetsOf, udp } from "../packet/packet-kit.js";
 
 /** Network namespaces have this setting from Linux 6.8 on. Earlier kernels have little room by default. */
@@ -37,7 +37,7 @@ describe.runIf(isRoot)("a socket with room for 128 instructions (needs root)", (
     for (const packet of [other, wanted]) router.send(batchOf(packet), 0, HEADER, NOT_CUT);
     router.flush();
     const batch = new PacketBatch();
-    while (mux.receive(batch, 0, { kind: 0, segmentBytes: 0 }) === 0) await sleep(1);
+    await until(() => mux.receive(batch, 0, { kind: 0, segmentBytes: 0 }) > 0);
     expect(packetsOf(batch)).toEqual([wanted]);
     for (const each of [mux, router, object]) each.close();
   });

@@ -1,11 +1,11 @@
 /** A MUX on a real interface: packets in and out, and the messages when something is wrong. */
 import { spawn } from "node:child_process";
-import { setTimeout } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { eventually, until } from "../kit/until.js";
 import { dipItem, remove, ruleItem, SITE, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
 import {
@@ -16,7 +16,6 @@ import {
   MuxOnCable,
   removeCable,
   ROUTER_MAC,
-  until,
   Wire,
 } from "./mux-on-cable.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
@@ -206,7 +205,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     expect(await answered(1, first)).toEqual(ROUTER_MAC);
     expect(mux!.dataplane.forwardedByKernel().packets).toBe(1);
     addRouter("eth0", second);
-    while (String(await answered(1, first)) !== String(second)) await setTimeout(5);
+    await eventually(async () => expect(await answered(1, first)).toEqual(second));
     expect(await answered(2, first)).toEqual(second);
   });
 

@@ -102,6 +102,6 @@ async function runWorld(seed: number): Promise<void> {
 describe("whatever breaks and is mended, acknowledged entries stay and a leader returns", () => {
   for (let world = 0; world < WORLDS; world++) {
     const seed = testSeed(`chaos ${world}`);
-    test(`world of seed ${seed}`, { timeout: 120_000 }, () => runWorld(seed));
+    test(`world of seed ${seed}`, () => runWorld(seed));
   }
 });

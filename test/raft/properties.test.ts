@@ -209,7 +209,7 @@ describe("the log", () => {
       }),
       { seed, numRuns: 300 },
     );
-  }, 30_000);
+  });
 
   test("an append window counts exactly the appends that were added and not yet removed, over a long run", () => {
     fc.assert(

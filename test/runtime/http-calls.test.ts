@@ -21,9 +21,9 @@ import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 
 const ECHO = { path: "/test.v1.Http/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
-const PATIENCE = { timeout: 20_000 };
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-http-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -76,7 +76,7 @@ async function serve(tls: TlsMode, clock = nodeClock) {
     await server.stop(0);
     env.tls?.store.stop();
   });
-  const echo = async () => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: 20_000 })).text;
+  const echo = async () => (await channel.call(ECHO, { text: "hi" }, { deadlineMs: DEADLINE_MS })).text;
   return { server, revoke, calls, state, echo, port: Number(server.address.split(":")[1]) };
 }
 
@@ -150,7 +150,7 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
     const { publicKey } = new X509Certificate(readFileSync(join(anna, "node.crt")));
     revoke(keyText(publicKey));
     expect(await said(port, version, { as: anna })).toMatch(/^401 .*server web3 was removed/);
-    await expect.poll(() => calls.map(({ signal }) => signal.aborted), PATIENCE).toEqual([true]);
+    await eventually(() => expect(calls.map(({ signal }) => signal.aborted)).toEqual([true]));
   });
 
   test("refuses a body of more than 4 MB", async () => {
@@ -173,7 +173,7 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
     // More than all calls may hold at a time.
     for await (const chunk of input) if ((bytes += (chunk as Buffer).length) > 16 * MEGABYTE) break;
     expect(bytes).toBeGreaterThan(16 * MEGABYTE);
-    await expect.poll(() => calls[0]?.signal.aborted, PATIENCE).toBe(true);
+    await eventually(() => expect(calls[0]?.signal.aborted).toBe(true));
   });
 
   test("counts answers that are not read against the memory of gRPC", async () => {
@@ -189,7 +189,7 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
     const { port, server, calls } = await serve("off");
     const held = said(port, version, { path: "/held" });
     const { input } = await ask(port, version, { path: "/stream" });
-    await expect.poll(() => calls.length, PATIENCE).toBe(2);
+    await eventually(() => expect(calls.length).toBe(2));
     await server.stop(0);
     expect(await held).toMatch(/^503 .*is stopping","outcomeUnknown":true/);
     await expect(textOf(input)).rejects.toThrow();
@@ -204,7 +204,7 @@ test("a request whose body stays incomplete is cut off, and reaches no handler",
   const session = connectHttp2(`http://127.0.0.1:${port}`, { createConnection: () => socketTo(port, "h2", undefined) });
   const stream = session.on("error", () => undefined).request({ ":method": "PUT" });
   stream.on("error", () => undefined).write("{}");
-  await expect.poll(() => [socket.destroyed, stream.destroyed], PATIENCE).toEqual([true, true]);
+  await eventually(() => expect([socket.destroyed, stream.destroyed]).toEqual([true, true]));
   expect(calls).toEqual([]);
 });
 
@@ -222,7 +222,7 @@ test("all calls of a connection end with it, also those whose answers wait behin
   const { port, calls } = await serve("off");
   const socket = socketTo(port, "http/1.1", undefined);
   socket.write("GET /held HTTP/1.1\r\nHost: a\r\n\r\nGET /stream HTTP/1.1\r\nHost: a\r\n\r\n");
-  await expect.poll(() => calls.length, PATIENCE).toBe(2);
+  await eventually(() => expect(calls.length).toBe(2));
   socket.destroy();
-  await expect.poll(() => calls.every(({ signal }) => signal.aborted), PATIENCE).toBe(true);
+  await eventually(() => expect(calls.every(({ signal }) => signal.aborted)).toBe(true));
 });

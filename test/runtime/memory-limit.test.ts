@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
 import { connect, createServer, type AddressInfo } from "node:net";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import { type Method, unary } from "../../lib/runtime/env.js";
 import { nodeClock } from "../../lib/runtime/node/clock.js";
@@ -10,9 +10,9 @@ import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
 import { type Holding, MEGABYTE, MemoryLimit } from "../../lib/runtime/node/memory-limit.js";
 import { OpsServer } from "../../lib/runtime/ops-http.js";
 import { silentLog } from "../kit/silent-log.js";
+import { eventually } from "../kit/until.js";
 import { testSeed } from "../kit/virtual-world.js";
 
-const PATIENCE = { timeout: 20_000 };
 const times = <Item>(count: number, make: (at: number) => Item): Item[] =>
   Array.from({ length: count }, (_, at) => make(at));
 
@@ -81,7 +81,7 @@ const onLinux = test.runIf(process.platform === "linux");
 onLinux("many clients with unfinished requests keep no more than the total, and a small call is served", async () => {
   const call = await serve((request) => Promise.resolve(request));
   const streams = times(12, (at) => call(10 + at, MEGABYTE, false));
-  await vi.waitFor(() => expect(streams.filter(isCancelled)).toHaveLength(8), PATIENCE);
+  await eventually(() => expect(streams.filter(isCancelled)).toHaveLength(8));
   // This one fits only if another one goes.
   expect(await statusOf(call(2, MEGABYTE / 2))).toBe("0");
 });
@@ -93,7 +93,7 @@ onLinux("a request counts until its handler is done, although its caller has gon
   );
   for (let count = 1; count <= 2; count++) {
     const stream = call(10 + count, MEGABYTE);
-    await vi.waitFor(() => expect(waiting).toHaveLength(count), PATIENCE);
+    await eventually(() => expect(waiting).toHaveLength(count));
     stream.close(constants.NGHTTP2_CANCEL);
   }
   expect(await statusOf(call(2, 10))).toBe("0");
@@ -121,7 +121,7 @@ onLinux(
       const socket = connect({ host: "127.0.0.1", port, localAddress: `127.0.0.${client}` }).on("error", () => {});
       const before = readings;
       socket.write("GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-      await vi.waitFor(() => expect(readings).toBe(before + 1), PATIENCE);
+      await eventually(() => expect(readings).toBe(before + 1));
       return socket;
     };
     const isWhole = (socket: Awaited<ReturnType<typeof ask>>): Promise<boolean> =>

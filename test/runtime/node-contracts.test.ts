@@ -8,6 +8,7 @@ import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { diskContract } from "../kit/disk-contract.js";
 import { networkContract } from "../kit/network-contract.js";
 import { TestAuthority } from "../kit/test-certificates.js";
+import { until } from "../kit/until.js";
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => void nodeClock.setTimer(ms, resolve));
 
@@ -32,13 +33,7 @@ describe.each([
       client: clientEnv,
       anyAddress: "127.0.0.1:0",
       run: (promise) => promise,
-      until: async (predicate) => {
-        const endMs = env.clock.nowMs() + 5_000;
-        while (!predicate()) {
-          if (env.clock.nowMs() > endMs) throw new Error("it did not happen within 5 s");
-          await sleep(1);
-        }
-      },
+      until: async (predicate) => void (await until(predicate)),
       pass: (ms) => sleep(ms),
       dispose: () => {
         env.tls?.store.stop();

@@ -7,6 +7,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { type Method, bidi, unary } from "../../lib/runtime/env.js";
 import { type NodeEnv, createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { textCodec } from "../kit/network-contract.js";
+import { DEADLINE_MS } from "../kit/until.js";
 
 const ECHO: Method<{ text: string }, { text: string }> = {
   path: "/test.v1.Node/Echo",
@@ -130,7 +131,9 @@ describe("the real environment", () => {
       unary(ECHO, () => Promise.reject(new TypeError("a defect"))),
     ]);
     const channel = env.network.connect(server.address);
-    await expect(channel.call(ECHO, { text: "x" }, { deadlineMs: 1_000 })).rejects.toMatchObject({ code: "INTERNAL" });
+    await expect(channel.call(ECHO, { text: "x" }, { deadlineMs: DEADLINE_MS })).rejects.toMatchObject({
+      code: "INTERNAL",
+    });
     expect(lines).toHaveLength(1);
     expect(JSON.parse(lines[0] ?? "")).toMatchObject({
       level: "error",

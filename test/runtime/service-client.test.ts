@@ -2,9 +2,9 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { nodeServiceClient } from "../../lib/runtime/node/service-client.js";
+import { DEADLINE_MS } from "../kit/until.js";
 
 const LOCAL = "127.0.0.1";
-const TIMEOUT_MS = 5_000;
 
 let server: Server;
 /** Its port is in use, but nothing listens there. */
@@ -27,10 +27,10 @@ test("a machine that cannot send a datagram learns it before", async () => {
 
 test("an open and a refused connection tell their own ends", async () => {
   const port = (server.address() as AddressInfo).port;
-  const open = await nodeServiceClient.connect(LOCAL, port, TIMEOUT_MS);
+  const open = await nodeServiceClient.connect(LOCAL, port, DEADLINE_MS);
   expect(open).toMatchObject({ result: "open", source: LOCAL });
   expect(open.sourcePort).toBeGreaterThan(0);
-  const refused = await nodeServiceClient.connect(LOCAL, other.localPort!, TIMEOUT_MS);
+  const refused = await nodeServiceClient.connect(LOCAL, other.localPort!, DEADLINE_MS);
   expect(refused).toMatchObject({ result: "refused", source: LOCAL });
   expect(refused.sourcePort).toBeGreaterThan(0);
 });

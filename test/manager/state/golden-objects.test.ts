@@ -245,7 +245,7 @@ const withoutZeros = (spec: unknown, path: string): unknown =>
     return isLeftOut && !isTested ? undefined : value;
   });
 
-test("objects have the recorded bytes, messages and checks", { timeout: 60_000 }, async () => {
+test("objects have the recorded bytes, messages and checks", async () => {
   const lines = [
     ...LEVELS.flatMap((level) => [...logRecord(level)]),
     ...KINDS.flatMap((kind) => [...fieldRecord(kind)]),

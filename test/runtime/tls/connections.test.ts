@@ -13,6 +13,7 @@ import { remoteWallMs } from "../../../lib/runtime/node/remote-clock.js";
 import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../../kit/network-contract.js";
 import { FUTURE, PAST, TestAuthority } from "../../kit/test-certificates.js";
+import { DEADLINE_MS, eventually } from "../../kit/until.js";
 
 type Text = ReturnType<typeof textCodec.decode>;
 const method = (name: string, kind: Method<Text, Text>["kind"]): Method<Text, Text> => ({
@@ -66,7 +67,7 @@ function connect(server: Server, tls: TlsMode, certificates = host): Channel {
 }
 
 const ask = (channel: Channel): Promise<string> =>
-  channel.call(WHO, { text: "" }, { deadlineMs: 5_000 }).then(({ text }) => text);
+  channel.call(WHO, { text: "" }, { deadlineMs: DEADLINE_MS }).then(({ text }) => text);
 
 /** Message of the refusal that the caller sees. */
 async function refusal(channel: Channel): Promise<string> {
@@ -254,5 +255,5 @@ test("a refused client is accepted after its certificate was replaced", async ()
   expect(await refusal(channel)).toContain("expired");
   await site.issue("spiffe://site-a/host/renewed");
   await env.tls?.store.refresh();
-  await expect.poll(() => ask(channel).catch(() => "refused")).toBe("spiffe://site-a/host/renewed");
+  await eventually(async () => expect(await ask(channel).catch(() => "refused")).toBe("spiffe://site-a/host/renewed"));
 });

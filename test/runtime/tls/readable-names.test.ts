@@ -11,6 +11,7 @@ import { unary } from "../../../lib/runtime/env.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
 import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
 import { TestAuthority } from "../../kit/test-certificates.js";
+import { DEADLINE_MS } from "../../kit/until.js";
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-readable-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -52,7 +53,7 @@ async function captureApply(tls: TlsMode): Promise<Buffer> {
       { metadata, backendPool: {} },
       { metadata: { ...metadata, name: "front-vip" }, vip: { address: "203.0.113.1" } },
     ];
-    expect(await channel.call(operator.apply, { objects }, { deadlineMs: 60_000 })).toMatchObject({ index: 7 });
+    expect(await channel.call(operator.apply, { objects }, { deadlineMs: DEADLINE_MS })).toMatchObject({ index: 7 });
   } finally {
     channel.close();
     relay.close();

@@ -12,6 +12,7 @@ import { type NodeEnv, createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { textCodec } from "../../kit/network-contract.js";
 import { TestAuthority } from "../../kit/test-certificates.js";
 import type { Issued } from "../../../lib/runtime/node/tls/issue.js";
+import { DEADLINE_MS, eventually } from "../../kit/until.js";
 
 type Text = ReturnType<typeof textCodec.decode>;
 const codecs = { request: textCodec, response: textCodec };
@@ -60,7 +61,7 @@ test("no request fails and no stream ends while all certificates and the authori
   });
   const ask = async (channel: Channel, text: string): Promise<void> => {
     try {
-      expect(await channel.call(ECHO, { text }, { deadlineMs: 30_000 })).toEqual({ text });
+      expect(await channel.call(ECHO, { text }, { deadlineMs: DEADLINE_MS })).toEqual({ text });
     } catch (caught) {
       failures.push(AnantaError.from(caught).message);
     }
@@ -94,7 +95,7 @@ test("no request fails and no stream ends while all certificates and the authori
   await load("new");
 
   expect(failures).toEqual([]);
-  await expect.poll(() => heard).toEqual(clients.map(() => (11 * REQUESTS) / 2));
+  await eventually(() => expect(heard).toEqual(clients.map(() => (11 * REQUESTS) / 2)));
 
   const certificates = await old.issue("spiffe://site-a/host/late", { trusts: [old.ca, next.ca] });
   const late = createNodeEnv({ logLevel: "silent", tls: { tls: "required", certificates } });
