@@ -2,12 +2,12 @@ import { readdirSync } from "node:fs";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
 import { SLOW } from "./test/slow.js";
 
-// Tests that use chance take their seed from here, so that a failing run can be repeated.
-const seed = process.env["ANANTA_TEST_SEED"] ?? String(Math.floor(Math.random() * 2 ** 31));
+// Tests that use chance take their seed from here. It is fixed, so that only a change makes a test fail.
+const seed = process.env["ANANTA_TEST_SEED"] ?? "1";
 if (process.env["ANANTA_TEST_SEED_SHOWN"] !== seed) {
   process.env["ANANTA_TEST_SEED_SHOWN"] = seed; // each project evaluates this file again
   process.env["ANANTA_TEST_SEED"] = seed;
-  process.stderr.write(`seed ${seed} (repeat this run with ANANTA_TEST_SEED=${seed})\n`);
+  process.stderr.write(`seed ${seed} (ANANTA_TEST_SEED chooses it)\n`);
 }
 
 /**

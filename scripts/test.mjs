@@ -1,7 +1,8 @@
 // `npm test [-- vitest arguments]`: setup, unit tests, then the end-to-end tests one file at a time. It leaves out the
 // files in test/slow.ts, unless the arguments name files or tests.
-//   --slow    only those files: `npm run test:slow`
-//   --all     both
+//   --slow           only those files: `npm run test:slow`
+//   --all            both
+//   --shuffle SEED   the files in another order
 // Each failure is named again at the end, as `FAIL  file > test: message`. The last line printed is `N passed, N failed`;
 // a test file that does not load counts as one failure.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -17,12 +18,18 @@ const failures = [];
 let exitCode = 0;
 
 const given = process.argv.slice(2);
+const [, shuffleSeed] = given.includes("--shuffle") ? [...given.splice(given.indexOf("--shuffle"), 2), ""] : [];
+if (shuffleSeed !== undefined && !/^\d+$/.test(shuffleSeed)) {
+  process.stderr.write("ananta: --shuffle needs a whole number, the seed of the order\n");
+  process.exit(2);
+}
+const order = shuffleSeed === undefined ? [] : ["--sequence.shuffle.files", `--sequence.seed=${shuffleSeed}`];
 const passed = given.filter((argument) => argument !== "--slow" && argument !== "--all");
 const wantsAll = given.includes("--all") || passed.some((argument) => !argument.startsWith("-"));
 /** Ends of the names of the projects in vitest.config.ts. */
 const suffixes = given.includes("--slow") ? ["-slow"] : wantsAll ? ["", "-slow"] : [""];
 
-async function runProjects(title, groups, extra, env) {
+async function runProjects(title, groups, extra) {
   const folder = mkdtempSync(join(tmpdir(), "ananta-test-"));
   const summary = join(folder, "summary.json");
   process.stderr.write(`[test] ${title} tests\n`);
@@ -33,11 +40,12 @@ async function runProjects(title, groups, extra, env) {
       "--reporter=default",
       `--reporter=${reporter}`,
       "--passWithNoTests",
+      ...order,
       ...extra,
     ];
     const result = await runNode(vitest, [...args, ...passed], {
       cwd: root,
-      env: { ...env, ANANTA_TEST_SUMMARY: summary },
+      env: { ANANTA_TEST_SUMMARY: summary },
     });
     const counts = existsSync(summary)
       ? JSON.parse(readFileSync(summary, "utf8"))
@@ -56,10 +64,8 @@ async function runProjects(title, groups, extra, env) {
 }
 
 if (await setupOrReport()) {
-  const seed = process.env.ANANTA_TEST_SEED ?? String(Math.floor(Math.random() * 2 ** 31));
-  const env = { ANANTA_TEST_SEED: seed };
-  if (await runProjects("unit", ["unit", "unit-shared"], [], env))
-    await runProjects("e2e", ["e2e"], ["--no-file-parallelism"], env);
+  if (await runProjects("unit", ["unit", "unit-shared"], []))
+    await runProjects("e2e", ["e2e"], ["--no-file-parallelism"]);
 } else {
   exitCode = Number(process.exitCode ?? 1);
   total.failed += 1;

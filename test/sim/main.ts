@@ -7,7 +7,6 @@ import { commandLine } from "../kit/command-line.js";
 import { addReport, emptyTotals, printTotals, resultLine, type Totals } from "./report.js";
 import { runWorld, type WorldReport } from "./run-world.js";
 import { shrink } from "./shrink.js";
-import { hashText } from "./trace-hash.js";
 import { MIXES, type WorldPlan } from "./world-plan.js";
 
 const SEEDS_DEFAULT = 200;
@@ -24,7 +23,6 @@ const values = commandLine(USAGE, {
   jobs: { type: "string" },
   seed: { type: "string" },
   keep: { type: "string" },
-  commit: { type: "string" },
   mix: { type: "string", default: "both" },
   trace: { type: "boolean", default: false },
   shrink: { type: "boolean", default: false },
@@ -61,8 +59,7 @@ async function one(seed: number): Promise<number> {
 async function many(): Promise<number> {
   const seeds = count("seeds", values.seeds ?? String(SEEDS_DEFAULT), 1, 10_000_000);
   const jobs = count("jobs", values.jobs ?? String(Math.min(2, availableParallelism())), 1, JOBS_MAX);
-  const from =
-    values.commit === undefined ? count("from", values.from ?? "1", 0, 2 ** 31) : hashText(values.commit) >>> 1;
+  const from = count("from", values.from ?? "1", 0, 2 ** 31);
   process.stderr.write(`[sim] worlds ${from}..${from + seeds - 1}, ${jobs} at a time\n`);
   const totals = emptyTotals();
   const beganMs = performance.now();

@@ -1,0 +1,148 @@
+/** The logic of `.ci/run`, with stand-ins for the programs that it calls. */
+import { spawnSync } from "node:child_process";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, expect, it, onTestFinished } from "vitest";
+
+const ROOT = join(import.meta.dirname, "../..");
+const LISTED = `# a comment
+
+tests 7 test/a.test.ts # why
+simulation 8
+lab 9 random --all
+`;
+
+/** Notes its beginning and end. `cases` are branches of a shell's `case` on the command line. */
+const standIn = (cases: string): string => `#!/bin/bash
+call="\${0##*/} $*"
+[ "$1" != test ] || call="$call with $ANANTA_TEST_SEED"
+echo "+$call" >>calls
+trap 'echo "-$call" >>calls' EXIT
+case "$call" in
+  ${cases}
+  "npm test"*) echo "10 passed, 0 failed, 1 skipped" ;;
+  "npm run lab"*) echo "2 passed, 0 failed" ;;
+esac
+`;
+
+function checkout(seeds = "") {
+  const folder = mkdtempSync(join(tmpdir(), "ananta-ci-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  cpSync(join(ROOT, ".ci"), join(folder, ".ci"), { recursive: true });
+  writeFileSync(join(folder, ".ci/seeds"), seeds);
+  const bin = join(folder, "bin");
+  mkdirSync(bin);
+  const read = (name: string): string => readFileSync(join(folder, name), "utf8");
+  return (args: readonly string[] = [], cases = "") => {
+    writeFileSync(join(folder, "calls"), "");
+    writeFileSync(join(bin, "id"), "#!/bin/sh\necho 1000\n", { mode: 0o755 }); // not root: it installs nothing
+    for (const name of ["npm", "node", "clang", "kubelet"])
+      writeFileSync(join(bin, name), standIn(cases), { mode: 0o755 });
+    const env = { PATH: `${bin}:/usr/bin:/bin`, HOME: folder, ANANTA_TEST_SEED: "99" };
+    const { status, stdout } = spawnSync("bash", [".ci/run", ...args], { cwd: folder, env, encoding: "utf8" });
+    const events = read("calls").split("\n");
+    const calls = events.filter((event) => event.startsWith("+")).map((event) => event.slice(1));
+    return { status, stdout, last: stdout.trimEnd().split("\n").at(-1), events, calls, seeds: read(".ci/seeds") };
+  };
+}
+
+describe.runIf(process.platform === "linux")(".ci/run", () => {
+  it("runs seed 1 and the listed seeds, whatever the environment says, and adds up the results", () => {
+    const { status, stdout, last, calls } = checkout(LISTED)();
+    expect(calls.filter((call) => /--seed|--from| with /.test(call))).toEqual([
+      "npm run sim -- --from 1 --seeds 30",
+      "npm run sim -- --from 8 --seeds 1",
+      "npm test -- --all with 1",
+      "npm test -- --all test/a.test.ts with 7",
+      "npm run chaos -- --seed 1 --minutes 0.5",
+      "npm run lab -- --seed 1",
+      "npm run lab -- --seed 9 random --all",
+    ]);
+    expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
+    expect([status, last]).toEqual([0, "30 passed, 0 failed"]);
+  });
+
+  it("runs nothing beside a step on the real clock", () => {
+    const { events } = checkout(LISTED)([], `*"-- git" | *"sim --"*) sleep 0.2 ;;`);
+    const first = events.findIndex((event) => event.startsWith("+npm test"));
+    const signs = (part: readonly string[]): string => part.map((event) => event.charAt(0)).join("");
+    expect(signs(events.slice(first))).toMatch(/^(\+-)+$/);
+  });
+
+  it("counts and names each failure, goes on, tries nothing twice, and lists no seed", () => {
+    const { status, stdout, last, calls, seeds } = checkout()(
+      [],
+      `"npm test"*) printf 'FAIL  test/a.test.ts > b: c\\n9 passed, 1 failed\\n'; exit 1 ;;
+       *"-- git") exit 7 ;;
+       *"-- kernels 6.1") echo "2 passed, 0 failed"; exit 1 ;;`,
+    );
+    expect(stdout.trimEnd().split("\n").slice(-4, -1)).toEqual([
+      "FAIL  package from git: exit code 7",
+      "FAIL  test/a.test.ts > b: c",
+      "FAIL  guests: exit code 1",
+    ]);
+    expect(calls.filter((call) => call.startsWith("npm test"))).toHaveLength(1);
+    expect([status, last, seeds]).toEqual([1, "17 passed, 3 failed", ""]);
+  });
+
+  it("--all lists what fails with its new seed, and the gate then repeats just that", () => {
+    const run = checkout();
+    const search = run(
+      ["--all"],
+      `"npm test"*) printf 'FAIL  test/%s\\n' 'a.test.ts > b: c' 'a.test.ts > d: e' 'f.test.ts: g'; exit 1 ;;
+       *"sim --"*) echo "VIOLATION in world 31 after 5 ms: two leaders"; exit 1 ;;
+       *"chaos --"* | *"diagnosis --"*) exit 1 ;;
+       *"lab -- --seed"*) printf 'FAIL  curl\\nFAIL  changes (--seed %s)\\n' "$5"; exit 1 ;;`,
+    );
+    const [, seed] = /^tests (\d+)/m.exec(search.seeds) ?? [];
+    expect(search.calls).toContain(`npm test -- --all with ${seed}`);
+    expect(search.seeds).toContain("simulation 31 # two leaders\n");
+    const usual = checkout()().calls;
+    expect(run().calls.filter((call) => !usual.includes(call))).toEqual([
+      "npm run sim -- --from 31 --seeds 1",
+      `npm test -- --all test/a.test.ts with ${seed}`,
+      `npm test -- --all test/f.test.ts with ${seed}`,
+      `npm run chaos -- --seed ${seed} --minutes 0.5`,
+      `npm run lab -- --seed ${seed} random --all`,
+      `npm run diagnosis -- --seed ${seed}`,
+    ]);
+  });
+
+  it("--all lists no seed twice, and none for a check that does not use it", () => {
+    const failing = `*" with 7" | *"lab -- --seed"*) echo "FAIL  test/a.test.ts > b: c"; exit 1 ;;`;
+    expect(checkout(LISTED)(["--all"], failing)).toMatchObject({ status: 1, seeds: LISTED });
+  });
+
+  it("--shuffle orders tests and checks, and leaves their seed alone", () => {
+    expect(checkout()(["--shuffle", "5"]).calls.filter((call) => call.includes("--shuffle"))).toEqual([
+      "npm test -- --all --shuffle 5 with 1",
+      "npm run lab -- --seed 1 --shuffle 5",
+    ]);
+  });
+
+  it("says that the labs were not run where they cannot run", () => {
+    const { stdout, last } = checkout()([], `*"lab down") echo "it needs root"; exit 3 ;;`);
+    expect(stdout).toContain("NOT RUN: it needs root");
+    expect(last).toBe("10 passed, 0 failed");
+  });
+
+  it("ends if the build fails", () => {
+    const result = checkout()([], `*setup.mjs) exit 1 ;;`);
+    expect(result).toMatchObject({ status: 1, last: "0 passed, 1 failed", calls: ["node scripts/setup.mjs"] });
+  });
+
+  it.each([
+    [["--fast"], ""],
+    [["--shuffle"], ""],
+    [["--shuffle", "--all"], ""],
+    [[], "test 7 test/a.test.ts\n"],
+  ])("refuses the arguments %j with the list %j", (args, seeds) => {
+    expect(checkout(seeds)(args)).toMatchObject({ status: 2, calls: [] });
+  });
+});
+
+it("the test files in .ci/seeds exist", () => {
+  const files = readFileSync(join(ROOT, ".ci/seeds"), "utf8").match(/(?<=^tests \d+ )\S+/gm) ?? [];
+  expect(files.filter((file) => !existsSync(join(ROOT, file)))).toEqual([]);
+});
