@@ -5,10 +5,11 @@
 import { randomInt } from "node:crypto";
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { separateChecks, siteChecks } from "./checks/all.js";
-import { runChecks, type Check, type Outcome } from "./checks/check.js";
+import { runEndings, times, type Check } from "./checks/check.js";
 import { results } from "./checks/results.js";
 import { parseOptions, type Options } from "./options.js";
 import { missingPackages, whyNot } from "./requirements.js";
+import { runChecks, type Outcome } from "./runner.js";
 import { CommandError } from "./site/commands.js";
 import { FOLDER, inFolder, SITE } from "./site/plan.js";
 import { connectionOfOperator } from "./site/site-file.js";
@@ -39,8 +40,11 @@ function chosenSeparate(options: Options): readonly Check[] {
   return chosenOf(separateChecks(plan), options);
 }
 
-const check = (checks: readonly Check[], { verb, all, minutes }: Options): Promise<Outcome> =>
-  runChecks(checks, { siteStays: verb !== null, idle: all, untilMs: minutes * 60_000 });
+async function check(checks: readonly Check[], { verb, minutes }: Options): Promise<Outcome> {
+  const outcome = await runChecks(checks, { untilMs: minutes * 60_000 });
+  if (verb !== null) await runEndings();
+  return outcome;
+}
 
 /** Prints the results. Returns true if checks have run and none has failed. */
 function report(outcomes: readonly Outcome[]): boolean {
@@ -48,7 +52,7 @@ function report(outcomes: readonly Outcome[]): boolean {
   const [passed, failed] = [sum("passed"), sum("failed")];
   for (const line of results.table()) print(line);
   print(`${passed} passed, ${failed} failed`);
-  print(`RESULT ${JSON.stringify({ passed, failed, ...results.keys() })}`);
+  print(`RESULT ${JSON.stringify({ passed, failed, ...results.keys(), ...times })}`);
   return failed === 0 && passed > 0;
 }
 

@@ -1,7 +1,7 @@
 /** The network changes at random under open downloads. After each change the site must serve, or say that it cannot. */
 import { appendFileSync } from "node:fs";
 import { createRandom } from "../../../lib/core/random.js";
-import { expect, timed, type Check } from "../checks/check.js";
+import { expect, measured, type Check } from "../checks/check.js";
 import { Downloads, NewConnections, useSmallWindows } from "../checks/open-connections.js";
 import { randomFile } from "../checks/tools.js";
 import { on, until } from "../site/commands.js";
@@ -145,7 +145,7 @@ async function walk(network: Network, plan: Plan, connections: NewConnections): 
 function summary(steps: readonly Step[]): string {
   const byTime = steps.toSorted((a, b) => b.workingMs - a.workingMs);
   const slowest = byTime.filter(({ workingMs }, at) => at === 0 || workingMs > WORKING_MS);
-  const times = slowest.map(({ text, workingMs }) => `${timed(workingMs, WORKING_MS)} after "${text}"`);
+  const times = slowest.map(({ text, workingMs }) => `${measured("networkChangeMs", workingMs)} after "${text}"`);
   const outages = steps.filter(({ isOutage }) => isOutage).length;
   return `status reported all ${outages} outages; new connections worked at the latest ${times.join(", ")}`;
 }

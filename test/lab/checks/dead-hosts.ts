@@ -4,14 +4,12 @@ import { on, until } from "../site/commands.js";
 import { apply, pool, vip } from "../site/objects.js";
 import { MACHINES, VIRTUAL_MACHINE } from "../site/plan.js";
 import { restoreLink } from "../site/switched.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 
 /** A separate address, so that this check does not affect other VIPs. */
 const ADDRESS = "203.0.113.44";
 const NAME = "uplink";
 const CONNECTIONS = 100;
-/** Time in ms after which no new connection may fail. */
-const OUT_MS = 2_000;
 
 const HOST = VIRTUAL_MACHINE.host;
 
@@ -48,7 +46,7 @@ const uplinkDown: Check = {
     const failed = answers.filter((answer) => answer === "").length;
     return expect(
       failed === 0 && answers.length === CONNECTIONS,
-      `out after ${timed(outMs, OUT_MS)}; ${failed} of ${answers.length} failed; the host was back ${(backMs / 1_000).toFixed(1)} s after its link`,
+      `out after ${measured("deadHostOutMs", outMs)}; ${failed} of ${answers.length} failed; the host was back ${(backMs / 1_000).toFixed(1)} s after its link`,
     );
   },
 };

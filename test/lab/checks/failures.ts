@@ -7,7 +7,7 @@ import { pidOf, signal, stopProcess } from "../site/processes.js";
 import { nextHops, startMuxDaemon, stopMuxDaemon } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
 import { portOf, ROUTERS, useRouters } from "../site/switched.js";
-import { atEnd, expect, timed, type Check } from "./check.js";
+import { atEnd, expect, measured, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { Downloads, NewConnections, useSmallWindows } from "./open-connections.js";
 import { results } from "./results.js";
@@ -107,9 +107,6 @@ const tunnelMoves: Check = {
   },
 };
 
-/** Time in ms after the loss of a router within which new connections should work. */
-const WORKING_MS = 3_000;
-
 const routerLosses: readonly Check[] = ROUTERS.map((lost) => ({
   title: `Of two routers, ${lost.name} is lost: ${DOWNLOADS} open downloads go on, and new connections work`,
   async run() {
@@ -129,7 +126,7 @@ const routerLosses: readonly Check[] = ROUTERS.map((lost) => ({
       results.add({ what: `${lost.name} lost`, survived, open: DOWNLOADS, routeGoneMs: null });
       return expect(
         survived === DOWNLOADS,
-        `${survived} went on; new connections worked after ${timed(workingMs, WORKING_MS)}`,
+        `${survived} went on; new connections worked after ${measured("routerLossMs", workingMs)}`,
       );
     } finally {
       await on("switch", `ip link set ${lost.name} up`);

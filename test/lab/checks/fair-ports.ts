@@ -5,7 +5,7 @@ import { on, Program, shell, until } from "../site/commands.js";
 import { apply, pool, vipOnly } from "../site/objects.js";
 import { APP, CLIENT, DATABASE, inFolder, type Machine } from "../site/plan.js";
 import { connectionOfOperator } from "../site/site-file.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 
 const ADDRESS = "203.0.113.77";
 /**
@@ -16,7 +16,6 @@ const IDLE = Array.from({ length: 27 }, (_, at) => `10.1.200.${at + 1}`);
 const SHARED_PORTS = 5_184;
 /** Connections per second. Each holds its port for 5 s, and the host wants further ports for 4 s. */
 const RATE = 700;
-const FIRST_MS = 500;
 
 const node = (name: string): string => `node ${resolve("dist", "test", "lab", "programs", `${name}.js`)}`;
 const callers = (...machines: readonly Machine[]): string =>
@@ -56,7 +55,7 @@ export const fairPorts: Check = {
       const counts = (await Promise.all([greedy.stop(), second.stop()])).map((line) => line.trim().split(" "));
       return expect(
         source === ADDRESS && counts.every(([succeeded, failed]) => Number(succeeded) > 0 && failed === "0"),
-        `first connection as ${source} in ${timed(Number(seconds) * 1_000, FIRST_MS)}, half of the ports after ${tookSeconds} s; ` +
+        `first connection as ${source} in ${measured("firstOutboundMs", Number(seconds) * 1_000)}, half of the ports after ${tookSeconds} s; ` +
           counts.map(([succeeded, failed]) => `${failed} of ${succeeded} failed`).join(" and "),
       );
     } finally {

@@ -3,7 +3,7 @@ import { ananta } from "../site/ananta.js";
 import { on, Program, sleep, until } from "../site/commands.js";
 import { apply, pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, MACHINES, VIP, VIRTUAL_MACHINE } from "../site/plan.js";
-import { expect, settle, timed, type Check } from "./check.js";
+import { expect, settle, measured, type Check } from "./check.js";
 import { captured } from "./tools.js";
 
 /** Source address of the hosts' probes. */
@@ -39,7 +39,7 @@ const firstReply: Check = {
     const names = PROBES.map(({ name }) => name).join(" ");
     await until("all members to be up", 15, () => ananta(`pool health ${names}`));
     await ananta(`delete ${PROBES.map(({ name }) => `vip/${name} pool/${name}`).join(" ")}`);
-    return `all four answered ${timed(answeredMs, 30_000)} after apply began`;
+    return `all four answered ${measured("firstUdpAnswerMs", answeredMs)} after apply began`;
   },
 };
 

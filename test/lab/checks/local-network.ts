@@ -7,13 +7,12 @@ import { pidOf, stopProcess } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { muxNumbers } from "../site/size.js";
 import { onRouters } from "../site/wiring.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 import { Downloads } from "./open-connections.js";
 import { randomFile } from "./tools.js";
 
 const DOWNLOADS = 50;
 const READY_SECONDS = 60;
-const TAKE_OVER_MS = 2_000;
 
 const reaches = (server: string, address = VIP.ipv4): Promise<boolean> =>
   on(server, `curl -sf -m 0.3 -o /dev/null http://${address}/who`).then(
@@ -64,7 +63,7 @@ async function takeOver(): Promise<string> {
   await downloads.stop();
   return expect(
     before === DOWNLOADS && after === DOWNLOADS && successor !== owner && ipv6 !== "",
-    `mux${owner} answered for the VIP, and mux${successor} ${timed(goneMs, TAKE_OVER_MS)} after its end; ` +
+    `mux${owner} answered for the VIP, and mux${successor} ${measured("layer2TakeOverMs", goneMs)} after its end; ` +
       `${after} of ${before} open downloads went on`,
   );
 }

@@ -8,7 +8,7 @@ import { on, sleep, until } from "../site/commands.js";
 import { apply, siteObjects } from "../site/objects.js";
 import { CLIENT, inFolder, MACHINES, VIP } from "../site/plan.js";
 import { portOf, ROUTERS } from "../site/switched.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { syns } from "./syns.js";
 import { counted } from "./tools.js";
@@ -63,7 +63,7 @@ const sameTables = (muxes: number): Check => ({
     });
     const ms = performance.now() - startMs;
     await apply(siteObjects());
-    return `index ${after[0] ?? ""} on ${muxes} MUXes after ${timed(ms, 1_000)}`;
+    return `index ${after[0] ?? ""} on ${muxes} MUXes after ${measured("equalTablesMs", ms)}`;
   },
 });
 

@@ -3,7 +3,7 @@ import { ananta } from "../site/ananta.js";
 import { on, until } from "../site/commands.js";
 import { apply, group, pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, VIRTUAL_MACHINE } from "../site/plan.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 
 const ADDRESS = "203.0.113.43";
 const NAME = "firewall";
@@ -46,7 +46,7 @@ const attachLater: Check = {
     const after = await until("the VIP without the group", 10, viaVip);
     return expect(
       before === CLIENT.ipv4 && after === CLIENT.ipv4,
-      `open, closed after ${timed(closedMs, 5_000)}, open again`,
+      `open, closed after ${measured("groupFiltersMs", closedMs)}, open again`,
     );
   },
 };

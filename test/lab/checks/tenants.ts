@@ -6,7 +6,7 @@ import { apply, pool, vipOnly } from "../site/objects.js";
 import { CLIENT, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
 import { startWeb } from "../site/services.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 
 const onHost = (n: number): readonly Machine[] => MACHINES.filter(({ host }) => host === n);
 
@@ -62,8 +62,6 @@ const sameAddress: Check = {
   },
 };
 
-const MOVED_MS = 1_000;
-
 const move: Check = {
   title: "A machine moves to another host: new connections reach it there, by the same VIP",
   async run() {
@@ -86,7 +84,7 @@ const move: Check = {
     };
     const there = await moveTo(2);
     const back = await moveTo(1);
-    return `after ${timed(there, MOVED_MS)}, and after ${timed(back, MOVED_MS)} when it returns`;
+    return `after ${measured("machineMoveMs", there)}, and after ${measured("machineMoveMs", back)} when it returns`;
   },
 };
 

@@ -9,13 +9,12 @@ import { service } from "../site/objects.js";
 import { addressOf, FAMILIES, urlHost, VIP } from "../site/plan.js";
 import { nextHopsAt, startRouter } from "../site/router.js";
 import { bgpWith, MANAGER, onSwitch, ROUTER, SmallSite } from "../site/small-site.js";
-import { expect, timed, type Check } from "./check.js";
+import { expect, measured, type Check } from "./check.js";
 import { NewConnections } from "./open-connections.js";
 import { randomFile, whoAnswers } from "./tools.js";
 
 const SERVERS = { first: MANAGER, second: onSwitch(13) };
 const VIPS = FAMILIES.map((family) => addressOf(VIP, family));
-const WORKING_MS = 3_000;
 const READY_SECONDS = 60;
 const REQUESTS = 20;
 /** Time in ms for which the other server must go on alone: longer than its lease, and than the hold time of BGP. */
@@ -64,7 +63,7 @@ const switchedOff = (name: keyof typeof SERVERS): Check => ({
             answers.add(answer.split(" ")[1] ?? "");
       return expect(
         answers.size <= FAMILIES.length,
-        `new connections worked after ${timed(workingMs, WORKING_MS)}; then ${[...answers].join(" and ")} answered all`,
+        `new connections worked after ${measured("serverLossMs", workingMs)}; then ${[...answers].join(" and ")} answered all`,
       );
     }),
 });

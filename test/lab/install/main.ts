@@ -4,8 +4,9 @@
  */
 import "./own-site.js";
 import { mkdirSync } from "node:fs";
-import { type Check, runChecks } from "../checks/check.js";
+import { type Check, times } from "../checks/check.js";
 import { missingPackages, whyNot } from "../requirements.js";
+import { runChecks } from "../runner.js";
 import { CommandError, shell } from "../site/commands.js";
 import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { LONG_CHECKS, SHORT_CHECKS } from "./checks/all.js";
@@ -54,13 +55,9 @@ async function check(): Promise<boolean> {
     .filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
   await prepare();
-  const { passed, failed } = await runChecks(checks, {
-    siteStays: false,
-    idle: rest.includes("--all"),
-    untilMs: Infinity,
-  });
+  const { passed, failed } = await runChecks(checks);
   print(`${passed} passed, ${failed} failed`);
-  print(`RESULT ${JSON.stringify({ ...figures, passed, failed })}`);
+  print(`RESULT ${JSON.stringify({ ...figures, ...times, passed, failed })}`);
   return failed === 0;
 }
 

@@ -4,7 +4,8 @@
  */
 import "./own-site.js";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
-import { type Check, runChecks } from "../checks/check.js";
+import type { Check } from "../checks/check.js";
+import { runChecks } from "../runner.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { CLIENT, FOLDER } from "../site/plan.js";
 import { makeCertificate, startWeb } from "../site/services.js";
@@ -31,7 +32,7 @@ const total = { kernels: 0, passed: 0, failed: 0 };
 
 async function run(series: Series, checks: readonly Check[]): Promise<void> {
   const titled = checks.map((check) => ({ ...check, title: `Linux ${series}, ${check.title}` }));
-  const { passed, failed } = await runChecks(titled, { siteStays: false, idle: false, untilMs: Infinity });
+  const { passed, failed } = await runChecks(titled);
   total.passed += passed;
   total.failed += failed;
 }

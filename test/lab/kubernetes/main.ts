@@ -5,8 +5,9 @@
 import "./own-site.js";
 import { spawnSync } from "node:child_process";
 import { existsSync, writeFileSync } from "node:fs";
-import { type Check, runChecks } from "../checks/check.js";
+import type { Check } from "../checks/check.js";
 import { missingPackages, type Packages, whyNot } from "../requirements.js";
+import { runChecks } from "../runner.js";
 import { CommandError, shell } from "../site/commands.js";
 import { inFolder, SITE } from "../site/plan.js";
 import { createVolumes, install, manifests, NAMESPACE } from "./chart.js";
@@ -99,8 +100,7 @@ async function up(): Promise<void> {
 }
 
 async function check(): Promise<boolean> {
-  const options = { siteStays: false, idle: rest.includes("--all"), untilMs: Infinity };
-  const { passed, failed } = await runChecks(checks.map(isolated), options);
+  const { passed, failed } = await runChecks(checks.map(isolated));
   print(`${passed} passed, ${failed} failed`);
   print(`RESULT ${JSON.stringify({ passed, failed, ...figures })}`);
   return failed === 0;

@@ -1,5 +1,5 @@
 /** Mistakes and faults while servers join. Each ends soon with a message, and leaves nothing half done. */
-import { type Check, expect, timed } from "../../checks/check.js";
+import { type Check, expect, measured } from "../../checks/check.js";
 import { on, Program, sleep, until } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { VIP } from "../readme.js";
@@ -7,8 +7,6 @@ import { given, leaves, SETTLE_SECONDS, tokenIn, untilServedBy } from "../sites.
 import type { System } from "../system.js";
 import { expectMembers } from "./leaving.js";
 
-/** The slowest refusal waits for two rounds of ARP probes, which take 7 s. */
-const REFUSAL_MS = 15_000;
 const INIT = "ananta init --addresses 10.0.0.50-10.0.0.59";
 const WRITTEN = "find /etc/ananta /var/lib/ananta /etc/systemd/system -type f -path '*ananta*' 2>/dev/null || true";
 
@@ -19,7 +17,7 @@ const join = (token: string): string => `ananta join ${WEB1.address} ${token}`;
 async function refused(system: System, command: string, message: RegExp): Promise<string> {
   const startMs = performance.now();
   const { code, output } = await system.attempt(command);
-  const took = timed(performance.now() - startMs, REFUSAL_MS);
+  const took = measured("refusalMs", performance.now() - startMs);
   expect(code !== 0 && message.test(output) && !/^\s+at /m.test(output), `exit code ${code} of ${command}\n${output}`);
   return `"${output.split("\n").find((line) => message.test(line)) ?? ""}", ${took}`;
 }

@@ -1,12 +1,10 @@
 /** From bare systems to the first answer. */
-import { type Check, expect, timed } from "../../checks/check.js";
+import { type Check, expect } from "../../checks/check.js";
 import { on, until } from "../../site/commands.js";
 import { figures } from "../figures.js";
 import { SYSTEMS, WEB1 } from "../lan.js";
 import { PROMISE, VIP } from "../readme.js";
 import { given, leaves, SETTLE_SECONDS, typeCommands, untilServedBy } from "../sites.js";
-
-const FIRST_ANSWER_MS = 60_000;
 
 export const bareSystems: Check = {
   title: "The systems have systemd and nginx, no Node.js and no router, and no right to change this machine",
@@ -58,6 +56,6 @@ export const readmeCommands: Check = {
     expect(last.split("\n").includes(PROMISE), `the README promises "${PROMISE}", and the command prints:\n${last}`);
     await untilServedBy(SYSTEMS);
     leaves("three servers");
-    return `${outputs.length} commands, ${timed(tookMs, FIRST_ANSWER_MS)}`;
+    return `${outputs.length} commands, ${figures.secondsToFirstAnswer} s`;
   },
 };

@@ -1,5 +1,5 @@
 /** Servers lose their power, and come back. */
-import { type Check, expect, timed } from "../../checks/check.js";
+import { type Check, expect } from "../../checks/check.js";
 import { sleep } from "../../site/commands.js";
 import { figures } from "../figures.js";
 import { SYSTEMS, WEB1, WEB2 } from "../lan.js";
@@ -7,13 +7,12 @@ import { Load } from "../load.js";
 import { given, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
 
-const OUTAGE_MS = 3_000;
 /** Time in ms without a late connection after which an outage counts as over. */
 const CALM_MS = 3_000;
 
 function outage(ms: number): string {
   figures.longestOutageMs = Math.max(figures.longestOutageMs ?? 0, ms);
-  return timed(ms, OUTAGE_MS);
+  return `${Math.round(ms)} ms`;
 }
 
 async function switchOff(system: System): Promise<string> {

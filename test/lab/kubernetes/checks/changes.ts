@@ -1,6 +1,6 @@
 /** Traffic during rollouts, failures and upgrades. */
 import { resolve } from "node:path";
-import { type Check, expect, timed } from "../../checks/check.js";
+import { type Check, expect } from "../../checks/check.js";
 import { on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
 import { ananta, NAMESPACE, rolledOut, upgrade } from "../chart.js";
@@ -69,12 +69,10 @@ export const ROLLOUTS: ServiceCheck = {
     const delays = await watch.stop();
     expect(delays.length === UPDATES * spec.replicas, `${delays.length} new pods`);
     const medianMs = Math.round(delays[delays.length >> 1] ?? 0);
-    // A node that gets its first pod must pass a probe, so the goal is one for pods as DIPs.
-    const hasGoal = services.backends === "pods";
-    if (hasGoal) figures.readyToFirstRequestMs = medianMs;
+    // A node that gets its first pod must pass a probe, so the figure is that of pods as DIPs.
+    if (services.backends === "pods") figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
-    const median = timed(medianMs, hasGoal ? 500 : Infinity);
-    const seen = `${failed} of ${requests} failed; from ready to the first request ${median}`;
+    const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms`;
     return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
   },
 };
