@@ -1,7 +1,7 @@
 // Which folder may import which. `a <- b` means that b may import a:
 //
-//   core <- packet <- dataplane <- mux | agent | fabric          manager/raft/core, manager/state <- stages <- api
-//   Every shell folder may import runtime. mux, agent and manager never import each other. fabric, cli, bench and test
+//   core <- packet <- dataplane <- mux | agent | sandbox         manager/raft/core, manager/state <- stages <- api
+//   Every shell folder may import runtime. mux, agent and manager never import each other. sandbox, cli, bench and test
 //   may import several roles.
 //
 // test/tidy/imports.test.ts also checks the pure folders, without this tool.
@@ -69,7 +69,7 @@ module.exports = {
       comment:
         "The command line talks to Managers through lib/client, and shares lib/objects and lib/documents with them.",
       severity: "error",
-      from: { path: "^cli/" },
+      from: { path: "^(cli|sandbox)/" },
       to: {
         path: "^manager/",
         pathNot: [
@@ -89,13 +89,13 @@ module.exports = {
       name: "linux-knows-no-role",
       severity: "error",
       from: { path: "^lib/linux/" },
-      to: { path: "^(manager|mux|agent|lib/client|cli|test)/" },
+      to: { path: "^(manager|mux|agent|lib/client|cli|sandbox|test)/" },
     },
     {
       name: "runtime-knows-no-role",
       severity: "error",
       from: { path: "^lib/runtime/" },
-      to: { path: "^(manager|mux|agent|lib/client|cli|test)/" },
+      to: { path: "^(manager|mux|agent|lib/client|cli|sandbox|test)/" },
     },
     {
       name: "roles-apart-manager",
@@ -103,26 +103,26 @@ module.exports = {
         "Manager, MUX and agent exchange messages only. Code that they share is in core, packet, dataplane, proto or runtime.",
       severity: "error",
       from: { path: "^manager/" },
-      to: { path: "^(mux|agent|lib/client|cli|test)/" },
+      to: { path: "^(mux|agent|lib/client|cli|sandbox|test)/" },
     },
     {
       name: "roles-apart-mux",
       severity: "error",
       from: { path: "^mux/" },
-      to: { path: "^(manager|agent|lib/client|cli|test)/" },
+      to: { path: "^(manager|agent|lib/client|cli|sandbox|test)/" },
     },
     {
       name: "roles-apart-agent",
       severity: "error",
       from: { path: "^agent/" },
-      to: { path: "^(manager|mux|lib/client|cli|test)/" },
+      to: { path: "^(manager|mux|lib/client|cli|sandbox|test)/" },
     },
     {
       name: "client-knows-no-role",
       comment: "Users' programs import it, so it loads only the wire types and the runtime.",
       severity: "error",
       from: { path: "^lib/client/" },
-      to: { path: "^(manager|mux|agent|cli|lib/linux|test)/" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux|sandbox|test)/" },
     },
     {
       name: "kubernetes-is-a-client",
@@ -130,7 +130,7 @@ module.exports = {
       severity: "error",
       from: { path: "^kubernetes/" },
       // nodes join as servers
-      to: { path: "^(manager|mux|agent|cli|lib/linux)/", pathNot: "^cli/enrolment/enrol\\.ts$" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux|sandbox)/", pathNot: "^cli/enrolment/enrol\\.ts$" },
     },
     {
       name: "nothing-imports-kubernetes",
@@ -186,7 +186,7 @@ module.exports = {
       comment: "Wire types are converted once, where messages arrive.",
       severity: "error",
       from: {
-        pathNot: "^(lib/(runtime|client|documents)|cli(?!/start)|test|proto)/|/(api|control|transport|projection)/",
+        pathNot: "^(lib/(runtime|client|documents)|cli|test|proto)/|/(api|control|transport|projection)/",
       },
       to: { path: "^proto/gen/" },
     },
@@ -197,7 +197,7 @@ module.exports = {
       severity: "error",
       from: {
         pathNot:
-          "^(lib/runtime|lib/linux|cli(?!/start)|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^cli/start/launcher|^agent/health/tls-session\\.ts$|^kubernetes/(api/https-api\\.ts$|pods/)",
+          "^(lib/runtime|lib/linux|cli|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^sandbox/launcher|^agent/health/tls-session\\.ts$|^kubernetes/(api/https-api\\.ts$|pods/)",
       },
       to: {
         path: "^(node:)?(net|dgram|tls|http|https|http2|child_process|worker_threads|cluster|fs|fs/promises)$|^node_modules/(level|classic-level|memory-level|@grpc/reflection|grpc-health-check)/",

@@ -15,7 +15,7 @@ if (process.env["ANANTA_TEST_SEED_SHOWN"] !== seed) {
  * sources once, instead of one process per file.
  */
 const SHARED =
-  /^test\/(agent|cli|client|core|dataplane|fabric|kubernetes|linearizability|manager|mutants|mux|packet|raft|released|site|tidy)\//;
+  /^test\/(agent|cli|client|core|dataplane|kubernetes|linearizability|manager|mutants|mux|packet|raft|released|sandbox|site|tidy)\//;
 /** Tests in those folders that do so nevertheless. */
 const ALONE = [
   "test/manager/state/pool-work.test.ts",
@@ -24,7 +24,7 @@ const ALONE = [
   ),
 ];
 
-const PRODUCT = ["agent", "cli", "kubernetes", "lib", "manager", "mux"];
+const PRODUCT = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "sandbox"];
 /**
  * Lets Node load the product itself. Vite turns each use of an import into the call of a getter, which is slow in the
  * packet path. Replacing modules and measuring coverage need Vite.

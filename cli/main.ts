@@ -115,7 +115,7 @@ const shell: Shell = {
   joinedServer: () => joinedServer(process.env["ANANTA_SERVER_FOLDER"] || SERVER_FOLDER),
   services: nodeServiceClient,
   joinNetwork: async (portBase) => {
-    const { joinNetwork } = await import("./start/visitor.js");
+    const { joinNetwork } = await import("../sandbox/visitor.js");
     return joinNetwork(env, portBase);
   },
   variables: process.env,
@@ -130,7 +130,7 @@ const shell: Shell = {
     process.removeAllListeners("SIGINT");
     // For the Managers: file operations and DNS share libuv's default of 4 threads.
     process.env["UV_THREADPOOL_SIZE"] ??= "8";
-    await import("./start/main.js");
+    await import("../sandbox/main.js");
     throw new Error("the site ends the process itself");
   },
 };

@@ -15,7 +15,7 @@ const PROGRAMS = {
   manager: "manager",
   mux: "mux",
   agent: "agent",
-  fabric: "cli/start",
+  fabric: "sandbox",
   kubernetes: "kubernetes",
 };
 /** Programs that set V8's options, which must happen before other code is loaded. */

@@ -6,7 +6,7 @@ import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 
 const tool = (...path) => join(root, "node_modules", ...path);
-const ruledFolders = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "test"];
+const ruledFolders = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "sandbox", "test"];
 
 const steps = [
   ["types", tool("typescript-native", "bin", "tsc"), ["-p", "tsconfig.json"]],

@@ -10,7 +10,7 @@ import { root, setupOrReport } from "./setup.mjs";
  * itself shows too. `cwd`: default is the caller's folder.
  */
 const PROGRAMS = {
-  start: { main: "dist/fabric/main.js", usage: "cli/start" },
+  start: { main: "dist/fabric/main.js", usage: "sandbox" },
   sim: { main: "test/sim/main.ts", usage: "test/sim" },
   chaos: { main: "dist/test/chaos/main.js", usage: "test/chaos" },
   lab: { main: "dist/test/lab/main.js", usage: "test/lab", cwd: root },

@@ -40,7 +40,7 @@ export const SLOW: readonly string[] = [
   "dataplane/former-members",
   "dataplane/pool-changes",
   "e2e/raft-storage",
-  "fabric/site-story",
+  "sandbox/site-story",
   "manager/state/forget",
   "manager/state/naive-model",
   "manager/state/pool-capacity",

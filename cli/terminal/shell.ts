@@ -2,7 +2,7 @@
  * Access of commands to their machine: files, terminal, environment. `main.ts` has the real one, tests have their own.
  */
 import type { Env, Network } from "../../lib/runtime/env.js";
-import type { Visitor } from "../start/visitor.js";
+import type { Visitor } from "../../sandbox/visitor.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 

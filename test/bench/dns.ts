@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { cpus } from "node:os";
 import { join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
 import { load } from "./dns/load.js";
 import { startKnot, startManager, ZONE } from "./dns/servers.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";

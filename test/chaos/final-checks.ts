@@ -2,8 +2,8 @@
  * Final checks after all faults are repaired and all requests answered: all replicas, MUXes and agents must agree, and
  * no guarantee may be violated.
  */
-import { doublyOwned } from "../../cli/start/ownership.js";
-import { muxesOf } from "../../cli/start/site-status.js";
+import { doublyOwned } from "../../sandbox/ownership.js";
+import { muxesOf } from "../../sandbox/site-status.js";
 import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import type { ChaosSite } from "./chaos-site.js";
 import type { Workload } from "./workload.js";

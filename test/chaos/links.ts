@@ -1,7 +1,7 @@
 /** Links from every process of the site to the Managers, and the module that leads them over the proxies. */
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { childPlans, type SitePlan } from "../../cli/start/site.js";
+import { childPlans, type SitePlan } from "../../sandbox/site.js";
 import type { Link } from "./proxy-mesh.js";
 import type { Routes } from "./reroute.js";
 import type { DELAYS_MS } from "./slow-calls.js";

@@ -1,7 +1,7 @@
 /** Says what a site lacks to serve everything. */
-import type { EmbeddedSite } from "../../cli/start/embedded-site.js";
-import { DEMO_VIP, IPV6_VIP } from "../../cli/start/site.js";
-import { connectedHosts, leaderOf, muxesOf, type SiteStatus } from "../../cli/start/site-status.js";
+import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
+import { DEMO_VIP, IPV6_VIP } from "../../sandbox/site.js";
+import { connectedHosts, leaderOf, muxesOf, type SiteStatus } from "../../sandbox/site-status.js";
 
 /** Returns null when nothing is missing. Stopped Managers do not count. */
 export function missingPart(

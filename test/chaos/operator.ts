@@ -1,7 +1,7 @@
 /** Operator who edits the configuration during a chaos run, and repeats a command until it is in force. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { ObjectClient } from "../../lib/client/object-client.js";
-import type { EmbeddedSite } from "../../cli/start/embedded-site.js";
+import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
 import { FIRST_SHOP, POP_UP, type Shop, shopObjects } from "./shop.js";
 
 /** Time limit in ms for one attempt; longer than an election on a busy machine. */

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import type { OwnedPorts } from "../../cli/start/control/manager-api.js";
+import type { OwnedPorts } from "../../sandbox/control/manager-api.js";
 import { OwnerWatch } from "./owner-watch.js";
 
 const range = (dip: string, state: OwnedPorts["state"], host = "clients"): readonly OwnedPorts[] => [

@@ -1,6 +1,6 @@
 /** [pure] Compares successive listings of SNAT port ranges: no range may change its owner without a rest. */
-import type { OwnedPorts } from "../../cli/start/control/manager-api.js";
-import { changedOwners } from "../../cli/start/ownership.js";
+import type { OwnedPorts } from "../../sandbox/control/manager-api.js";
+import { changedOwners } from "../../sandbox/ownership.js";
 
 /** Listings that are further apart in ms cannot be compared: a released range may have rested in between. */
 const COMPARABLE_MS = 100_000;

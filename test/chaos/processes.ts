@@ -1,6 +1,6 @@
 /** Kills, ends, stops and starts the processes of the site, and notices when one ends that should not. */
-import type { EmbeddedSite } from "../../cli/start/embedded-site.js";
-import type { ChildEvent } from "../../cli/start/launcher/supervisor.js";
+import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
+import type { ChildEvent } from "../../sandbox/launcher/supervisor.js";
 import type { Promises } from "./promises/promises.js";
 import type { SiteHistory } from "./promises/site-history.js";
 import type { WorkClock } from "./work-clock.js";

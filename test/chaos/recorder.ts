@@ -1,6 +1,6 @@
 /** Records requests and answers of clients in the form of the checker. */
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
-import type { Session } from "../../cli/start/control/manager-api.js";
+import type { Session } from "../../sandbox/control/manager-api.js";
 import type { Action, Operation, Outcome } from "../linearizability/history.js";
 
 /** Refusals that every replica would give: the request was executed without an effect, or never will be executed. */

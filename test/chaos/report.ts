@@ -1,7 +1,7 @@
 /** Summary, files and result line of a chaos run. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { longestGapMs } from "../../cli/start/ownership.js";
+import { longestGapMs } from "../../sandbox/ownership.js";
 import { drawJudgement } from "../linearizability/drawing.js";
 import type { History } from "../linearizability/history.js";
 import { encodeHistory } from "../linearizability/history-lines.js";

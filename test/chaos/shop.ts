@@ -6,8 +6,8 @@
  *     machines of "green" --> outbound by "exit-1" or "exit-2"
  */
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import { BACKEND_PORT, exampleObjects, type SitePlan } from "../../cli/start/site.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import { BACKEND_PORT, exampleObjects, type SitePlan } from "../../sandbox/site.js";
 
 export interface Shop {
   readonly pool: "blue" | "green";

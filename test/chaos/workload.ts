@@ -4,8 +4,8 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
-import { type ApiObject, type ManagerApi, type PortBlock } from "../../cli/start/control/manager-api.js";
-import { GrantLedger, rangeKey, rangesOf } from "../../cli/start/ownership.js";
+import { type ApiObject, type ManagerApi, type PortBlock } from "../../sandbox/control/manager-api.js";
+import { GrantLedger, rangeKey, rangesOf } from "../../sandbox/ownership.js";
 import * as methods from "../../manager/api/methods.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { Outcome, RangeName, RangeOwner } from "../linearizability/history.js";

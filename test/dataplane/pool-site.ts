@@ -12,7 +12,7 @@ import type { HostChange } from "../../lib/dataplane/host-items.js";
 import type { MuxChange } from "../../lib/dataplane/mux-items.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { type AgentDataplane, createAgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
-import { RouterModel } from "../../cli/start/router-model.js";
+import { RouterModel } from "../../sandbox/router-model.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
 import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE } from "../../lib/packet/ipv4.js";

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { foundSite } from "../../cli/enrolment/enrol.js";
-import { joinNetwork } from "../../cli/start/visitor.js";
+import { joinNetwork } from "../../sandbox/visitor.js";
 import { nodeId } from "../../lib/core/brands.js";
 import { identitySettings, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";

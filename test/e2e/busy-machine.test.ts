@@ -4,7 +4,7 @@
  */
 import { spawn } from "node:child_process";
 import { describe, expect, it, onTestFinished } from "vitest";
-import { PORT_SPAN } from "../../cli/start/site.js";
+import { PORT_SPAN } from "../../sandbox/site.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { Site } from "./embedded-site.js";
 

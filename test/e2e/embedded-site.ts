@@ -3,8 +3,8 @@ import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_proces
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { rangeKey, rangesOf } from "../../cli/start/ownership.js";
-import { ManagerApi, type ReplicaView } from "../../cli/start/control/manager-api.js";
+import { rangeKey, rangesOf } from "../../sandbox/ownership.js";
+import { ManagerApi, type ReplicaView } from "../../sandbox/control/manager-api.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { DEADLINE_MS, type Probe, Unreachable, until } from "../kit/until.js";
 

@@ -12,10 +12,10 @@ import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { expect, it } from "vitest";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import type * as embedded from "../../cli/start/embedded-site.js";
-import type * as identity from "../../cli/start/endpoints/identity-server.js";
-import type * as folders from "../../cli/start/launcher/data-folder.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type * as embedded from "../../sandbox/embedded-site.js";
+import type * as identity from "../../sandbox/endpoints/identity-server.js";
+import type * as folders from "../../sandbox/launcher/data-folder.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import type * as node from "../../lib/runtime/node/env.js";
 import { until } from "../kit/until.js";
 import { Call } from "../site/call.js";
@@ -28,9 +28,9 @@ const VIP = "203.0.113.50" as IpAddress;
 const PROBE = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 };
 
 it("a service that stops gets no new connections from either MUX, and gets them again after its restart", async () => {
-  const { EmbeddedSite } = (await built("cli/start/embedded-site.js")) as typeof embedded;
-  const { DataFolder } = (await built("cli/start/launcher/data-folder.js")) as typeof folders;
-  const { IdentityServer } = (await built("cli/start/endpoints/identity-server.js")) as typeof identity;
+  const { EmbeddedSite } = (await built("sandbox/embedded-site.js")) as typeof embedded;
+  const { DataFolder } = (await built("sandbox/launcher/data-folder.js")) as typeof folders;
+  const { IdentityServer } = (await built("sandbox/endpoints/identity-server.js")) as typeof identity;
   const { createNodeEnv } = (await built("lib/runtime/node/env.js")) as typeof node;
 
   const path = mkdtempSync(join(tmpdir(), "ananta-health-"));

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { AnantaError } from "../../lib/core/errors.js";
 import { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
+import { createSiteCertificates } from "../../sandbox/launcher/site-certificates.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { DEADLINE_MS } from "../kit/until.js";
 import { Site } from "./embedded-site.js";

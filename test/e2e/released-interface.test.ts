@@ -22,7 +22,7 @@ test("no part of the released interface has disappeared", () => {
 test.skipIf(process.platform === "win32").each([
   ["dist/client/index.js", "dist/lib/client/index.js"],
   ["dist/runtime/node/env.js", "dist/lib/runtime/node/env.js"],
-  ["dist/fabric/site.js", "dist/cli/start/site.js"],
+  ["dist/fabric/site.js", "dist/sandbox/site.js"],
   ["dist/fabric/main.js", "dist/fabric/main.js"],
 ])("in a checkout, the file %s is %s", (former, current) => {
   expect(realpathSync(join(ROOT, former))).toBe(join(realpathSync(ROOT), current));

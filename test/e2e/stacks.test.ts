@@ -27,7 +27,7 @@ test("the joined modules of a program name their source files", () => {
   for (const program of ["cli", "manager", "mux", "agent", "fabric"]) {
     const map = new URL(`bundle/${program}.js.map`, dist);
     const { sources } = JSON.parse(readFileSync(map, "utf8")) as { readonly sources: readonly string[] };
-    expect(sources).toContain(`../../${program === "fabric" ? "cli/start" : program}/main.ts`);
+    expect(sources).toContain(`../../${program === "fabric" ? "sandbox" : program}/main.ts`);
     for (const source of sources) expect(existsSync(new URL(source, map)), source).toBe(true);
   }
 });

@@ -1,7 +1,7 @@
 /** EgressAddresses between an API server in memory and a whole site. Node 1 has two places for pods, node 2 one. */
 import { afterEach, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { Call } from "../site/call.js";
 import { destination } from "../site/whole-site.js";

@@ -1,7 +1,7 @@
 /** A scene whose agents have found some pods, and whose controller makes pods the DIPs. */
-import { endpointServices } from "../../cli/start/endpoints/service-client.js";
-import { parseAnswer } from "../../cli/start/endpoints/identity-server.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { endpointServices } from "../../sandbox/endpoints/service-client.js";
+import { parseAnswer } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import type { Port } from "../../lib/core/brands.js";
 import { address, destination } from "../site/whole-site.js";
 import { type EndpointPlan, service, slice, SLICES } from "./resources.js";

@@ -1,7 +1,7 @@
 /** Pods as DIPs, with real Managers, MUXes and agents. */
 import { expect, test } from "vitest";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
-import { BACKEND_PORT, BACKEND_UDP_PORT } from "../../cli/start/site.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT, BACKEND_UDP_PORT } from "../../sandbox/site.js";
 import type { Port } from "../../lib/core/brands.js";
 import { destination } from "../site/whole-site.js";
 import { A, A6, answering, B, C, D, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";

@@ -1,6 +1,6 @@
 /** The contract of a Service, with real Managers, MUXes and agents. */
 import { expect, test } from "vitest";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { securityRules } from "../../kubernetes/translate/source-ranges.js";
 import { FINALIZER } from "../../kubernetes/translate/status.js";

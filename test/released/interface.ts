@@ -52,7 +52,7 @@ export async function interfaceOf(folder: string): Promise<readonly string[]> {
 
 function programs(build: Build): readonly string[] {
   const { bin, scripts } = JSON.parse(build.text("package.json")) as Record<"bin" | "scripts", object>;
-  const siteUsage = build.text("cli/start/usage.txt", "fabric/usage.txt");
+  const siteUsage = build.text("sandbox/usage.txt", "cli/start/usage.txt", "fabric/usage.txt");
   return [
     ...labelled("program", Object.keys(bin)),
     ...labelled("script", Object.keys(scripts)),

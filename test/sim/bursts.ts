@@ -7,8 +7,8 @@
  * once the entry of one of its machines could not grant the whole reserve.
  */
 import type { Agent } from "../../agent/agent.js";
-import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
-import { DEMO_POOL, SERVER_PORT } from "../../cli/start/site.js";
+import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
+import { DEMO_POOL, SERVER_PORT } from "../../sandbox/site.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { OPERATOR_APPLY } from "../../manager/api/methods.js";

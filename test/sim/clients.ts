@@ -10,7 +10,7 @@ import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
 import { hex } from "../../lib/core/hex.js";
 import { isTransient } from "../../lib/core/retry.js";
-import { ManagerApi, type PortBlock } from "../../cli/start/control/manager-api.js";
+import { ManagerApi, type PortBlock } from "../../sandbox/control/manager-api.js";
 import {
   OPERATOR_APPLY,
   OPERATOR_DELETE,

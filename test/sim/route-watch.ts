@@ -1,5 +1,5 @@
 /** Checks that a VIP has a MUX as long as one runs that has served it, whatever happens to the Managers. */
-import { DEMO_VIP } from "../../cli/start/site.js";
+import { DEMO_VIP } from "../../sandbox/site.js";
 import type { Mux } from "../../mux/mux.js";
 import { STATUS_MS } from "../../mux/peers/staleness.js";
 import type { SimSite } from "./site.js";

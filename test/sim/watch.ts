@@ -6,8 +6,8 @@
 import type { Agent } from "../../agent/agent.js";
 import { formatIpv4 } from "../../lib/core/address.js";
 import { decodeFrame } from "../../lib/dataplane/fabric-frame.js";
-import type { PortBlock } from "../../cli/start/control/manager-api.js";
-import { rangesOf } from "../../cli/start/ownership.js";
+import type { PortBlock } from "../../sandbox/control/manager-api.js";
+import { rangesOf } from "../../sandbox/ownership.js";
 import type { Manager } from "../../manager/manager.js";
 import type { CommandBatch } from "../../manager/state/commands/commands.js";
 import type { InspectableStateMachine } from "../../manager/state/create-state-machine.js";

@@ -1,6 +1,6 @@
 /** The agent of a host ends and starts again while its machines have connections. */
 import { expect, it } from "vitest";
-import { BACKEND_PORT, SERVER_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const DIP = "10.0.1.1";

@@ -4,8 +4,8 @@
  * each leader in turn.
  */
 import { expect, it } from "vitest";
-import type { TcpHandle } from "../../cli/start/endpoints/endpoint.js";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { Call } from "./call.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 

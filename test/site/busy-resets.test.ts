@@ -3,8 +3,8 @@
  * is that of an earlier segment.
  */
 import { expect, it } from "vitest";
-import { line } from "../../cli/start/endpoints/identity-server.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { line } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { OPERATOR_RESET_FLOWS } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

@@ -1,7 +1,7 @@
 /** A connection that sends one line, reads the answer and closes, like an operator's `nc`. */
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import type { Endpoint, TcpApplication, TcpHandle } from "../../cli/start/endpoints/endpoint.js";
-import { line } from "../../cli/start/endpoints/identity-server.js";
+import type { Endpoint, TcpApplication, TcpHandle } from "../../sandbox/endpoints/endpoint.js";
+import { line } from "../../sandbox/endpoints/identity-server.js";
 
 export class Call implements TcpApplication {
   /** Data received so far. */

@@ -1,6 +1,6 @@
 /** An operator publishes a service without naming its address, and clients reach it. */
 import { expect, test } from "vitest";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { startAnanta } from "./desk.js";

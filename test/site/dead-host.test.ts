@@ -3,8 +3,8 @@
  * the tunnel, and new connections use other hosts within 2 s. Nothing else may take a host out.
  */
 import { afterEach, describe, expect, it } from "vitest";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import {
   CLUSTER_RAISE_FEATURE_LEVEL,
   OPERATOR_DRAIN_HOST,

@@ -1,6 +1,6 @@
 /** Deleting objects in use: which connections end, and whether the Managers say so before. */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_CHECK_DELETE } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

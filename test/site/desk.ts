@@ -2,8 +2,8 @@
 import { runCli } from "../../cli/program.js";
 import { recordedNetwork } from "../cli/recorded-network.js";
 import { allCommands } from "../kit/all-commands.js";
-import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
-import { endpointServices } from "../../cli/start/endpoints/service-client.js";
+import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
+import { endpointServices } from "../../sandbox/endpoints/service-client.js";
 import type { WholeSite } from "./whole-site.js";
 
 export interface Run {

@@ -1,6 +1,6 @@
 /** A machine with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { AGENT_FOLLOW, CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";

@@ -3,7 +3,7 @@
  * the Managers lose their leader. Then the remaining ones are reset at both ends, without any effect on others.
  */
 import { expect, it } from "vitest";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { OPERATOR_GET } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

@@ -1,6 +1,6 @@
 /** A site as `ananta init` and `join` leave it, with an operator at a desk. */
 import { expect } from "vitest";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
 import type { Port } from "../../lib/core/brands.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import { type Desk, type Run, startAnanta } from "./desk.js";

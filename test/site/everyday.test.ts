@@ -1,7 +1,7 @@
 /** The everyday verbs on a whole site, with traffic. */
 import { readFileSync } from "node:fs";
 import { afterEach, describe, expect, test } from "vitest";
-import type { FlowGenerator } from "../../cli/start/flow-generator.js";
+import type { FlowGenerator } from "../../sandbox/flow-generator.js";
 import type { Port } from "../../lib/core/brands.js";
 import { OPERATOR_GET, operator } from "../../manager/api/methods.js";
 import { type EverydaySite, everydaySite } from "./everyday-site.js";

@@ -1,7 +1,7 @@
 /** An operator ends the open flows of one machine: exactly those, at both ends, on all MUXes. */
 import { expect, it } from "vitest";
 import { OPERATOR_RESET_FLOWS } from "../../manager/api/methods.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

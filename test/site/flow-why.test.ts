@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
-import type { Endpoint, TcpApplication, TcpHandle } from "../../cli/start/endpoints/endpoint.js";
+import type { Endpoint, TcpApplication, TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { ananta } from "./desk.js";
 import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

@@ -4,9 +4,9 @@
  */
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { Call } from "./call.js";
 import { destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

@@ -1,8 +1,8 @@
 /** MUXes avoid dead hosts and members by themselves while no Manager runs. Two of the three judge each host. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { replicaName } from "./virtual-managers.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

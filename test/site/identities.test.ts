@@ -2,7 +2,7 @@
  * A site in which every process has a certificate works as one in plain text: no process needs more than its rights.
  */
 import { expect, it } from "vitest";
-import { BACKEND_PORT, SERVER_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

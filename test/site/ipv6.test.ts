@@ -6,8 +6,8 @@
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
-import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
-import { BACKEND_PORT, BACKEND_UDP_PORT, BULK_PORT, SERVER_PORT } from "../../cli/start/site.js";
+import { BulkTransfer } from "../../sandbox/bulk-transfer.js";
+import { BACKEND_PORT, BACKEND_UDP_PORT, BULK_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_APPLY, OPERATOR_EXPLAIN_FLOW, OPERATOR_RESET_FLOWS, SNAT_WHO } from "../../manager/api/methods.js";
 import { packetOf } from "../packet/fixtures/notation.js";
 import { read, readEncapsulated } from "../packet/packet-kit.js";

@@ -1,6 +1,6 @@
 /** A pool that was stored at feature level 1 grows to 5,000 machines, while connections to it are open. */
 import { expect, test } from "vitest";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";

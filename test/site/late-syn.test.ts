@@ -3,9 +3,9 @@
  * connection and selects another member by now, whose machine begins a second handshake.
  */
 import { afterEach, describe, expect, it } from "vitest";
-import { readPacket } from "../../cli/start/endpoints/packets.js";
-import { SYN } from "../../cli/start/endpoints/mini-tcp.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { readPacket } from "../../sandbox/endpoints/packets.js";
+import { SYN } from "../../sandbox/endpoints/mini-tcp.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { destination, poolObject, ruleObject, type Tap, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

@@ -4,8 +4,8 @@
  */
 import { expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
-import { SERVER_PORT } from "../../cli/start/site.js";
-import { line } from "../../cli/start/endpoints/identity-server.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
+import { line } from "../../sandbox/endpoints/identity-server.js";
 import { OPERATOR_APPLY } from "../../manager/api/methods.js";
 import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 

@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import type { Port } from "../../lib/core/brands.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { read } from "../packet/packet-kit.js";
 import { Call } from "./call.js";

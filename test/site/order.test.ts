@@ -7,8 +7,8 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
 import { type HostChange, type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
 import { MEMBER_DOWN, type MuxChange, type MuxItem, muxItemKey } from "../../lib/dataplane/mux-items.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

@@ -3,7 +3,7 @@
  * replies come back through a MUX. The router of the whole site sees every packet.
  */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { read, readEncapsulated } from "../packet/packet-kit.js";
 import { Call } from "./call.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";

@@ -1,7 +1,7 @@
 /** Machines with identities come and go, and reuse addresses, in a whole site on virtual time. */
 import { afterEach, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { Call } from "./call.js";

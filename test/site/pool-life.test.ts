@@ -5,10 +5,10 @@
  */
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
-import type { Endpoint } from "../../cli/start/endpoints/endpoint.js";
-import { identityEcho } from "../../cli/start/endpoints/identity-server.js";
-import type { FlowGenerator } from "../../cli/start/flow-generator.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
+import { identityEcho } from "../../sandbox/endpoints/identity-server.js";
+import type { FlowGenerator } from "../../sandbox/flow-generator.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { address, destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";

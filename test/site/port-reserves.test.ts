@@ -1,7 +1,7 @@
 /** Connections that do not wait for the Managers, and two machines that share a VIP, in a whole site on virtual time. */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
-import type { FlowPlan } from "../../cli/start/flow-generator.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
+import type { FlowPlan } from "../../sandbox/flow-generator.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, SNAT_ALLOCATE, SNAT_REGISTER } from "../../manager/api/methods.js";
 import { Call } from "./call.js";

@@ -3,7 +3,7 @@
  * they have streams, and every replica returns the reports of all.
  */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { SNAT_USAGE } from "../../manager/api/methods.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 

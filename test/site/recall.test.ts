@@ -6,11 +6,11 @@
 import { expect, it } from "vitest";
 import { createAgent } from "../../agent/agent.js";
 import { agentConfig } from "../../agent/config.js";
-import { ManagerApi } from "../../cli/start/control/manager-api.js";
-import type { TcpHandle } from "../../cli/start/endpoints/endpoint.js";
-import { line, LineReader, parseAnswer } from "../../cli/start/endpoints/identity-server.js";
-import { Fabric } from "../../cli/start/fabric.js";
-import { DEMO_VIP, planSite, SERVER_PORT } from "../../cli/start/site.js";
+import { ManagerApi } from "../../sandbox/control/manager-api.js";
+import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
+import { line, LineReader, parseAnswer } from "../../sandbox/endpoints/identity-server.js";
+import { Fabric } from "../../sandbox/fabric.js";
+import { DEMO_VIP, planSite, SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_GET, SNAT_LIST } from "../../manager/api/methods.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux } from "../../mux/mux.js";

@@ -13,8 +13,8 @@ import {
 } from "../../manager/api/methods.js";
 import { muxConfig } from "../../mux/config.js";
 import { createMux } from "../../mux/mux.js";
-import { planSite } from "../../cli/start/site.js";
-import { Fabric } from "../../cli/start/fabric.js";
+import { planSite } from "../../sandbox/site.js";
+import { Fabric } from "../../sandbox/fabric.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";

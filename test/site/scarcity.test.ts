@@ -6,7 +6,7 @@
  * The leader dies in the meantime.
  */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_GET, SNAT_ALLOCATE, SNAT_LIST, SNAT_REGISTER, SNAT_USAGE } from "../../manager/api/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { managerMetrics } from "../../manager/metrics.js";

@@ -4,9 +4,9 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
-import { BACKEND_PORT } from "../../cli/start/site.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
 import { unzip } from "../kit/unzip.js";
 import { ananta, type Run } from "./desk.js";
 import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";

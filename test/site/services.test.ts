@@ -5,10 +5,10 @@
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
-import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
-import type { Tuple } from "../../cli/start/endpoints/packets.js";
-import { BACKEND_PORT, BACKEND_UDP_PORT, BULK_PORT } from "../../cli/start/site.js";
+import { BulkTransfer } from "../../sandbox/bulk-transfer.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import type { Tuple } from "../../sandbox/endpoints/packets.js";
+import { BACKEND_PORT, BACKEND_UDP_PORT, BULK_PORT } from "../../sandbox/site.js";
 import { read, readEncapsulated } from "../packet/packet-kit.js";
 import { Call } from "./call.js";
 import { address, destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";

@@ -1,8 +1,8 @@
 /** Whole sites whose machines are reached at their host's address, as pods are at their node's. */
 import { afterEach, describe, expect, it } from "vitest";
-import { IdentityServer } from "../../cli/start/endpoints/identity-server.js";
-import type { FlowGenerator } from "../../cli/start/flow-generator.js";
-import { BACKEND_PORT, SERVER_PORT } from "../../cli/start/site.js";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import type { FlowGenerator } from "../../sandbox/flow-generator.js";
+import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { operator } from "../../manager/api/methods.js";

@@ -1,5 +1,5 @@
 /** Objects for whole sites, in the notation of operators. */
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
 
 type PoolSpec = NonNullable<ApiObject["backendPool"]>;
 type VipSpec = NonNullable<ApiObject["vip"]>;

@@ -3,7 +3,7 @@
  * replica reads its stream slowly, and serves everybody else as before.
  */
 import { expect, it } from "vitest";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { AGENT_FOLLOW } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { CLUSTER_ID } from "./virtual-managers.js";

@@ -1,7 +1,7 @@
 /** Traffic by VIP, member and client on a whole site: `ananta top`, `describe` and the leader's metrics. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { TrafficAnswers } from "../../agent/control/traffic-answers.js";
-import type { TcpApplication, TcpHandle } from "../../cli/start/endpoints/endpoint.js";
+import type { TcpApplication, TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import type { TrafficReport } from "../../cli/traffic/traffic-report.js";
 import type { Port } from "../../lib/core/brands.js";
 import { parseIdentity } from "../../lib/core/identity.js";

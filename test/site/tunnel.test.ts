@@ -4,9 +4,9 @@
  */
 import { describe, expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
-import { BulkTransfer } from "../../cli/start/bulk-transfer.js";
-import type { ApiObject } from "../../cli/start/control/manager-api.js";
-import { BACKEND_PORT, BULK_PORT } from "../../cli/start/site.js";
+import { BulkTransfer } from "../../sandbox/bulk-transfer.js";
+import type { ApiObject } from "../../sandbox/control/manager-api.js";
+import { BACKEND_PORT, BULK_PORT } from "../../sandbox/site.js";
 import type { TunnelSetting } from "../../mux/hosts/tunnel-plan.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 

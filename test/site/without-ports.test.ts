@@ -1,7 +1,7 @@
 /** `ananta status` reports machines that cannot open connections to the outside. */
 import { expect, it } from "vitest";
 import { clusterView } from "../../cli/cluster-view.js";
-import { SERVER_PORT } from "../../cli/start/site.js";
+import { SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import { managerMetrics } from "../../manager/metrics.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";

@@ -141,7 +141,7 @@ describe("pure folders", () => {
 });
 
 /** Folders with sources that may contain files marked as pure. */
-const marking = ["agent/", "cli/", "kubernetes/", "lib/linux/", "manager/", "mux/", "test/"];
+const marking = ["agent/", "cli/", "kubernetes/", "lib/linux/", "manager/", "mux/", "sandbox/", "test/"];
 
 test("files elsewhere that begin with [pure] use no clock, timer, chance, process or promise", () => {
   const files = marking

@@ -55,7 +55,9 @@ test("sources that pages name exist", () => {
   const current = pages.filter((page) => page !== "docs/stable-interface.md"); // that one lists former paths
   const named = current.flatMap((page) =>
     [
-      ...textOf(page).matchAll(/`((?:agent|cli|core|dataplane|lib|linux|manager|mux|packet|runtime|test)\/[\w/.-]+)`/g),
+      ...textOf(page).matchAll(
+        /`((?:agent|cli|core|dataplane|lib|linux|manager|mux|packet|runtime|sandbox|test)\/[\w/.-]+)`/g,
+      ),
     ].map(([, path = ""]) => ({ page, path: path.replace(/\/$/, "") })),
   );
   expect(named.length).toBeGreaterThan(50);

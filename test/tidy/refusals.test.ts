@@ -61,9 +61,7 @@ function* filesOf(source: string): Iterable<string> {
     withFileTypes: true,
     recursive: source === "cli/",
   }))
-    // The built-in network's errors go to its own simulated clients.
-    if (name.endsWith(".ts") && !parentPath.includes("/cli/start"))
-      yield `${parentPath.slice(ROOT.pathname.length).replace(/\/?$/, "/")}${name}`;
+    if (name.endsWith(".ts")) yield `${parentPath.slice(ROOT.pathname.length).replace(/\/?$/, "/")}${name}`;
 }
 
 function messagesOf(file: string): readonly Made[] {

@@ -33,7 +33,7 @@ const RULES: readonly Rule[] = [
   },
 ];
 
-const sources = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "test"]
+const sources = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "sandbox", "test"]
   .flatMap((folder) => readdirSync(join(ROOT, folder), { recursive: true }).map((name) => join(folder, String(name))))
   .filter((path) => path.endsWith(".ts") && join(ROOT, path) !== import.meta.filename)
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), "utf8") }));

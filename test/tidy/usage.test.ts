@@ -12,7 +12,7 @@ const help = (...words: readonly string[]): string => launch(...words).stdout;
 
 describe("--help", () => {
   test.each([
-    ["start", "cli/start"],
+    ["start", "sandbox"],
     ["sim", "test/sim"],
     ["chaos", "test/chaos"],
     ["lab", "test/lab"],

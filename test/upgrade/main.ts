@@ -5,9 +5,9 @@
 import { randomInt } from "node:crypto";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
-import { GrantWorkload } from "../../cli/start/grant-workload.js";
-import { changedOwners, doublyOwned, longestGapMs } from "../../cli/start/ownership.js";
-import { exampleObjects } from "../../cli/start/site.js";
+import { GrantWorkload } from "../../sandbox/grant-workload.js";
+import { changedOwners, doublyOwned, longestGapMs } from "../../sandbox/ownership.js";
+import { exampleObjects } from "../../sandbox/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { buildOf } from "../bench/measure/build-of.js";

@@ -8,11 +8,11 @@ import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
 import { freePortBlock } from "../bench/measure/ports.js";
-import { ManagerApi } from "../../cli/start/control/manager-api.js";
-import { EmbeddedSite } from "../../cli/start/embedded-site.js";
-import { DataFolder } from "../../cli/start/launcher/data-folder.js";
-import { createSiteCertificates } from "../../cli/start/launcher/site-certificates.js";
-import { type childPlans, planSite, PORT_SPAN } from "../../cli/start/site.js";
+import { ManagerApi } from "../../sandbox/control/manager-api.js";
+import { EmbeddedSite } from "../../sandbox/embedded-site.js";
+import { DataFolder } from "../../sandbox/launcher/data-folder.js";
+import { createSiteCertificates } from "../../sandbox/launcher/site-certificates.js";
+import { type childPlans, planSite, PORT_SPAN } from "../../sandbox/site.js";
 import { createNodeEnv, type NodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 

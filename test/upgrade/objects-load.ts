@@ -1,6 +1,6 @@
 /** An operator that changes objects continuously, and knows the expected content of each. */
 import { AnantaError } from "../../lib/core/errors.js";
-import { type ApiObject, type ManagerApi } from "../../cli/start/control/manager-api.js";
+import { type ApiObject, type ManagerApi } from "../../sandbox/control/manager-api.js";
 import * as methods from "../../manager/api/methods.js";
 import type { Env } from "../../lib/runtime/env.js";
 

@@ -10,7 +10,7 @@ import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
 import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch, HOST_LINK } from "../../../lib/dataplane/packet-batch.js";
-import { Endpoint, type TcpApplication, type TcpHandle } from "../../../cli/start/endpoints/endpoint.js";
+import { Endpoint, type TcpApplication, type TcpHandle } from "../../../sandbox/endpoints/endpoint.js";
 import { AgentBench, HOST, upsert } from "../dataplane/agent-kit.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { batchOf, SEED } from "../../packet/packet-kit.js";

@@ -7,7 +7,7 @@ import { cluster, operator } from "../../../lib/client/methods.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { hex } from "../../../lib/core/hex.js";
-import { ManagerApi, type ApiObject } from "../../../cli/start/control/manager-api.js";
+import { ManagerApi, type ApiObject } from "../../../sandbox/control/manager-api.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { atExit } from "../measure/cleanup.js";
 import { pause } from "../measure/manager-site.js";

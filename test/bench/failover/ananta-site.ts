@@ -4,13 +4,13 @@
  */
 import { fileURLToPath } from "node:url";
 import { assert } from "../../../lib/core/assert.js";
-import type { ApiObject, ReplicaView } from "../../../cli/start/control/manager-api.js";
-import { EmbeddedSite } from "../../../cli/start/embedded-site.js";
-import { GrantWorkload } from "../../../cli/start/grant-workload.js";
-import { DataFolder } from "../../../cli/start/launcher/data-folder.js";
-import { doublyOwned } from "../../../cli/start/ownership.js";
-import { childPlans, exampleObjects, PORT_SPAN } from "../../../cli/start/site.js";
-import { leaderOf } from "../../../cli/start/site-status.js";
+import type { ApiObject, ReplicaView } from "../../../sandbox/control/manager-api.js";
+import { EmbeddedSite } from "../../../sandbox/embedded-site.js";
+import { GrantWorkload } from "../../../sandbox/grant-workload.js";
+import { DataFolder } from "../../../sandbox/launcher/data-folder.js";
+import { doublyOwned } from "../../../sandbox/ownership.js";
+import { childPlans, exampleObjects, PORT_SPAN } from "../../../sandbox/site.js";
+import { leaderOf } from "../../../sandbox/site-status.js";
 import { CLUSTER_TRANSFER_LEADERSHIP } from "../../../manager/api/methods.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { atExit, temporaryFolder } from "../measure/cleanup.js";

@@ -2,7 +2,7 @@
  * The same load for etcd: the same number of requesters at the same times, spread over all members, each with one open
  * write. A refused write goes to the next member at once, and one without an answer after 150 ms.
  */
-import { Turns } from "../../../cli/start/turns.js";
+import { Turns } from "../../../sandbox/turns.js";
 import type { EtcdClient } from "../etcd/etcd-client.js";
 import { keyOf, valueOf } from "../replica/payload.js";
 import { pause } from "./gaps.js";

@@ -1,5 +1,5 @@
 /** Measures a failover as the longest time without an answer at one client process. */
-import { longestGapMs } from "../../../cli/start/ownership.js";
+import { longestGapMs } from "../../../sandbox/ownership.js";
 import { percentile } from "../measure/statistics.js";
 import { print } from "../measure/benchmark.js";
 

@@ -5,9 +5,9 @@
  */
 import { readFileSync, statSync } from "node:fs";
 import type { Port } from "../../../lib/core/brands.js";
-import type { EmbeddedSite } from "../../../cli/start/embedded-site.js";
-import { FlowGenerator } from "../../../cli/start/flow-generator.js";
-import { DEMO_VIP } from "../../../cli/start/site.js";
+import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
+import { FlowGenerator } from "../../../sandbox/flow-generator.js";
+import { DEMO_VIP } from "../../../sandbox/site.js";
 import { progress } from "../measure/benchmark.js";
 import { pause } from "./gaps.js";
 import { NO_FAULT } from "../../../lib/packet/fault.js";

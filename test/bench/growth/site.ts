@@ -4,7 +4,7 @@
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { IpAddress, LogIndex } from "../../../lib/core/brands.js";
-import type { ApiObject } from "../../../cli/start/control/manager-api.js";
+import type { ApiObject } from "../../../sandbox/control/manager-api.js";
 import { objectsFromWire } from "../../../lib/documents/wire.js";
 import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";
 import type { AppliedBatch, CommandResult } from "../../../manager/state/commands/results.js";

@@ -1,5 +1,5 @@
 /** Finds free ports on 127.0.0.1, so that benchmarks can run beside other programs. */
-import { firstPortInUse } from "../../../cli/start/launcher/ports.js";
+import { firstPortInUse } from "../../../sandbox/launcher/ports.js";
 
 /** Returns the first of `count` consecutive ports that are free for TCP and UDP. The search starts at `from`. */
 export async function freePortBlock(count: number, from: number): Promise<number> {

@@ -5,7 +5,7 @@
 import { parentPort, workerData } from "node:worker_threads";
 import { assert } from "../../../lib/core/assert.js";
 import { hex } from "../../../lib/core/hex.js";
-import { ManagerApi } from "../../../cli/start/control/manager-api.js";
+import { ManagerApi } from "../../../sandbox/control/manager-api.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { pause } from "../measure/manager-site.js";
 import { channelsTo, refused, TCP, UDP, VICTIM_DIPS } from "./asking.js";

@@ -1,5 +1,5 @@
 /** The configuration of a large site: 20,000 endpoints on 2,000 VIPs, 100,000 DIPs in 1,000 pools on 2,000 hosts. */
-import type { ApiObject } from "../../../cli/start/control/manager-api.js";
+import type { ApiObject } from "../../../sandbox/control/manager-api.js";
 import { ananta } from "../../../proto/gen/wire.js";
 
 export interface SiteSize {

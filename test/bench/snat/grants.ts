@@ -1,7 +1,7 @@
 /** Up to 1,000 DIPs on at most 16 agent streams that request ports in a closed loop, and a record of their grants. */
 import { assert } from "../../../lib/core/assert.js";
 import { hex } from "../../../lib/core/hex.js";
-import { type ApiObject } from "../../../cli/start/control/manager-api.js";
+import { type ApiObject } from "../../../sandbox/control/manager-api.js";
 import type { Channel } from "../../../lib/runtime/env.js";
 import { closedLoop, type LoopResult } from "../measure/closed-loop.js";
 import { cpuMicros } from "../measure/cpu.js";

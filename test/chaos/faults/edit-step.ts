@@ -1,7 +1,7 @@
 /** One change of a configuration in use, and what it does to connections. */
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
-import { GIVE_UP_MS } from "../../../cli/start/endpoints/mini-tcp.js";
-import type { FlowGenerator } from "../../../cli/start/flow-generator.js";
+import { GIVE_UP_MS } from "../../../sandbox/endpoints/mini-tcp.js";
+import type { FlowGenerator } from "../../../sandbox/flow-generator.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { dipsOf, EXIT_VIPS, POP_UP_VIP, servingDips, type Shop, SHOP_VIP } from "../shop.js";
 

@@ -7,7 +7,7 @@
  */
 import type { Port } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
-import { BACKEND_PORT } from "../../../cli/start/site.js";
+import { BACKEND_PORT } from "../../../sandbox/site.js";
 import { OTHER_BACKEND_PORT, type Shop } from "../shop.js";
 import { type EditStep, runStep } from "./edit-step.js";
 import { type Fault, pick } from "./fault.js";

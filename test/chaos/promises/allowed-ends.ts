@@ -5,9 +5,9 @@
  * Connections of the chaos run use rules that no edit changes, or are closed before the next fault. Ends that an edit
  * causes are therefore judged by the edit itself (`faults/edit-step.ts`).
  */
-import type { BrokenFlow } from "../../../cli/start/flow-generator.js";
-import { GIVE_UP_MS } from "../../../cli/start/endpoints/mini-tcp.js";
-import { longestGapMs } from "../../../cli/start/ownership.js";
+import type { BrokenFlow } from "../../../sandbox/flow-generator.js";
+import { GIVE_UP_MS } from "../../../sandbox/endpoints/mini-tcp.js";
+import { longestGapMs } from "../../../sandbox/ownership.js";
 import type { SiteHistory } from "./site-history.js";
 
 export interface EndedConnection extends BrokenFlow {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import type { RouterPort } from "../../../cli/start/router-model.js";
+import type { RouterPort } from "../../../sandbox/router-model.js";
 import { encapsulate, tcp } from "../../packet/packet-kit.js";
 import { PacketLog } from "./packet-log.js";
 

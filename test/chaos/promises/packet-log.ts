@@ -3,8 +3,8 @@
  * client. They show where a broken connection was lost.
  */
 import { endpointText } from "../../../lib/core/address.js";
-import type { RouterPort } from "../../../cli/start/router-model.js";
-import { readPacket } from "../../../cli/start/endpoints/packets.js";
+import type { RouterPort } from "../../../sandbox/router-model.js";
+import { readPacket } from "../../../sandbox/endpoints/packets.js";
 
 /** Maximum number of packets kept for each connection: more than one of the chaos run has. */
 const PACKETS_MAX = 400;

@@ -1,5 +1,5 @@
 /** Measures for how long the router has no route to the VIP although a MUX runs. */
-import { DEMO_VIP } from "../../../cli/start/site.js";
+import { DEMO_VIP } from "../../../sandbox/site.js";
 import type { Timer } from "../../../lib/runtime/env.js";
 import type { ChaosSite } from "../chaos-site.js";
 

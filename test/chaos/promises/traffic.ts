@@ -5,12 +5,12 @@
 import { endpointText } from "../../../lib/core/address.js";
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
-import type { EmbeddedSite } from "../../../cli/start/embedded-site.js";
-import type { Endpoint } from "../../../cli/start/endpoints/endpoint.js";
-import { IdentityServer } from "../../../cli/start/endpoints/identity-server.js";
-import { GIVE_UP_MS } from "../../../cli/start/endpoints/mini-tcp.js";
-import { type BrokenFlow, FlowGenerator, type FlowPlan } from "../../../cli/start/flow-generator.js";
-import { BACKEND_PORT, DEMO_VIP, IPV6_VIP, SERVER_PORT } from "../../../cli/start/site.js";
+import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
+import type { Endpoint } from "../../../sandbox/endpoints/endpoint.js";
+import { IdentityServer } from "../../../sandbox/endpoints/identity-server.js";
+import { GIVE_UP_MS } from "../../../sandbox/endpoints/mini-tcp.js";
+import { type BrokenFlow, FlowGenerator, type FlowPlan } from "../../../sandbox/flow-generator.js";
+import { BACKEND_PORT, DEMO_VIP, IPV6_VIP, SERVER_PORT } from "../../../sandbox/site.js";
 import { OTHER_BACKEND_PORT } from "../shop.js";
 import type { WorkClock } from "../work-clock.js";
 import { allowedEnd, QUEUE_MS } from "./allowed-ends.js";

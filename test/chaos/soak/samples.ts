@@ -1,7 +1,7 @@
 /** Reads what the processes of the site hold. */
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import type { EmbeddedSite } from "../../../cli/start/embedded-site.js";
+import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
 import { memoryFile } from "../links.js";
 import type { Sample } from "./growth.js";
 

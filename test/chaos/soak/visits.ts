@@ -9,8 +9,8 @@ import { operator, snat } from "../../../lib/client/methods.js";
 import { type ApiObject, ObjectClient } from "../../../lib/client/object-client.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { hex } from "../../../lib/core/hex.js";
-import type { EmbeddedSite } from "../../../cli/start/embedded-site.js";
-import { BACKEND_PORT } from "../../../cli/start/site.js";
+import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
+import { BACKEND_PORT } from "../../../sandbox/site.js";
 import { dipsOf } from "../shop.js";
 
 export const MACHINES_PER_VISIT = 8;

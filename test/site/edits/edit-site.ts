@@ -5,8 +5,8 @@
  *     connections open -> all edits -> new connections -> a MUX dies -> all agents are killed and start again
  */
 import { expect } from "vitest";
-import type { ApiObject } from "../../../cli/start/control/manager-api.js";
-import type { FlowPlan } from "../../../cli/start/flow-generator.js";
+import type { ApiObject } from "../../../sandbox/control/manager-api.js";
+import type { FlowPlan } from "../../../sandbox/flow-generator.js";
 import { destination, type WholeSite } from "../whole-site.js";
 import type { Edit, Protocol } from "./edit.js";
 import type { Traffic } from "./traffic.js";

@@ -4,7 +4,7 @@
  */
 import { validateDocument } from "../../../lib/documents/schema.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
-import type { ApiObject } from "../../../cli/start/control/manager-api.js";
+import type { ApiObject } from "../../../sandbox/control/manager-api.js";
 
 export type Spec = Readonly<Record<string, unknown>>;
 

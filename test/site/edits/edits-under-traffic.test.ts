@@ -5,9 +5,9 @@
  */
 import { describe, expect, it } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { SERVER_PORT } from "../../../cli/start/site.js";
+import { SERVER_PORT } from "../../../sandbox/site.js";
 import type { Port } from "../../../lib/core/brands.js";
-import { identityEcho, IdentityServer } from "../../../cli/start/endpoints/identity-server.js";
+import { identityEcho, IdentityServer } from "../../../sandbox/endpoints/identity-server.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../../manager/api/methods.js";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
 import { SCHEMAS } from "../../../lib/documents/schema.js";

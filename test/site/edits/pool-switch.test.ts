@@ -1,6 +1,6 @@
 /** A rule gets another pool while its connections use MUXes that have not seen their begin. */
 import { expect, it } from "vitest";
-import { BACKEND_PORT } from "../../../cli/start/site.js";
+import { BACKEND_PORT } from "../../../sandbox/site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "../whole-site.js";
 
 it("connections that have lost their MUX go on when their rule gets another pool", async () => {

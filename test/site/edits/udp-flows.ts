@@ -1,7 +1,7 @@
 /** UDP flows that send a numbered datagram every half second, and report whether the same machine answers them. */
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
-import type { Endpoint } from "../../../cli/start/endpoints/endpoint.js";
-import { line, parseAnswer } from "../../../cli/start/endpoints/identity-server.js";
+import type { Endpoint } from "../../../sandbox/endpoints/endpoint.js";
+import { line, parseAnswer } from "../../../sandbox/endpoints/identity-server.js";
 import type { Traffic } from "./traffic.js";
 
 const INTERVAL_MS = 500;
