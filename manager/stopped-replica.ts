@@ -31,7 +31,10 @@ export async function readStoppedReplica(
   const { clusterId, clusterEpoch, nodeId, dataFolder: folder } = config;
   const state = createStateMachine();
   const { snapshot, chunks, commitIndex, damage } = await exportDataFolder({
-    ...{ disk: machine.disk, clock: machine.clock, folder, owner: { clusterId, clusterEpoch, nodeId } },
+    disk: machine.disk,
+    clock: machine.clock,
+    folder,
+    owner: { clusterId, clusterEpoch, nodeId },
     founders: config.replicas.map((one) => ({ id: one.nodeId, address: one.raftAddress, service: one.apiAddress })),
     stateMachine: {
       restore: (parts, index) => state.restore(parts, index),

@@ -46,7 +46,10 @@ export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promi
       // A service may have several sockets at one port, such as one for each family.
       const services = after.sockets.filter((socket) => socket.protocol === "tcp" && socket.port === port);
       return {
-        ...{ port, drop: drop ?? "", connected, ...host.packetsOf(tuple) },
+        port,
+        drop: drop ?? "",
+        connected,
+        ...host.packetsOf(tuple),
         dipPackets: host.packetsOfDip(dipId),
         probeChanges: host.probeChangesOf(dipId).map((change) => ({ ...change })),
         waiting: services.reduce((sum, { waiting }) => sum + waiting, 0),

@@ -162,12 +162,21 @@ export class LinuxIo implements PacketIo {
     );
     this.#problems = new InterfaceProblems(log);
     this.#interfaces = new ServedInterfaces({
-      ...{ programs, network, log },
+      programs,
+      network,
+      log,
       opened: (served) => this.#opened(served),
       closing: (served) => this.#closing(served),
     });
     this.#sideWays = new SideWays({
-      ...{ maps: programs.maps, hooks, network, managers, clock, log, expectsRoster, dipIds: this.#dipIds },
+      maps: programs.maps,
+      hooks,
+      network,
+      managers,
+      clock,
+      log,
+      expectsRoster,
+      dipIds: this.#dipIds,
       opened: ({ port, routed }) => port.start(() => this.#read(port, routed)),
       closing: ({ port }) => this.#release(port),
     });

@@ -81,7 +81,9 @@ function rowsOf(
     // A port has several sockets if the service has one for IPv4 and one for IPv6, or one for each of its processes.
     const other = rows.get(key);
     rows.set(key, {
-      ...{ protocol: protocolText(protocol), port, rules: [] },
+      protocol: protocolText(protocol),
+      port,
+      rules: [],
       address: other?.address === "*" ? "*" : address,
       waiting: (other?.waiting ?? 0) + waiting,
     });

@@ -69,7 +69,11 @@ function described(server: ananta.v1.Server, view: ClusterView) {
   const host = view.hosts.find((row) => row.host.name === name);
   const hostState = host === undefined ? "not started" : host.connectedTo.length > 0 ? "connected" : "not connected";
   return {
-    ...{ name, address, roles, nodeId, leaving },
+    name,
+    address,
+    roles,
+    nodeId,
+    leaving,
     joined: timeText(server.joinedAtMs),
     manager: roles.includes("manager") ? managerState(server, view) : "",
     mux: roles.includes("mux") ? (mux?.drain ? "drained" : (mux?.state ?? "not started")) : "",

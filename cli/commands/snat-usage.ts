@@ -97,8 +97,16 @@ function usageRows(shares: readonly ananta.v1.SnatShare[], by: By): readonly Usa
 
 const emptyRow = (name: readonly string[]): UsageRow => ({
   name,
-  ...{ dips: 0, owned: 0, reported: 0, inUse: 0, onHold: 0, ageMs: 0 },
-  ...{ guaranteed: 0, limit: 0, recalled: 0, waiting: 0 },
+  dips: 0,
+  owned: 0,
+  reported: 0,
+  inUse: 0,
+  onHold: 0,
+  ageMs: 0,
+  guaranteed: 0,
+  limit: 0,
+  recalled: 0,
+  waiting: 0,
 });
 
 /** At least 0, because ports may have been released since the report. */

@@ -65,7 +65,11 @@ async function create(context: Context, { roles, life, uses, output }: CreateOpt
 async function list(context: Context, output: Format, command: Command) {
   const { tokens } = (await context.client(command).read(servers.listTokens, {})).response;
   const items = tokens.map(({ id, roles, uses, usesMax, expiresAtMs, state }) => ({
-    ...{ id, roles, uses, usesMax, state },
+    id,
+    roles,
+    uses,
+    usesMax,
+    state,
     expires: timeText(expiresAtMs),
   }));
   if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "TokenList", items }, output));

@@ -73,8 +73,15 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
   if (certificateSeconds < CERTIFICATE_SECONDS.min || certificateSeconds > CERTIFICATE_SECONDS.max)
     throw new AnantaError("INVALID_ARGUMENT", "certificates live for 1 minute to 365 days");
   const server: ServerRecord = {
-    ...{ name, address, roles: checkRoles(["manager", ...options.roles]), nodeId: 1, isFounder: true },
-    ...{ clusterId: randomBytes(16).toString("hex"), clusterEpoch: 1, certificateSeconds, setup },
+    name,
+    address,
+    roles: checkRoles(["manager", ...options.roles]),
+    nodeId: 1,
+    isFounder: true,
+    clusterId: randomBytes(16).toString("hex"),
+    clusterEpoch: 1,
+    certificateSeconds,
+    setup,
     replicas: [
       { nodeId: 1, raftAddress: endpointText(address, ports.raft), apiAddress: endpointText(address, ports.api) },
     ],
@@ -132,8 +139,16 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
   const ask = (key: string, endpoints: readonly string[], isTrial: boolean): Promise<ananta.v1.Enrolment> =>
     withClient(pinnedClient(pin, endpoints, timeoutMs), async (client) => {
       const request = {
-        ...{ proof: proofOf(key, "join", pin), tokenId, tokenSecret, name, address, roles: [...roles] },
-        ...{ raftPort: ports.raft, apiPort: ports.api, nowMs: Math.floor(env.clock.wallMs()), dryRun: isTrial },
+        proof: proofOf(key, "join", pin),
+        tokenId,
+        tokenSecret,
+        name,
+        address,
+        roles: [...roles],
+        raftPort: ports.raft,
+        apiPort: ports.api,
+        nowMs: Math.floor(env.clock.wallMs()),
+        dryRun: isTrial,
       };
       return (await (isTrial ? client.read(enrolment.join, request) : client.changeAgain(enrolment.join, request)))
         .response;
@@ -216,8 +231,16 @@ function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): Ser
     apiAddress,
   }));
   return {
-    ...{ name, address, roles: checkRoles(roles), nodeId, isFounder },
-    ...{ clusterId, clusterEpoch, certificateSeconds, setup, replicas },
+    name,
+    address,
+    roles: checkRoles(roles),
+    nodeId,
+    isFounder,
+    clusterId,
+    clusterEpoch,
+    certificateSeconds,
+    setup,
+    replicas,
   };
 }
 

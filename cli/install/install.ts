@@ -132,9 +132,16 @@ function firstSetup({ machine }: Surroundings, request: Request): Setup {
   const roles = [...(request.roles ?? ROLES)];
   const muxSubnet = bgp === null && roles.includes("mux") ? subnet : null;
   return {
-    ...{ stage: "installing", command: request.command, name, interface: link.name, address, roles },
+    stage: "installing",
+    command: request.command,
+    name,
+    interface: link.name,
+    address,
+    roles,
     choices: { bgp, vipPrefixes: addresses.map(prefixAround), muxSubnet },
-    ...{ addresses: [...addresses], certificateSeconds, startedNodeId: 0 },
+    addresses: [...addresses],
+    certificateSeconds,
+    startedNodeId: 0,
   };
 }
 

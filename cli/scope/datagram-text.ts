@@ -30,7 +30,11 @@ export const datagramDocument = (
 ): Readonly<Record<string, unknown>> => ({
   outcome: verdict.outcome,
   ...causeDocument(verdict),
-  ...{ vip: service.destination, protocol: "udp", port: service.destinationPort, rule: facts.rule, pool: facts.pool },
+  vip: service.destination,
+  protocol: "udp",
+  port: service.destinationPort,
+  rule: facts.rule,
+  pool: facts.pool,
   datagram: { source, sourcePort, answer },
   counters: counted,
   members: facts.members,

@@ -109,12 +109,18 @@ function counters(before: View, after: View): readonly Counted[] {
   return [
     ...muxes,
     {
-      ...{ hop: "host", name: member.host, counts: "packets of this flow" },
-      ...{ before: earlier?.packetsIn ?? 0, after: member.packetsIn },
+      hop: "host",
+      name: member.host,
+      counts: "packets of this flow",
+      before: earlier?.packetsIn ?? 0,
+      after: member.packetsIn,
     },
     {
-      ...{ hop: "machine", name: dip, counts: "packets to the machine and from it" },
-      ...{ before: earlier?.dipPackets ?? 0, after: member.dipPackets },
+      hop: "machine",
+      name: dip,
+      counts: "packets to the machine and from it",
+      before: earlier?.dipPackets ?? 0,
+      after: member.dipPackets,
     },
   ];
 }

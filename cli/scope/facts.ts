@@ -83,7 +83,8 @@ export async function readSite(client: Client): Promise<SiteFacts> {
       host.portShortages.map(({ dip, text }) => ({ host: host.name, dip, text })),
     ),
     hosts: hosts.map(({ host }) => ({
-      ...{ name: host.name, silent: host.silent },
+      name: host.name,
+      silent: host.silent,
       ...(host.problem || host.unreached ? { fault: { isOfTunnel: !host.problem, text: hostFault(host) } } : {}),
       machines: host.dips.map((dip, at) => ({ tenant: host.dipTenants[at] ?? null, dip })),
     })),
@@ -135,7 +136,9 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
     vip: { tenant: metadataOf(vip).tenant, name: metadataOf(vip).name },
     notAnnounced: announced === undefined || announced.status ? "" : announced.message,
     ports: [...portsOf(vip, "tcp"), ...portsOf(vip, "udp")],
-    ...{ rule, pool, leftOut: response.leftOut },
+    rule,
+    pool,
+    leftOut: response.leftOut,
     isAllDown: isBalanced && status.length > 0 && status.every(({ health }) => health === "down"),
     members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, stored))),
   };
@@ -155,7 +158,9 @@ export async function readFlow(client: Client, flow: Flow): Promise<FlowFacts> {
   return {
     dip: chosen?.dip ?? response.dip,
     muxes: response.muxes.map(({ mux, answered, inFlowTable, vipPackets }) => ({
-      ...{ mux, answered, inFlowTable },
+      mux,
+      answered,
+      inFlowTable,
       vipPackets,
     })),
   };

@@ -32,7 +32,11 @@ export async function ownDrops(
   if (own === undefined) return null;
   const { dip } = own;
   const { response } = await client.read(operator.findFlows, {
-    ...{ tenant: vip?.tenant ?? "", dip, protocol, failed: true, limit: RECORDS_MAX },
+    tenant: vip?.tenant ?? "",
+    dip,
+    protocol,
+    failed: true,
+    limit: RECORDS_MAX,
     fromMs: client.clock.wallMs() - PERIOD_MS,
   });
   const count = (reason: string): number => {

@@ -83,7 +83,11 @@ async function mayHaveComeBehindNat(client: Client, service: Service, tenant: st
   const { protocol, destination, destinationPort } = service;
   const fromMs = client.clock.wallMs() - PERIOD_MS;
   const { response } = await client.read(operator.findFlows, {
-    ...{ tenant, vip: destination, protocol, fromMs, limit: RECORDS_MAX },
+    tenant,
+    vip: destination,
+    protocol,
+    fromMs,
+    limit: RECORDS_MAX,
   });
   if (response.hosts.some(({ answered }) => !answered)) return true;
   const byClient = new Map<string, number>();

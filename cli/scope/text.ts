@@ -110,7 +110,10 @@ export function scopeDocument(result: ScopeResult): Readonly<Record<string, unkn
     rule: facts.rule,
     pool: facts.pool,
     connections: tested.map(({ source, sourcePort, result, tookMs, flow }) => ({
-      ...{ source, sourcePort, result, tookMs },
+      source,
+      sourcePort,
+      result,
+      tookMs,
       ...(flow === null ? {} : { dip: flow.dip, muxes: flow.muxes }),
     })),
     members: facts.members,

@@ -267,7 +267,15 @@ function replicaView(status: ReplicaStatus): ReplicaView {
   return {
     nodeId: Number(identity?.node ?? 0),
     clusterId: identity?.clusterId ?? "",
-    ...{ role, term, leader, commitIndex, appliedIndex, muxSafeIndex, pid, digest, notVoting },
+    role,
+    term,
+    leader,
+    commitIndex,
+    appliedIndex,
+    muxSafeIndex,
+    pid,
+    digest,
+    notVoting,
     muxes: status.muxes.map(({ name, state, index, counters }) => {
       const { packets, flows, vipsAnnounced, drops } = counters ?? new ananta.v1.MuxCounters();
       return { name, state, index, packets, flows, vipsAnnounced, drops: new Map(Object.entries(drops)) };

@@ -84,7 +84,10 @@ async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result>
   const shift = fromPage - fromMs; // the page uses this process's clock
   return report(
     {
-      ...{ seed, fromMs, toMs, workload },
+      seed,
+      fromMs,
+      toMs,
+      workload,
       workedMs: chaos.work.between(fromMs, toMs),
       withoutRouteMs: routes.withoutRouteMs,
       leaderKills: nemesis.leaderKills,

@@ -37,8 +37,14 @@ const vip = (n: number) => ({
   ],
 });
 const COUNTS = {
-  ...{ connections: 1_000, packetsIn: 123_400, packetsOut: 999_900, bytesIn: 2e9, bytesOut: 123.4e9 },
-  ...{ resetsByRemote: 3, resetsByMember: 2, resetsByHost: 1 },
+  connections: 1_000,
+  packetsIn: 123_400,
+  packetsOut: 999_900,
+  bytesIn: 2e9,
+  bytesOut: 123.4e9,
+  resetsByRemote: 3,
+  resetsByMember: 2,
+  resetsByHost: 1,
 };
 function vipPage(atMs: number): VipPage {
   const named = { tenant: "shop", vip: "web-4", address: ADDRESS, flows: "inbound" } as const;
@@ -52,7 +58,10 @@ function vipPage(atMs: number): VipPage {
     rules: [{ name: "r".repeat(63), protocol: "tcp_udp", port: "443", pools: ["p".repeat(63)], backendPort: "8443" }],
     problems: [`no numbers from ${LONG}: it answered no replica in time`],
     traffic: {
-      ...{ at: timeText(atMs), windowMs: 1_000, hasMore: false, missingHosts: [] },
+      at: timeText(atMs),
+      windowMs: 1_000,
+      hasMore: false,
+      missingHosts: [],
       vips: [whole, { ...whole, flows: "outbound" }],
       members: [
         { ...row, dip: "10.0.0.1", host: "host-1", health: "up", reason: "" },
@@ -64,8 +73,15 @@ function vipPage(atMs: number): VipPage {
   };
 }
 const RESET_FLOW: RecentFlow = {
-  ...{ lastAtMs: 1, protocol: "tcp", remote: `[${ADDRESS}]:40000`, member: `[${ADDRESS}]:8443`, isOutbound: false },
-  ...{ lastedMs: 5_000, bytes: 1_234, result: "reset by the server after 5.0 s without data", isFine: false },
+  lastAtMs: 1,
+  protocol: "tcp",
+  remote: `[${ADDRESS}]:40000`,
+  member: `[${ADDRESS}]:8443`,
+  isOutbound: false,
+  lastedMs: 5_000,
+  bytes: 1_234,
+  result: "reset by the server after 5.0 s without data",
+  isFine: false,
 };
 /** Number of pixels by which the page is wider than the window. */
 const overflow = (page: Page): Promise<number> =>

@@ -119,7 +119,11 @@ export class FakeMachine {
     const under = (folder: string) => [...files.keys()].filter((path) => path.startsWith(`${folder}/`));
     const done = (): Promise<void> => Promise.resolve();
     return {
-      ...{ isRoot, hasSystemd, hostName, makeFolder: done, flush: done },
+      isRoot,
+      hasSystemd,
+      hostName,
+      makeFolder: done,
+      flush: done,
       lock: () => Promise.resolve(() => undefined),
       run: (program, ...words) => this.#run(program, words),
       inspect: () => Promise.resolve(this.findings),
@@ -181,8 +185,15 @@ export class FakeMachine {
     const record = (): ServerRecord | null => JSON.parse(files.get(RECORD) ?? "null") as ServerRecord | null;
     const change = (text: string, act: () => unknown) => this.#change(text, () => void act());
     const recordOf = (name: string, address: string, roles: ServerRecord["roles"], nodeId: number): ServerRecord => ({
-      ...{ name, address, roles: [...roles], nodeId, isFounder: nodeId === 1, setup: site.setup },
-      ...{ clusterId: "0123456789abcdef0123456789abcdef", clusterEpoch: 1, certificateSeconds: 60 },
+      name,
+      address,
+      roles: [...roles],
+      nodeId,
+      isFounder: nodeId === 1,
+      setup: site.setup,
+      clusterId: "0123456789abcdef0123456789abcdef",
+      clusterEpoch: 1,
+      certificateSeconds: 60,
       replicas: [...new Set([1, nodeId || 1])].map((id) => ({
         nodeId: id,
         raftAddress: `10.0.0.1${id}:7100`,

@@ -230,7 +230,11 @@ export class FakeSite {
       ...wired,
       metadata: { ...wired.metadata, generation: entry.generation },
       status: {
-        ...{ phase: entry.phase, updatedIndex: this.index, members, snat, natPorts },
+        phase: entry.phase,
+        updatedIndex: this.index,
+        members,
+        snat,
+        natPorts,
         ...(this.conditions.length === 0 ? {} : { conditions: this.conditions }),
       },
     };

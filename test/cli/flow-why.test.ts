@@ -66,8 +66,11 @@ describe("ports that were used twice", () => {
 test("segments after the end by an operator do not hide it", async () => {
   const site = await siteWithWeb("after the end");
   const flow = {
-    ...{ protocol: 6, source: "198.51.100.10", sourcePort: 40_000 },
-    ...{ destination: "203.0.113.10", destinationPort: 80 },
+    protocol: 6,
+    source: "198.51.100.10",
+    sourcePort: 40_000,
+    destination: "203.0.113.10",
+    destinationPort: 80,
   };
   const record = (firstPacketAtMs: number, openedAtMs: number, end: string): ananta.v1.FlowRecord.$Properties => {
     const side = { packets: 1, bytes: 60, lastPacketAtMs: firstPacketAtMs };

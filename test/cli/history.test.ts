@@ -65,9 +65,14 @@ describe("ananta history", () => {
     const made = await site();
     await made.run("history vip/web -t shop --by operator/anna --since 2026-05-01 --until 2026-05-02T00:00:00Z");
     expect(made.historyRequests[0]).toMatchObject({
-      ...{ kind: "Vip", name: "web", tenant: "shop", actor: "operator/anna" },
-      // oxlint-disable-next-line no-restricted-globals -- constants
-      ...{ fromMs: Date.parse("2026-05-01"), untilMs: Date.parse("2026-05-02") },
+      kind: "Vip",
+      name: "web",
+      tenant: "shop",
+      actor: "operator/anna",
+      // oxlint-disable-next-line no-restricted-globals -- a constant
+      fromMs: Date.parse("2026-05-01"),
+      // oxlint-disable-next-line no-restricted-globals -- a constant
+      untilMs: Date.parse("2026-05-02"),
     });
   });
 

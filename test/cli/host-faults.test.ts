@@ -11,7 +11,9 @@ import { decoded } from "../kit/decoded.js";
 
 function problemsOf(more: ananta.v1.ClusterStatusResponse.$Properties): readonly string[] {
   const answer = decoded(ananta.v1.ClusterStatusResponse, {
-    ...{ identity: { node: "1" }, role: "leader", replicas: [{ nodeId: 1, address: "m:1", membership: "voter" }] },
+    identity: { node: "1" },
+    role: "leader",
+    replicas: [{ nodeId: 1, address: "m:1", membership: "voter" }],
     muxes: [{ name: "lb", state: "live", connectedHere: true }],
     ...more,
   });

@@ -3,8 +3,17 @@ import { expect, it } from "vitest";
 import { siteWithWeb } from "./site-with-web.js";
 
 const share = (dip: string, more: object) => ({
-  ...{ vip: "203.0.113.10", protocol: 6, tenant: "default", dip, host: `host-of-${dip.slice(-1)}` },
-  ...{ owned: 64, guaranteed: 0, limit: 1_024, recalled: 0, waiting: 0, useAgeMs: 0 },
+  vip: "203.0.113.10",
+  protocol: 6,
+  tenant: "default",
+  dip,
+  host: `host-of-${dip.slice(-1)}`,
+  owned: 64,
+  guaranteed: 0,
+  limit: 1_024,
+  recalled: 0,
+  waiting: 0,
+  useAgeMs: 0,
   ...more,
 });
 

@@ -47,8 +47,15 @@ describe("digests", () => {
   // Managers, MUXes and agents of different releases compare them.
   it("are the same in every release", () => {
     const endpoint: HostItem = {
-      ...{ kind: "endpoint", vipId: 3 as VipId, vip: "203.0.113.3" as IpAddress, protocol: 6, port: 80 },
-      ...{ dipId: 9 as DipId, dipPort: 8_080, fastpath: false, groups: ["a/web", "a/db"] },
+      kind: "endpoint",
+      vipId: 3 as VipId,
+      vip: "203.0.113.3" as IpAddress,
+      protocol: 6,
+      port: 80,
+      dipId: 9 as DipId,
+      dipPort: 8_080,
+      fastpath: false,
+      groups: ["a/web", "a/db"],
     };
     const members: readonly MuxPoolMember[] = [
       { dipId: 2 as DipId, weight: 100 },
@@ -56,8 +63,16 @@ describe("digests", () => {
     ];
     const pool: MuxItem = { kind: "pool", poolId: 1 as PoolId, maxMembers: 10, members };
     const probe: HostItem = {
-      ...{ kind: "probe", poolId: 1 as PoolId, dipId: 2 as DipId, protocol: "http", port: 80, intervalSeconds: 5 },
-      ...{ timeoutSeconds: 2, healthyThreshold: 1, unhealthyThreshold: 2, path: '/a"b\\cü' },
+      kind: "probe",
+      poolId: 1 as PoolId,
+      dipId: 2 as DipId,
+      protocol: "http",
+      port: 80,
+      intervalSeconds: 5,
+      timeoutSeconds: 2,
+      healthyThreshold: 1,
+      unhealthyThreshold: 2,
+      path: '/a"b\\cü',
       expectedStatus: ["200-299", "301"],
     };
     expect([endpoint, probe].map((item) => formatDigest(digestOf(hostItemKey(item), item)))).toEqual([

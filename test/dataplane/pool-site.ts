@@ -75,8 +75,20 @@ export class PoolSite {
       createAgentDataplane({
         random: random.fork(),
         layout: {
-          ...{ dips: 4, counters: 16, endpoints: 16, ranges: 8, flows: 2_048, held: 4, heldPerDip: 4, owners: 256 },
-          ...{ outbounds: 4, rules: 64, fragments: 64, heldFragments: 4, events: 64, endedFlows: 64 },
+          dips: 4,
+          counters: 16,
+          endpoints: 16,
+          ranges: 8,
+          flows: 2_048,
+          held: 4,
+          heldPerDip: 4,
+          owners: 256,
+          outbounds: 4,
+          rules: 64,
+          fragments: 64,
+          heldFragments: 4,
+          events: 64,
+          endedFlows: 64,
         },
       }),
     );

@@ -24,7 +24,11 @@ export class VirtualHttpCall {
     const [method = "", target = ""] = request.split(" ");
     const given: Record<string, string> = { "content-type": "application/json", ...headers };
     const call: HttpCall = {
-      ...{ method, target, peer: "192.0.2.9:40000", identity: identity ?? null, signal: this.#over.signal },
+      method,
+      target,
+      peer: "192.0.2.9:40000",
+      identity: identity ?? null,
+      signal: this.#over.signal,
       body:
         body instanceof Uint8Array ? body : Buffer.from(typeof body === "string" ? body : (JSON.stringify(body) ?? "")),
       header: (name) => given[name],

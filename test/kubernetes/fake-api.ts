@@ -63,7 +63,7 @@ export class FakeApi {
     return [...this.#itemsOf(parse(collection).kind).values()] as Kind[];
   }
 
-  create(collection: string, body: { readonly metadata: object }): Resource {
+  create<Body extends { readonly metadata: object }>(collection: string, body: Body): Resource {
     const uid = String(this.#version).padStart(6, "0");
     const metadata = { name: uid, uid, creationTimestamp: uid, ...body.metadata };
     const { kind } = parse(collection);

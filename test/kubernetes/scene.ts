@@ -60,9 +60,19 @@ export class Scene {
   async startController(name = "controller", options: Partial<ControllerOptions> = {}, api = this.api) {
     const env = this.site.world.env(name);
     const controller = new Controller(env, {
-      ...{ tenant: "default", cluster: null, loadBalancerClass: "ananta", defaultClass: false, nodeHealthPort: null },
-      ...{ backends: "nodes", podNetworks: [], internalNetworks: [], startupTaint: false },
-      ...{ leaseNamespace: "ananta", holder: name, api: api.client(env.clock), client: this.#connect(name) },
+      tenant: "default",
+      cluster: null,
+      loadBalancerClass: "ananta",
+      defaultClass: false,
+      nodeHealthPort: null,
+      backends: "nodes",
+      podNetworks: [],
+      internalNetworks: [],
+      startupTaint: false,
+      leaseNamespace: "ananta",
+      holder: name,
+      api: api.client(env.clock),
+      client: this.#connect(name),
       ...options,
     });
     this.#controllers.set(name, controller);

@@ -34,7 +34,7 @@ const ready = (status: string) => ({ status: { conditions: [{ type: "Ready", sta
 
 const addNode = (name: string) => api.create(NODES, { metadata: { name }, ...taints("gpu", STARTUP_TAINT) });
 const addAgent = (nodeName: string, status: string) =>
-  api.create(PODS, { metadata: { name: `agent-${nodeName}` }, ...{ spec: { nodeName } }, ...ready(status) });
+  api.create(PODS, { metadata: { name: `agent-${nodeName}` }, spec: { nodeName }, ...ready(status) });
 
 async function taintsOfNodes(): Promise<readonly string[]> {
   await world.advance(10_000);

@@ -167,7 +167,10 @@ function scripted(intervalMs = 50) {
   const sent: (BfdPacket & { readonly atMs: number })[] = [];
   let nowMs = 0;
   const session = new BfdSession({
-    ...{ intervalMs, multiplier: 3, discriminator: 1, random: () => 0.999 },
+    intervalMs,
+    multiplier: 3,
+    discriminator: 1,
+    random: () => 0.999,
     send: (bytes) => void sent.push({ ...parseBfd(bytes)!, atMs: nowMs }),
   });
   const slow = { yourDiscriminator: 1, isPoll: false, desiredMinTxMs: 1_000, requiredMinRxMs: 1_000 };
@@ -253,10 +256,16 @@ describe("a BFD session with a strange router", () => {
     const { session, sent, says, hears, advance } = scripted();
     for (let ms = 0; ms < 5_000; ms++) {
       const bytes = encodeBfd({
-        ...{ state: pick("admin-down", "down", "init", "up"), diagnostic: random.below(32) },
-        ...{ isPoll: pick(true, false), isFinal: pick(true, false), isDemand: pick(true, false) },
-        ...{ myDiscriminator: pick(1, 2, 2 ** 32 - 1), yourDiscriminator: pick(0, 1, 1, 9) },
-        ...{ detectMultiplier: pick(1, 3, 255), desiredMinTxMs: interval(), requiredMinRxMs: interval() },
+        state: pick("admin-down", "down", "init", "up"),
+        diagnostic: random.below(32),
+        isPoll: pick(true, false),
+        isFinal: pick(true, false),
+        isDemand: pick(true, false),
+        myDiscriminator: pick(1, 2, 2 ** 32 - 1),
+        yourDiscriminator: pick(0, 1, 1, 9),
+        detectMultiplier: pick(1, 3, 255),
+        desiredMinTxMs: interval(),
+        requiredMinRxMs: interval(),
       });
       if (random.below(4) === 0) bytes[random.below(bytes.length)] = random.below(256);
       hears(pick(bytes, bytes, Uint8Array.of(...bytes, 0, 0), bytes.subarray(0, random.below(24))));

@@ -90,7 +90,8 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
       env: { clock: nodeClock, log: { warn: () => undefined } as unknown as Log },
       config: { tenant: "default", networks: [], roster: null, ...config },
       listed: { dips: listed, address: SERVER },
-      ...{ uplink, network },
+      uplink,
+      network,
     });
     const heard = { atStart: discovery.dips, dips: discovery.dips, rosters: [] as Roster[] };
     discovery.follow({

@@ -15,8 +15,14 @@ import { isRoot } from "./namespace.js";
 const words = (address: string): AddressWords => addressWords(address)!;
 const MACHINE: MachineInterfaces = { from: 7, to: 7, address: words("10.1.0.1"), frame: null };
 const FLOW = {
-  ...{ protocol: 6, locator: words("10.1.0.1"), dip: words("10.1.0.1"), dipPort: 8_080 },
-  ...{ remote: words("198.51.100.7"), remotePort: 40_000, vip: words("203.0.113.10"), vipPort: 80 },
+  protocol: 6,
+  locator: words("10.1.0.1"),
+  dip: words("10.1.0.1"),
+  dipPort: 8_080,
+  remote: words("198.51.100.7"),
+  remotePort: 40_000,
+  vip: words("203.0.113.10"),
+  vipPort: 80,
 };
 
 let host: BpfObject;

@@ -156,8 +156,13 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
 
   it("passes as many packets without an owner to the pipeline as that relays to its peers", () => {
     const peer = (muxId: number, at: string): MuxItem => ({
-      ...{ kind: "mux", muxId: muxId as MuxId, name: `mux-${muxId}`, incarnation: 1 },
-      ...{ address: at as IpAddress, bootId: "boot", joinedIndex: 1 as LogIndex },
+      kind: "mux",
+      muxId: muxId as MuxId,
+      name: `mux-${muxId}`,
+      incarnation: 1,
+      address: at as IpAddress,
+      bootId: "boot",
+      joinedIndex: 1 as LogIndex,
     });
     bench.change(upsert(peer(1, MUX_ADDRESS)), upsert(peer(2, "192.0.2.2")));
     const relayed = (): number => {

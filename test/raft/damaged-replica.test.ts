@@ -76,10 +76,19 @@ async function powerLostAfter(ms: number): Promise<OpenedStorage> {
   const node = createRaftNode({
     env: world.env(MACHINE),
     config: {
-      ...{ id: nodeId(3), voters: new Map([1, 2, 3].map((id) => [nodeId(id), `m${id}:1`])) },
-      ...{ clusterId: "test", clusterEpoch: 1, dataFolder: "/raft", bootstrap: true },
-      ...{ tickMs: 10, heartbeatMs: 30, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 },
-      ...{ snapshotEveryEntries: 10_000, trailingEntries: 5_000, uncommittedBytesMax: 1 << 20 },
+      id: nodeId(3),
+      voters: new Map([1, 2, 3].map((id) => [nodeId(id), `m${id}:1`])),
+      clusterId: "test",
+      clusterEpoch: 1,
+      dataFolder: "/raft",
+      bootstrap: true,
+      tickMs: 10,
+      heartbeatMs: 30,
+      electionTimeoutMinMs: 1_500,
+      electionTimeoutMaxMs: 2_500,
+      snapshotEveryEntries: 10_000,
+      trailingEntries: 5_000,
+      uncommittedBytesMax: 1 << 20,
     },
     stateMachine: new TextList(),
     transport,
@@ -90,8 +99,12 @@ async function powerLostAfter(ms: number): Promise<OpenedStorage> {
   const say = (message: PeerMessage): void => transport.listener!.received(message);
   const beat = (term: number): void =>
     say({
-      ...{ kind: "heartbeat", from: LEADER, term: term as Term, round: 1 },
-      ...{ commitIndex: 0 as LogIndex, quorumAgeTicks: 0 },
+      kind: "heartbeat",
+      from: LEADER,
+      term: term as Term,
+      round: 1,
+      commitIndex: 0 as LogIndex,
+      quorumAgeTicks: 0,
     });
   beat(1);
   await world.advance(50);
@@ -102,8 +115,12 @@ async function powerLostAfter(ms: number): Promise<OpenedStorage> {
   say({ kind: "snapshot-offer", from: LEADER, term: 1 as Term, snapshot: SNAPSHOT });
   await world.advance(50);
   say({
-    ...{ kind: "snapshot-chunk", from: LEADER, term: 1 as Term },
-    ...{ digest: SNAPSHOT.digest, number: 0, data: Buffer.from(CHUNK) },
+    kind: "snapshot-chunk",
+    from: LEADER,
+    term: 1 as Term,
+    digest: SNAPSHOT.digest,
+    number: 0,
+    data: Buffer.from(CHUNK),
   });
   await world.advance(50);
   expect(transport.sent.at(-1)).toMatchObject({ kind: "snapshot-chunk-ack", next: 1 });

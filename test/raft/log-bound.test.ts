@@ -32,14 +32,28 @@ class Leader {
   };
   readonly core = new RaftCore(
     {
-      ...{ id: nodeId(1), membership: simpleMembership([nodeId(1)]), voting: { kind: "full" } },
-      ...{ electionTimeoutMinTicks: 15, electionTimeoutMaxTicks: 25, heartbeatTicks: 3, unreachableDelayMaxTicks: 5 },
-      ...{ inflightAppendsMax: 8, inflightBytesMax: 1 << 22, appendBytesMax: 1 << 22, uncommittedBytesMax: 1 << 26 },
-      ...{ storageStallTicks: 20, leaseMarginTicks: null, random: createRandom(1), readNonce: 1, observe: null },
+      id: nodeId(1),
+      membership: simpleMembership([nodeId(1)]),
+      voting: { kind: "full" },
+      electionTimeoutMinTicks: 15,
+      electionTimeoutMaxTicks: 25,
+      heartbeatTicks: 3,
+      unreachableDelayMaxTicks: 5,
+      inflightAppendsMax: 8,
+      inflightBytesMax: 1 << 22,
+      appendBytesMax: 1 << 22,
+      uncommittedBytesMax: 1 << 26,
+      storageStallTicks: 20,
+      leaseMarginTicks: null,
+      random: createRandom(1),
+      readNonce: 1,
+      observe: null,
     },
     {
-      ...{ hardState: { term: 0 as Term, votedFor: null }, snapshot: null },
-      ...{ entries: [], commitIndex: 0 as LogIndex },
+      hardState: { term: 0 as Term, votedFor: null },
+      snapshot: null,
+      entries: [],
+      commitIndex: 0 as LogIndex,
     },
   );
   readonly snapshots = new Snapshots({
@@ -109,13 +123,19 @@ test("a follower whose transfers break repeatedly keeps the log growing to four 
   for (let round = 0; round < 40; round++) {
     // Every five seconds it accepts one chunk, and then its connection breaks.
     leader.snapshots.send(FOLLOWER, {
-      ...{ kind: "install-snapshot", from: nodeId(1), term },
+      kind: "install-snapshot",
+      from: nodeId(1),
+      term,
       snapshot: leader.core.state.snapshot!,
     });
     const { digest } = leader.offers.at(-1)!.snapshot;
     leader.snapshots.acknowledged({
-      ...{ kind: "snapshot-chunk-ack", from: FOLLOWER, term },
-      ...{ digest, next: 1, rewind: true },
+      kind: "snapshot-chunk-ack",
+      from: FOLLOWER,
+      term,
+      digest,
+      next: 1,
+      rewind: true,
     });
     await quiet();
     await leader.write(8);

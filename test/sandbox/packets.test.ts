@@ -18,8 +18,10 @@ function damaged(packet: Uint8Array, at: number): Uint8Array {
 
 describe.each(FAMILIES)("a machine of %s", (family, flow, from, to) => {
   const tuple = {
-    ...{ source: from as IpAddress, sourcePort: 1_000 as Port },
-    ...{ destination: to as IpAddress, destinationPort: 80 as Port },
+    source: from as IpAddress,
+    sourcePort: 1_000 as Port,
+    destination: to as IpAddress,
+    destinationPort: 80 as Port,
   };
   const headerBytes = family === "IPv4" ? 20 : 40;
 

@@ -223,7 +223,9 @@ describe("router model", () => {
 
   it("sends IPv6 packets to the hosts' locators, and decrements their hop limit", () => {
     const model = new RouterModel({
-      ...{ ecmp: "plain", hashSeed: 7, holdTimeMs: 1_000 },
+      ecmp: "plain",
+      hashSeed: 7,
+      holdTimeMs: 1_000,
       routes: new Map([[address("2001:db8:1::1"), HOST]]),
     });
     const packet = (locator: string): Uint8Array =>

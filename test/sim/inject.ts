@@ -159,7 +159,9 @@ export class Injector {
         return true;
       default:
         return strikeSlowly(kind, fault, {
-          ...{ site: this.#site, random, damageable: () => this.#damageable(random) },
+          site: this.#site,
+          random,
+          damageable: () => this.#damageable(random),
           later: (delayMs, work) => this.#later(delayMs, work),
         });
     }

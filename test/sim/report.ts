@@ -33,7 +33,10 @@ export function emptyTotals(): Totals {
     answered: 0,
     reads: 0,
     packets: 0,
-    ...{ bursts: 0, inElections: 0, ofNewMachines: 0, excused: 0 },
+    bursts: 0,
+    inElections: 0,
+    ofNewMachines: 0,
+    excused: 0,
     violations: [],
   };
 }

@@ -231,7 +231,10 @@ export class SimSite {
   cloneHost(original: Process<Agent>, forMs: number): boolean {
     if (this.#clone !== null) return false;
     const config = agentConfig({
-      ...{ name: original.name, clusterId: CLUSTER_ID, managers: this.apiAddresses, dataFolder: "/data" },
+      name: original.name,
+      clusterId: CLUSTER_ID,
+      managers: this.apiAddresses,
+      dataFolder: "/data",
       dips: [{ address: CLONE_DIP, nic: "clone:8002" }],
       io: { kind: "fabric", listen: "clone:8000", router: this.layout.router, vmListen: "clone:8001" },
     });

@@ -7,8 +7,18 @@ import { runWorld } from "./run-world.js";
 import type { WorldPlan } from "./world-plan.js";
 
 const QUIET: WorldPlan = {
-  ...{ seed: 1, budget: "within", managers: 3, muxes: 2, hosts: 2, featureLevel: FEATURE_LEVEL_MAX },
-  ...{ disk: {}, link: {}, clockRates: new Map(), faultMs: 3_000, faults: [], recoveryMs: 15_000 },
+  seed: 1,
+  budget: "within",
+  managers: 3,
+  muxes: 2,
+  hosts: 2,
+  featureLevel: FEATURE_LEVEL_MAX,
+  disk: {},
+  link: {},
+  clockRates: new Map(),
+  faultMs: 3_000,
+  faults: [],
+  recoveryMs: 15_000,
   raft: { tickMs: 40, heartbeatMs: 120, electionTimeoutMinMs: 600, electionTimeoutMaxMs: 1_000 },
   clients: { requesters: 1, pauseMs: 60, portsMax: 8, objects: 0, operatorPauseMs: 900, flows: 2 },
 };

@@ -74,7 +74,7 @@ describe("a host that dies", () => {
     const before = owned();
     here.killHost(3);
     expect(await untilServing(here, without(3), 2_000)).toBeLessThanOrEqual(1_100);
-    const flows = here.flows({ flows: 200, ...{ destinations: [destination(VIP, 80)] } });
+    const flows = here.flows({ flows: 200, destinations: [destination(VIP, 80)] });
     await here.untilOpen(flows, 200);
     expect(flows.statistics().longestStallMs).toBeLessThan(500);
     expect(await member(here, DIPS[2]!)).toMatchObject({

@@ -45,8 +45,12 @@ it("a machine gets further ports for one destination while it has reached its li
   const site = await start("destinations and limits", { maxPorts: 8 });
   const flowsTo = (server: string, flows: number) =>
     site.flows({
-      ...{ direction: "outbound", flows, opensPerSecond: 5_000, requestIntervalMs: 60_000 },
-      ...{ sources: [site.machine(1)], destinations: [destination(server, SERVER_PORT)] },
+      direction: "outbound",
+      flows,
+      opensPerSecond: 5_000,
+      requestIntervalMs: 60_000,
+      sources: [site.machine(1)],
+      destinations: [destination(server, SERVER_PORT)],
     });
   await site.untilOpen(flowsTo(SERVERS[0], 8), 8);
   // Its reserve has 128 ports.

@@ -11,8 +11,12 @@ const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 /** The built-in network is patient for 4 s, and the third MUX probes once a second. */
 const AVOIDED_MS = 5_500;
 const PROBE = {
-  ...{ protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 },
-  ...{ healthyThreshold: 1, unhealthyThreshold: 2 },
+  protocol: "tcp",
+  port: BACKEND_PORT,
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
 };
 
 let site: WholeSite;

@@ -14,7 +14,11 @@ const web = (count: number) => poolObject("web", DIPS.slice(0, count));
 test("every connection keeps its machine, also when its MUX dies afterwards", { timeout: 120_000 }, async () => {
   const site = await WholeSite.start(
     {
-      ...{ name: "large pool", hosts: HOSTS, muxes: 2, managers: 1, clientsIpv6: 0 },
+      name: "large pool",
+      hosts: HOSTS,
+      muxes: 2,
+      managers: 1,
+      clientsIpv6: 0,
       muxLayout: { dips: 8_192, members: 8_192 },
       agentLayout: { dips: 1_024, endpoints: 2_048, owners: 8_192 },
     },

@@ -12,8 +12,12 @@ const VIP = "203.0.113.10";
 const [ALONE, A, B, C] = ["10.244.1.1", "10.244.2.1", "10.244.2.2", "10.244.2.3"] as const;
 const PODS = [ALONE, A, B, C];
 const PROBE = {
-  ...{ protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 },
-  ...{ healthyThreshold: 1, unhealthyThreshold: 2 },
+  protocol: "tcp",
+  port: BACKEND_PORT,
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
 };
 const RULES = { rules: [ruleObject(`tcp_udp/80 -> web:${BACKEND_PORT}`)] };
 

@@ -36,7 +36,10 @@ async function expectRestored(world: VirtualWorld, managers: VirtualManagers): P
   const [own] = managers.replicas;
   await world.run(
     restoreDataFolder({
-      ...{ disk, file, folder: "/new", owner: { clusterId: CLUSTER_ID, clusterEpoch: 2, nodeId: nodeId(1) } },
+      disk,
+      file,
+      folder: "/new",
+      owner: { clusterId: CLUSTER_ID, clusterEpoch: 2, nodeId: nodeId(1) },
       voters: [{ id: nodeId(1), address: own!.raftAddress, service: own!.apiAddress }],
       prepare: () => restoreHistories(disk, "/new", file.history!()),
     }),

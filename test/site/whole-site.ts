@@ -83,12 +83,30 @@ export type Tap = (packet: Uint8Array, port: RouterPort) => void;
 
 /** Tables for some hundred machines. Those of the product take half a second to create for each process. */
 export const MUX_LAYOUT = {
-  ...{ vips: 64, pools: 64, dips: 256, members: 1_024, nats: 256 },
-  ...{ trustedFlows: 16_384, untrustedFlows: 16_384, fragments: 64, heldFragments: 16 },
+  vips: 64,
+  pools: 64,
+  dips: 256,
+  members: 1_024,
+  nats: 256,
+  trustedFlows: 16_384,
+  untrustedFlows: 16_384,
+  fragments: 64,
+  heldFragments: 16,
 };
 export const AGENT_LAYOUT = {
-  ...{ dips: 16, counters: 320, endpoints: 256, outbounds: 64, ranges: 16_384, rules: 256, owners: 512 },
-  ...{ flows: 16_384, endedFlows: 16_384, fragments: 64, heldFragments: 16, held: 1_024, heldPerDip: 512 },
+  dips: 16,
+  counters: 320,
+  endpoints: 256,
+  outbounds: 64,
+  ranges: 16_384,
+  rules: 256,
+  owners: 512,
+  flows: 16_384,
+  endedFlows: 16_384,
+  fragments: 64,
+  heldFragments: 16,
+  held: 1_024,
+  heldPerDip: 512,
 };
 
 /** 198.51.100.10 and following addresses: clients are numbered through one /16 after the other. */

@@ -32,7 +32,9 @@ it("a machine is reported before its ports run out, while its connections find n
     `host host-1: 10.0.1.1 uses ${ports} of its 8 possible SNAT ports for tcp to ${place}: ${remedy}`;
   const open = (flows: number) =>
     site.flows({
-      ...{ direction: "outbound", flows, sources: [site.machine(1)] },
+      direction: "outbound",
+      flows,
+      sources: [site.machine(1)],
       destinations: [destination(server!.address, SERVER_PORT)],
     });
   const first = open(7);

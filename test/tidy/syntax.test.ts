@@ -31,6 +31,12 @@ const RULES: readonly Rule[] = [
     bad: ["declare enum A {}", "export declare const enum A {}"],
     good: ["// declare enum values in the .proto file"],
   },
+  {
+    title: "fields are not packed into a spread literal to save lines: the formatter lays them out",
+    forbidden: /\.\.\.\{/,
+    bad: ["const both = { ...{ a, b }, c };"],
+    good: ["const both = { ...(isSet ? { a } : {}), ...others };"],
+  },
 ];
 
 const sources = ["agent", "cli", "kubernetes", "lib", "manager", "mux", "sandbox", "test"]

@@ -262,8 +262,13 @@ export class LentPorts {
     const [dipId, locator] = [tables.dipId(slot), tables.locator(slot)];
     const index = this.#indexes.upsert(slot, protocol, remote, protocol === PROTOCOL_TCP ? remotePort : 0);
     const description: KernelDestination = {
-      ...{ dipId, protocol, remotePort, locator: addresses.wordsOf(locator), dip: addresses.wordsOf(dip) },
-      ...{ remote: addresses.wordsOf(remote), vip: addresses.wordsOf(vip) },
+      dipId,
+      protocol,
+      remotePort,
+      locator: addresses.wordsOf(locator),
+      dip: addresses.wordsOf(dip),
+      remote: addresses.wordsOf(remote),
+      vip: addresses.wordsOf(vip),
       mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6Number(vip) ? 6 : 4),
     };
     const table = this.#kernel!.open(index, description); // only `tick` leads here

@@ -163,8 +163,12 @@ export class SnatPorts {
       const use = busiest[at]!;
       const remote = use === NOT_FOUND ? NO_ADDRESS : this.#uses.keyWord(use, 1);
       return {
-        ...{ dipId: set.dipId, vip: this.#addresses.format(set.vip), protocol: set.protocol },
-        ...{ inUse: inUse[at]!, onHold: onHold[at]!, busiestInUse: Math.min(open[use] ?? 0, inUse[at]!) },
+        dipId: set.dipId,
+        vip: this.#addresses.format(set.vip),
+        protocol: set.protocol,
+        inUse: inUse[at]!,
+        onHold: onHold[at]!,
+        busiestInUse: Math.min(open[use] ?? 0, inUse[at]!),
         busiestAddress: remote === NO_ADDRESS ? "" : this.#addresses.format(remote),
         busiestPort: remote === NO_ADDRESS || set.protocol === PROTOCOL_UDP ? 0 : this.#uses.keyWord(use, 2),
       };

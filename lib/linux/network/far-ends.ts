@@ -53,7 +53,8 @@ export class FarEnds {
     const about = (bytes: number, type: number): Uint8Array =>
       joined([header(bytes, farIndex), number(type, namespace)]);
     const dump = this.#socket.tryAsk({
-      ...{ type: RTM_GETADDR, flags: NLM_F_DUMP },
+      type: RTM_GETADDR,
+      flags: NLM_F_DUMP,
       body: about(ADDRESS_BYTES, IFA_TARGET_NETNSID),
     });
     // Asked last, because a dump that fails looks like one without addresses.

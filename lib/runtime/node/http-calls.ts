@@ -115,7 +115,13 @@ export class HttpCalls {
     const connection = this.#connections.get(socket);
     if (connection === undefined) return; // it is closed
     const call = this.#start({
-      ...{ method, target, headers, socket, identity: connection.identity, input: request, output: response },
+      method,
+      target,
+      headers,
+      socket,
+      identity: connection.identity,
+      input: request,
+      output: response,
       writeHead: (status, fields) => void response.writeHead(status, fields),
       abort: () => void socket.destroy(),
     });

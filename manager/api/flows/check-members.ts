@@ -78,11 +78,17 @@ async function askHosts(
     if (answer === undefined) return { dip, host, answered: false };
     const connected = answer.connected;
     return {
-      ...{ dip, host, answered: true, port: answer.port, drop: answer.drop },
-      ...{ packetsIn: answer.packetsIn, packetsOut: answer.packetsOut },
+      dip,
+      host,
+      answered: true,
+      port: answer.port,
+      drop: answer.drop,
+      packetsIn: answer.packetsIn,
+      packetsOut: answer.packetsOut,
       dipPackets: answer.dipPackets,
       probeChanges: answer.probeChanges,
-      ...{ waiting: answer.waiting, queueFull: answer.queueFull },
+      waiting: answer.waiting,
+      queueFull: answer.queueFull,
       ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
     };
   });

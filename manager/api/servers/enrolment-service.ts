@@ -126,7 +126,10 @@ function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthor
   const others = replica.members().filter((one) => one.nodeId !== nodeId);
   const { clusterId, clusterEpoch } = replica.config;
   return {
-    ...{ clusterId, clusterEpoch, certificateSeconds, setup },
+    clusterId,
+    clusterEpoch,
+    certificateSeconds,
+    setup,
     server: serverMessage(replica, server),
     replicas: nodeId === 0 ? others : [...others, own],
   };

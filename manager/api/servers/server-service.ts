@@ -72,7 +72,9 @@ export async function createToken(
     throw new AnantaError("INVALID_ARGUMENT", `life_seconds: ${lifeSeconds} is out of bounds; use 1 s to 365 days`);
   const nowMs = wallMsOf(replica);
   const token = {
-    ...{ id: checkTokenId(id), secretHash, usesMax },
+    id: checkTokenId(id),
+    secretHash,
+    usesMax,
     roles: roles.length === 0 ? SERVER_ROLES : checkRoles(roles),
     expiresAtMs: nowMs + lifeSeconds * 1_000,
   };

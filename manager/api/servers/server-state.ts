@@ -55,7 +55,10 @@ export const wallMsOf = ({ env }: ReplicaView): number => Math.floor(env.clock.w
 export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.Server.$Properties {
   const { name, address, roles, nodeId, joinedAtMs, publicKey, phase } = server;
   return {
-    ...{ name, address, nodeId, joinedAtMs },
+    name,
+    address,
+    nodeId,
+    joinedAtMs,
     roles: [...roles],
     publicKey: Buffer.from(publicKey, "base64"),
     replica: replica.members().find((member) => member.nodeId === nodeId)?.role ?? "",

@@ -45,7 +45,11 @@ export function readObject(line: ObjectLine): AnyStoredObject | null {
     labels: Object.fromEntries(labels),
     spec,
     active: active === 0 ? null : active === 1 ? spec : active, // equal versions share one object: comparing them is free
-    ...{ generation, createdIndex, updatedIndex, activeIndex, deleting: deleting === 1 },
+    generation,
+    createdIndex,
+    updatedIndex,
+    activeIndex,
+    deleting: deleting === 1,
     ...own,
   } as AnyStoredObject;
 }

@@ -110,7 +110,13 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       const [, hostId, name, incarnation, bootId, dips, registeredIndex, formerBootIds, expired, ...more] = line;
       const [silentSinceMs = 0, drain = 0, declared] = more;
       state.hosts.put({
-        ...{ hostId, name, incarnation, bootId, formerBootIds, dips, registeredIndex },
+        hostId,
+        name,
+        incarnation,
+        bootId,
+        formerBootIds,
+        dips,
+        registeredIndex,
         isExpired: expired === 1,
         ...(declared === undefined ? {} : { declared: { revision: declared[0], index: declared[1] } }),
         ...(silentSinceMs === 0 ? {} : { silentSinceMs }),

@@ -247,7 +247,9 @@ export class Projection {
     const alike = this.#sharedDigest(id);
     const counted = view.captureDigest();
     return new ViewCapture({
-      ...{ index, keyOf: hostItemKey, groups: once(items) },
+      index,
+      keyOf: hostItemKey,
+      groups: once(items),
       counted: (digest) => counted(xorDigests(digest, alike)),
     });
   }

@@ -18,8 +18,18 @@ export const VIP = "203.0.113.10";
 export const MUX = "192.0.2.1";
 export const DIP = "10.0.0.1";
 export const SMALL_LAYOUT = {
-  ...{ dips: 16, counters: 96, endpoints: 32, outbounds: 64, ranges: 256, rules: 1_024, owners: 1_024 },
-  ...{ flows: 2_048, endedFlows: 4_096, fragments: 1_024, held: 16, heldPerDip: 8 },
+  dips: 16,
+  counters: 96,
+  endpoints: 32,
+  outbounds: 64,
+  ranges: 256,
+  rules: 1_024,
+  owners: 1_024,
+  flows: 2_048,
+  endedFlows: 4_096,
+  fragments: 1_024,
+  held: 16,
+  heldPerDip: 8,
 };
 
 export const dipItem = (dipId: number, address = `10.0.0.${dipId}`, locator = address): HostItem => ({

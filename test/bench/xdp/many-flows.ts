@@ -47,9 +47,17 @@ export type FlowTimes = Readonly<Record<"known" | "syns" | "datagrams" | "answer
 /** Needs root. */
 export function measureManyFlows(runs: number): FlowTimes {
   const program = new MuxProgram({
-    ...{ address: MUX, addressIpv6: null, queueCount: 1, isMeasured: true },
-    ...{ vipCount: LAYOUT.vips, dipCount: LAYOUT.dips, entryCount: LAYOUT.trustedFlows + LAYOUT.untrustedFlows + 1 },
-    ...{ ruleCount: LAYOUT.rules, rangeCount: LAYOUT.snatRanges, poolCount: LAYOUT.pools, memberCount: LAYOUT.members },
+    address: MUX,
+    addressIpv6: null,
+    queueCount: 1,
+    isMeasured: true,
+    vipCount: LAYOUT.vips,
+    dipCount: LAYOUT.dips,
+    entryCount: LAYOUT.trustedFlows + LAYOUT.untrustedFlows + 1,
+    ruleCount: LAYOUT.rules,
+    rangeCount: LAYOUT.snatRanges,
+    poolCount: LAYOUT.pools,
+    memberCount: LAYOUT.members,
     flows: KNOWN_FLOWS + 65_536, // the kernel displaces flows before its table is quite full
   });
   program.hops.set(NO_ROUTE, [TO_SENDER]);

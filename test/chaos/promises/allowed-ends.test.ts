@@ -4,9 +4,18 @@ import { allowedEnd, type EndedConnection } from "./allowed-ends.js";
 import { SiteHistory } from "./site-history.js";
 
 const inbound: EndedConnection = {
-  ...{ flow: "tcp 198.51.100.10:30000 203.0.113.10:80", step: "", openedMs: 50_000, atMs: 60_000 },
-  ...{ because: "reset", dip: "10.1.1.1", saw: "198.51.100.10:30000" },
-  ...{ direction: "inbound", host: "host-1", isGivenUp: false, hosts: 2, synHosts: 1 },
+  flow: "tcp 198.51.100.10:30000 203.0.113.10:80",
+  step: "",
+  openedMs: 50_000,
+  atMs: 60_000,
+  because: "reset",
+  dip: "10.1.1.1",
+  saw: "198.51.100.10:30000",
+  direction: "inbound",
+  host: "host-1",
+  isGivenUp: false,
+  hosts: 2,
+  synHosts: 1,
   workedMs: { giveUp: 30_000, queue: 3_000 },
 };
 const outbound: EndedConnection = { ...inbound, direction: "outbound" };

@@ -140,7 +140,12 @@ export class Traffic {
         const worked = (lastMs: number): number => work.between(flow.atMs - lastMs, flow.atMs);
         const workedMs = { giveUp: worked(GIVE_UP_MS), queue: worked(QUEUE_MS) };
         const ended = {
-          ...{ ...flow, direction, host, workedMs, hosts: hosts.size, synHosts: synHosts.size },
+          ...flow,
+          direction,
+          host,
+          workedMs,
+          hosts: hosts.size,
+          synHosts: synHosts.size,
           isGivenUp: flow.because === "without progress" || this.#givenUp.has(endOf(flow)),
         };
         const reason = allowedEnd(ended, history, grantsMs);

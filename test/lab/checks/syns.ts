@@ -22,7 +22,12 @@ export async function syns(
   const [source, destination] = [parseIpv4(CLIENT.ipv4)!, parseIpv4(vip)!]; // both are addresses
   const packets = Array.from({ length: count }, (_, at) =>
     buildTcpPacket({
-      ...{ source, destination, sourcePort: FIRST_PORT + at, destinationPort: 80, flags: TCP_SYN, mss: 1_460 },
+      source,
+      destination,
+      sourcePort: FIRST_PORT + at,
+      destinationPort: 80,
+      flags: TCP_SYN,
+      mss: 1_460,
     }),
   );
   const header = Buffer.from(pcapFileHeader());

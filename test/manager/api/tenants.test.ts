@@ -240,7 +240,9 @@ const many = <Item>(count: number, make: (at: number) => Item): Item[] =>
 const CROWD = many(128, (at) => `10.0.1.${at + 1}`);
 const registerCrowd = (tenant = "shop", dips = CROWD) =>
   as("host/crowded", methods.SNAT_REGISTER, {
-    ...{ origin: origin(), host: "crowded", bootId: "d".repeat(32) },
+    origin: origin(),
+    host: "crowded",
+    bootId: "d".repeat(32),
     dips: dips.map((address) => ({ tenant, address })),
   });
 

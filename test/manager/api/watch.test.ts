@@ -47,7 +47,10 @@ function scene({ settled = true } = {}) {
     const index = ++site.index as LogIndex;
     const steps = site.machine.applying(
       {
-        ...{ formatVersion: COMMAND_FORMAT_VERSION, clusterTimeMs: 0, wallMs: 0, muxSafeIndex: 0 as LogIndex },
+        formatVersion: COMMAND_FORMAT_VERSION,
+        clusterTimeMs: 0,
+        wallMs: 0,
+        muxSafeIndex: 0 as LogIndex,
         commands: [{ origin: null, command: { kind: "apply-objects", objects: [pool(name, [])] } }],
       },
       index,

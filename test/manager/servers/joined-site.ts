@@ -83,8 +83,13 @@ export class JoinedSite {
 
   joinRequest(n: number, more: ananta.v1.JoinRequest.$Properties = {}): ananta.v1.JoinRequest.$Properties {
     return {
-      ...{ proof: proofOf(this.keyOf(n), "join", PIN), tokenId: TOKEN_ID, tokenSecret: SECRET },
-      ...{ name: `web${n}`, address: `10.0.0.${n}`, raftPort: 7_100, apiPort: 7_400 },
+      proof: proofOf(this.keyOf(n), "join", PIN),
+      tokenId: TOKEN_ID,
+      tokenSecret: SECRET,
+      name: `web${n}`,
+      address: `10.0.0.${n}`,
+      raftPort: 7_100,
+      apiPort: 7_400,
       nowMs: this.world.env("desk").clock.wallMs(),
       ...more,
     };
@@ -111,8 +116,11 @@ export class JoinedSite {
     const { id, replicas } = this.#enrolments.get(n)!;
     const isFirst = !this.#started.has(n);
     const config = managerConfig({
-      ...{ nodeId: nodeId(id), clusterId: CLUSTER_ID, dataFolder: `/data/${id}` },
-      ...{ bootstrap: isFirst && n === 1, join: isFirst && n !== 1 },
+      nodeId: nodeId(id),
+      clusterId: CLUSTER_ID,
+      dataFolder: `/data/${id}`,
+      bootstrap: isFirst && n === 1,
+      join: isFirst && n !== 1,
       replicas: replicas.map((one) => ({
         nodeId: nodeId(one.nodeId),
         raftAddress: one.raftAddress,
@@ -162,8 +170,12 @@ export class JoinedSite {
   #authorityOf(n: number): SiteAuthority {
     const publicKey = keyText(createPublicKey(this.keyOf(n)));
     return {
-      ...{ pin: PIN, certificate: "authority", key: "its key", setup: "choices" },
-      ...{ certificateSeconds: 3_600, clockToleranceMs: 300_000 },
+      pin: PIN,
+      certificate: "authority",
+      key: "its key",
+      setup: "choices",
+      certificateSeconds: 3_600,
+      clockToleranceMs: 300_000,
       own: { name: `web${n}`, address: `10.0.0.${n}`, roles: SERVER_ROLES, nodeId: n, publicKey },
       issue: ({ name, roles }) => Promise.resolve(roles.map((role) => ({ role, pem: `${role}/${name}` }))),
     };

@@ -56,7 +56,9 @@ test("finds a dead host although the leader stalls every two seconds, and the MU
     watch.check();
     heardMsAgo = 0;
     watch.report({
-      ...{ mux: mux.name, bootId: mux.bootId, hearsOthers: true },
+      mux: mux.name,
+      bootId: mux.bootId,
+      hearsOthers: true,
       hosts: [{ hostId: HOST, verdict: "silent", marks }],
     });
   }

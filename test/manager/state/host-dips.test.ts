@@ -10,8 +10,11 @@ import { outboundSpec } from "./specs.js";
 const [A, B] = ["10.244.0.2", "10.244.0.3"];
 
 const pod = (address: string, identity: string, locator = "192.0.2.11"): DeclaredDip => ({
-  ...{ tenant: "default", address: ip(address), locator: ip(locator) },
-  ...{ identity, name: `shop/${identity}` },
+  tenant: "default",
+  address: ip(address),
+  locator: ip(locator),
+  identity,
+  name: `shop/${identity}`,
 });
 
 const hello = (name: string, revision: number, dips: readonly DeclaredDip[]): Command => {
@@ -91,7 +94,8 @@ test("a DIP that another host still has does not refuse the others, and is taken
   const { hostId, dips } = site.ok("host-registered", hello("node-2", 1, wanted));
   expect(dips.map(({ address }) => address)).toEqual(["10.244.1.2"]);
   expect(site.machine.dipChanges(hostId, wanted)).toEqual({
-    ...{ removed: [], dips: [] },
+    removed: [],
+    dips: [],
     refusals: [`DIP default/${A} is registered by host node-1`],
   });
   site.ok("none", change(site, "node-1", 2, [pod(B, "b")]));

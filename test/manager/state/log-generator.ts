@@ -111,12 +111,14 @@ export class LogGenerator {
     const common = { labels: {}, expectedGeneration: null };
     const members = DIPS.slice(0, 2).map((dip) => memberSpec({ dip: ip(dip), port: 0 as Port, weight: 100 }));
     const aPool = (count: number): ApplyObject => ({
-      ...{ ref: poolRef(name), ...common },
+      ref: poolRef(name),
+      ...common,
       object: { kind: "BackendPool", spec: poolSpec({ members: members.slice(0, count), maxMembers: 10 }) },
     });
     const outbound = outboundSpec({ pools: [name], maxPorts: 64 });
     const aVip: ApplyObject = {
-      ...{ ref: vipRef(name), ...common },
+      ref: vipRef(name),
+      ...common,
       object: { kind: "Vip", spec: vipSpec({ address, rules: [], outbound }) },
     };
     let prepared = 0;

@@ -96,7 +96,10 @@ describe("a silent host", () => {
     raise(site);
     restored.apply(
       {
-        ...{ formatVersion: 3, clusterTimeMs: site.nowMs, wallMs: WALL_MS + site.nowMs, muxSafeIndex: 0 as LogIndex },
+        formatVersion: 3,
+        clusterTimeMs: site.nowMs,
+        wallMs: WALL_MS + site.nowMs,
+        muxSafeIndex: 0 as LogIndex,
         commands: [{ origin: null, command: { kind: "raise-level", level: 2 } }],
       },
       site.index as LogIndex,

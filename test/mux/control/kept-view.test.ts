@@ -40,7 +40,8 @@ test(`the copy follows grants, releases and whole views (seed ${SEED})`, async (
   const someRange = (): MuxItem =>
     ({
       ...snatItem([1, 2, 70_000][random.below(3)]!, [128, 250, 8_180][random.below(3)]! + random.below(12), 1),
-      ...{ protocol: random.below(2) === 0 ? 6 : 17, dipId: 1 + random.below(2 ** 24) },
+      protocol: random.below(2) === 0 ? 6 : 17,
+      dipId: 1 + random.below(2 ** 24),
     }) as MuxItem;
   const someChange = (): MuxChange =>
     random.below(2) === 0 ? { op: "upsert", item: someRange() } : { op: "remove", key: muxItemKey(someRange()) };

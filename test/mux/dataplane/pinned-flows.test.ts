@@ -36,7 +36,9 @@ function message(dipId: number, signedBy = dipId, { protocol = 6, isDisowned = f
   const flow = {
     remote: [0, 0, MAPPED_WORD, address("198.51.100.7")] as const,
     vip: [0, 0, MAPPED_WORD, address(VIP)] as const,
-    ...{ remotePort: 40_000, vipPort: 80, protocol },
+    remotePort: 40_000,
+    vipPort: 80,
+    protocol,
   };
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: STRAY_FLOWS_PORT, destinationPort: STRAY_FLOWS_PORT };

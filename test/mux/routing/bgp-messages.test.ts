@@ -198,8 +198,13 @@ describe("the stream of messages", () => {
 
 describe("a link-local session", () => {
   const attributes: RouteAttributes = {
-    ...{ asn: 64_513, isInternal: false, hasLongAsns: true, localPreference: 100, communities: [] },
-    ...{ nextHops: { ipv4: ip("10.0.0.1"), ipv6: null }, linkLocal: ip("fe80::5") },
+    asn: 64_513,
+    isInternal: false,
+    hasLongAsns: true,
+    localPreference: 100,
+    communities: [],
+    nextHops: { ipv4: ip("10.0.0.1"), ipv6: null },
+    linkLocal: ip("fe80::5"),
   };
   const sent = (more: Partial<RouteAttributes>): string =>
     Buffer.concat(encodeAnnouncements([ip("203.0.113.10")], { ...attributes, ...more })).toString("hex");

@@ -129,7 +129,10 @@ describe("the path test", () => {
     const test = new Site().muxes[0]!;
     const other = (sourcePort: number, length: number): Uint8Array =>
       buildUdpPacket({
-        ...{ source: 1 as Ipv4, destination: 2 as Ipv4, sourcePort, destinationPort: 46_803 },
+        source: 1 as Ipv4,
+        destination: 2 as Ipv4,
+        sourcePort,
+        destinationPort: 46_803,
         payload: new Uint8Array(length),
       });
     const sent = new PacketBatch();

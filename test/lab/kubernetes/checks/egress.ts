@@ -101,7 +101,9 @@ async function runPods(namespace: Namespace, name: string, count: number, insist
   const script = insist ? `until ${call}; do sleep 0.1; done` : `${call}; true`;
   const pod = {
     containers: [{ name: "main", image: WORKLOAD_IMAGE, command: ["sh", "-c", script] }],
-    ...{ restartPolicy: "Never", automountServiceAccountToken: false, terminationGracePeriodSeconds: 1 },
+    restartPolicy: "Never",
+    automountServiceAccountToken: false,
+    terminationGracePeriodSeconds: 1,
   };
   const spec = { completions: count, parallelism: 5, template: { spec: pod } };
   await apply({ apiVersion: "batch/v1", kind: "Job", metadata: { namespace, name }, spec });

@@ -58,8 +58,10 @@ describe("JSON of messages", () => {
     const message = messageFromJson("FindFlowsRequest", json);
     expect(message).toEqual({ flow: { protocol: 17 }, fromMs: Number.MAX_SAFE_INTEGER });
     expect(messageToJson("FindFlowsRequest", message)).toMatchObject({
-      ...{ flow: { protocol: "udp", source: "", sourcePort: 0 }, fromMs: Number.MAX_SAFE_INTEGER },
-      ...{ tenant: "", protocol: "unspecified" },
+      flow: { protocol: "udp", source: "", sourcePort: 0 },
+      fromMs: Number.MAX_SAFE_INTEGER,
+      tenant: "",
+      protocol: "unspecified",
     });
   });
 

@@ -9,8 +9,12 @@ import { httpScene, identity, poolDocument } from "./scene.js";
 
 const { http } = await httpScene("http rights");
 const SOMEONE = {
-  ...{ manager: "manager/1", mux: "mux/mux-1", host: "host/host-1" },
-  ...{ operator: "operator/olga", viewer: "viewer/vera", tenant: "tenant/shop/anna" },
+  manager: "manager/1",
+  mux: "mux/mux-1",
+  host: "host/host-1",
+  operator: "operator/olga",
+  viewer: "viewer/vera",
+  tenant: "tenant/shop/anna",
 };
 
 async function as(who: string, request: string, body: unknown = {}) {

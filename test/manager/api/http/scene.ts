@@ -27,7 +27,9 @@ export async function httpScene(name: string) {
   const id = managers.leader() === 1 ? 2 : 1;
   const address = `manager-${id}:7400`;
   return {
-    ...{ world, managers, id },
+    world,
+    managers,
+    id,
     http: (request: string, options?: HttpOptions) => httpCall(world, address, request, options),
     /** Does not wait for the answer. */
     begin: (request: string, options?: HttpOptions) => new VirtualHttpCall(world, address, request, options),

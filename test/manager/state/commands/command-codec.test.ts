@@ -45,7 +45,12 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
   "reclaim-ranges": { kind: "reclaim-ranges", vips: [{ vip: ip("198.51.100.1"), hosts: [3 as HostId] }] },
   "register-host": registerHost("h", ["10.0.0.1@192.0.2.1"], [held("10.0.0.1", "198.51.100.1/17:1024-1039")]) as never,
   "change-dips": {
-    ...{ kind: "change-dips", name: "h", bootId: "b", baseRevision: 1, revision: 3, removed: [5 as DipId] },
+    kind: "change-dips",
+    name: "h",
+    bootId: "b",
+    baseRevision: 1,
+    revision: 3,
+    removed: [5 as DipId],
     dips: [{ tenant: "default", address: ip("10.0.0.1"), locator: ip("192.0.2.1"), identity: "7f3a", name: "a/b" }],
   },
   "withdraw-vip": {
