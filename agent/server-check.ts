@@ -37,6 +37,6 @@ export function serverUse({ io, dips: listed, discovery, managers, dataFolder }:
       ...(dips.some(({ routed }) => routed === true) ? [nftFinding(facts)] : []),
       dataFolderFinding(dataFolder),
     ],
-    loadPrograms: async () => (await import("./io/load-programs.js")).loadPrograms(io, dips),
+    loadPrograms: async () => (await import("./kernel/load-programs.js")).loadPrograms(io, dips),
   };
 }

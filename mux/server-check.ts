@@ -21,7 +21,7 @@ import { type IoPlan, planIo } from "./io/io-plan.js";
 /** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
 export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON", "CAP_IPC_LOCK"];
 
-/** Name of the program in `lib/linux/bpf/mux.bpf.c`. */
+/** Name of the program in `mux/kernel/bpf/mux.bpf.c`. */
 const XDP_PROGRAM = "take";
 
 /** Returns what a MUX with this configuration uses of its server; null: it uses the built-in fabric. */
@@ -39,7 +39,7 @@ export function serverUse(config: MuxConfig): ServerUse | null {
         : []),
     ],
     async loadPrograms({ link, driver, facts }) {
-      const { loadPrograms } = await import("./io/load-programs.js");
+      const { loadPrograms } = await import("./kernel/load-programs.js");
       const options = { address, addressIpv6, layout: layoutOf(config), fast: io.fast };
       loadPrograms(options, planIo(io.hook, link, driver.xdp), facts.hooks ?? "classic").object.close();
     },

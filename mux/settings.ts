@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { IpAddress } from "../lib/core/brands.js";
 import { AnantaError } from "../lib/core/errors.js";
 import { given } from "../lib/core/present.js";
-import { MUX_HOOKS } from "../lib/linux/bpf/mux-hook.js";
+import { MUX_HOOKS } from "./kernel/mux-hook.js";
 import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
   captureMegabytes,

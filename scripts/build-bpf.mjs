@@ -1,40 +1,55 @@
-// `npm run build:bpf [-- NAME...]` compiles the BPF programs in lib/linux/bpf/, and writes their layouts for the
-// TypeScript. It needs clang, llvm and libbpf-dev. Objects and layouts are committed, so users need no compiler. Each
-// object contains a digest of its sources, which a test checks.
+// `npm run build:bpf [-- NAME...]` compiles the BPF programs, and writes their layouts for the TypeScript. It needs
+// clang, llvm and libbpf-dev. Objects and layouts are committed, so users need no compiler. Each object contains a
+// digest of its sources, which a test checks.
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { isDeepStrictEqual } from "node:util";
 import { readLayouts } from "./bpf-layouts.mjs";
 
 const root = join(dirname(fileURLToPath(import.meta.url)), "..");
-const folder = join(root, "lib", "linux", "bpf");
+/** Folders with programs. The last two have those of a benchmark and a lab. */
+export const BPF_FOLDERS = [
+  "lib/linux/bpf",
+  "mux/kernel/bpf",
+  "agent/kernel/bpf",
+  "test/bench/xdp",
+  "test/lab/kernels",
+];
 // libbpf ignores sections of this name.
 export const DIGEST_SECTION = ".debug_sources";
 
-export const programNames = () =>
-  readdirSync(folder)
-    .filter((file) => file.endsWith(".bpf.c"))
-    .map((file) => file.slice(0, -".bpf.c".length));
+/** Path of each program's source from the root, by the program's name. */
+const sources = new Map(
+  BPF_FOLDERS.flatMap((folder) =>
+    readdirSync(join(root, folder))
+      .filter((file) => file.endsWith(".bpf.c"))
+      .map((file) => [basename(file, ".bpf.c"), join(folder, file)]),
+  ),
+);
 
-/** Digest of NAME.bpf.c and of the headers in this folder that it includes, directly or indirectly. */
+export const programNames = () => [...sources.keys()];
+export const objectOf = (name) => join(root, sources.get(name).replace(/c$/, "o"));
+
+/** Digest of NAME.bpf.c and of our headers that it includes, directly or indirectly. */
 export function sourceDigest(name) {
-  const files = new Set([`${name}.bpf.c`]);
+  const files = new Set([sources.get(name)]);
   for (const file of files)
     // iteration of a Set includes items that are added meanwhile
-    for (const [, included] of readFileSync(join(folder, file), "utf8").matchAll(/^#include "(.+)"/gm))
+    for (const [, included] of readFileSync(join(root, file), "utf8").matchAll(/^#include "(.+)"/gm))
       files.add(join(dirname(file), included));
   const hash = createHash("sha256");
-  for (const file of [...files].sort()) hash.update(readFileSync(join(folder, file)));
+  for (const file of [...files].sort()) hash.update(readFileSync(join(root, file)));
   return hash.digest("hex");
 }
 
 function build(name) {
-  const object = `${name}.bpf.o`;
-  const digest = `${name}.digest.tmp`;
-  const run = (command, ...args) => execFileSync(command, args, { cwd: folder, stdio: "inherit" });
+  if (!sources.has(name)) throw new Error(`there is no program "${name}": ${programNames().join(", ")}`);
+  const object = objectOf(name);
+  const digest = `${object}.digest.tmp`;
+  const run = (command, ...args) => execFileSync(command, args, { cwd: root, stdio: "inherit" });
   const headers = `-I/usr/include/${{ x64: "x86_64", arm64: "aarch64" }[process.arch] ?? process.arch}-linux-gnu`;
   // Version 3 of the instruction set has 32-bit arithmetic; Linux 5.15 supports it.
   run(
@@ -46,24 +61,22 @@ function build(name) {
     "-target",
     "bpf",
     "-mcpu=v3",
-    `-ffile-prefix-map=${folder}=lib/linux/bpf`, // objects name their sources: the same from every folder
+    `-ffile-prefix-map=${root}=.`, // objects name their sources: the same from every folder
     headers,
     "-c",
-    `${name}.bpf.c`,
+    sources.get(name),
     "-o",
     object,
   );
   run("llvm-strip", "-g", object); // keeps BTF
-  writeFileSync(join(folder, digest), sourceDigest(name));
+  writeFileSync(digest, sourceDigest(name));
   run("llvm-objcopy", `--add-section=${DIGEST_SECTION}=${digest}`, object);
-  rmSync(join(folder, digest));
+  rmSync(digest);
 }
 
 /** Returns the exports of `kernel-layouts.ts`. */
 export function kernelLayouts() {
-  const [mux, host, local, bridge] = ["mux", "host", "local", "host-bridge"].map((name) =>
-    readLayouts(join(folder, `${name}.bpf.o`)),
-  );
+  const [mux, host, local, bridge] = ["mux", "host", "local", "host-bridge"].map((name) => readLayouts(objectOf(name)));
   const beyondHost = ({ constants, ...parts }) => {
     const own = Object.entries(parts).map(([part, items]) => {
       const differing = Object.entries(items).filter(([name, item]) => !isDeepStrictEqual(item, host[part][name]));
@@ -75,7 +88,7 @@ export function kernelLayouts() {
 }
 
 const LAYOUTS_HEADER = `/**
- * Generated by \`npm run build:bpf\` from the BTF of the objects in lib/linux/bpf/. Do not edit.
+ * Generated by \`npm run build:bpf\` from the BTF of the compiled programs. Do not edit.
  *
  *     structs     offsets of fields in bytes, and the size of the struct as \`sizeof\`
  *     lengths     numbers of elements of the fields that are arrays, in all dimensions together

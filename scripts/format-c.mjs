@@ -7,9 +7,10 @@ import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { BPF_FOLDERS } from "./build-bpf.mjs";
 
 const VERSION = 14;
-const FOLDERS = ["lib/linux/bpf", "test/linux", "test/bench/real/programs"];
+const FOLDERS = [...BPF_FOLDERS, "test/linux", "test/bench/real/programs"];
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const isCheck = process.argv.includes("--check");

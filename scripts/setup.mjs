@@ -242,7 +242,8 @@ function* filesUnder(dir) {
 function isStatic(path) {
   const name = relative(root, path);
   return (
-    /\.(proto|js|d\.ts|json|html|css|svg|txt)$/.test(name) && sourceFolders.some((folder) => name.startsWith(folder))
+    /\.(proto|js|d\.ts|json|html|css|svg|txt|bpf\.o)$/.test(name) &&
+    sourceFolders.some((folder) => name.startsWith(folder))
   );
 }
 

@@ -1,7 +1,7 @@
 /** Answers questions of operators about new flows to this host's machines, for `ananta scope`. */
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { DipId } from "../../lib/core/brands.js";
-import type { SocketView } from "../../lib/linux/machine-sockets.js";
+import type { SocketView } from "../kernel/network/machine-sockets.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { InboundAdmission } from "../dataplane/inbound-admission.js";

@@ -10,9 +10,9 @@
 import { unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
-import type { Owner } from "../../lib/linux/containers/cgroups.js";
-import { Processes, type Witness } from "../../lib/linux/containers/processes.js";
-import { type FarEnd, FarEnds } from "../../lib/linux/network/far-ends.js";
+import type { Owner } from "../kernel/containers/cgroups.js";
+import { Processes, type Witness } from "../kernel/containers/processes.js";
+import { type FarEnd, FarEnds } from "../kernel/network/far-ends.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";

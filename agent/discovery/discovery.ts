@@ -6,7 +6,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { MACHINE_NAME_LENGTH_MAX } from "../../lib/core/machine.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { given } from "../../lib/core/present.js";
-import { containerName } from "../../lib/linux/containers/names.js";
+import { containerName } from "../kernel/containers/names.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";

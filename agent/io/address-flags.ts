@@ -1,6 +1,6 @@
 /** Addresses that the host's programs in the kernel must know. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { GATEWAY, LOCATOR, MACHINE, ROUTED, SERVER } from "../../lib/linux/bpf/host-programs.js";
+import { GATEWAY, LOCATOR, MACHINE, ROUTED, SERVER } from "../kernel/host-programs.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 

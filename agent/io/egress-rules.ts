@@ -15,7 +15,7 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
-import type { Chain } from "../../lib/linux/netfilter/nft-table.js";
+import type { Chain } from "../kernel/netfilter/nft-table.js";
 
 export const EGRESS_TABLE = "ananta";
 /** As in local.bpf.c. */

@@ -1,5 +1,5 @@
 /**
- * Derives the routes of a host's packets from the kernel's view, for `lib/linux/bpf/host-routes.h`. From the most
+ * Derives the routes of a host's packets from the kernel's view, for `agent/kernel/bpf/host-routes.h`. From the most
  * specific:
  *
  *     this server's addresses, and its machines' locators    back into this server
@@ -14,10 +14,10 @@
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { type Hop, ROUTES_MAX, type RouteTable } from "../../lib/linux/bpf/host-route-maps.js";
+import { type Hop, ROUTES_MAX, type RouteTable } from "../kernel/host-route-maps.js";
 import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
-import { networkOf } from "../../lib/linux/network/local-destinations.js";
-import { readMainTable, type TableRoute } from "../../lib/linux/network/main-table.js";
+import { networkOf } from "../kernel/network/local-destinations.js";
+import { readMainTable, type TableRoute } from "../kernel/network/main-table.js";
 import { macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { ELSEWHERE } from "../../lib/linux/network/network-view.js";

@@ -15,20 +15,20 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
 import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { HostPrograms, removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
-import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
-import { PortTables } from "../../lib/linux/bpf/port-tables.js";
+import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
+import { HostRouteMaps } from "../kernel/host-route-maps.js";
+import { KnownFlows } from "../kernel/flow-maps.js";
+import { FROM_SERVER, NewConnections } from "../kernel/new-connections.js";
+import { PortTables } from "../kernel/port-tables.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { interfaceIndex } from "../../lib/linux/network/interfaces.js";
+import { interfaceIndex } from "../kernel/network/interfaces.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";
 import { NOT_CUT } from "../../lib/linux/ports/packet-socket.js";
 import { isOfTcp, NO_LOSSES, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
-import { WirePort } from "../../lib/linux/ports/wire-port.js";
+import { WirePort } from "../kernel/ports/wire-port.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
@@ -44,7 +44,7 @@ import {
   unprobedProblem,
   uplinkProblem,
 } from "./interface-problems.js";
-import { LoggedPackets } from "./logged-packets.js";
+import { LoggedPackets } from "../kernel/logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";

@@ -6,8 +6,8 @@ import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { familyOf } from "../../lib/core/address.js";
 import type { Destinations } from "../../lib/core/destinations.js";
 import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
-import type { LocalRules, OutboundScope } from "../../lib/linux/bpf/host-ways.js";
-import { networkOf } from "../../lib/linux/network/local-destinations.js";
+import type { LocalRules, OutboundScope } from "../kernel/host-ways.js";
+import { networkOf } from "../kernel/network/local-destinations.js";
 
 /**
  * `dips`: the machines that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with

@@ -1,7 +1,7 @@
 /** Taps at the interfaces of mirrored machines. */
 import type { DipId } from "../../lib/core/brands.js";
-import type { PacketPort } from "../../lib/linux/ports/packet-port.js";
-import { PacketTap } from "../../lib/linux/ports/packet-tap.js";
+import type { PacketPort } from "../kernel/ports/packet-port.js";
+import { PacketTap } from "../kernel/ports/packet-tap.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 
 export interface TapPlace {

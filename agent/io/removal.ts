@@ -1,10 +1,10 @@
 /** Implements `--remove`: undoes the changes that agents made to interfaces, also those of killed agents. */
-import { removeBridgePrograms } from "../../lib/linux/bpf/host-bridges.js";
-import { removeHostPrograms } from "../../lib/linux/bpf/host-programs.js";
-import { removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
-import { interfaceNames } from "../../lib/linux/network/interfaces.js";
-import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
-import { removeTable } from "../../lib/linux/netfilter/nft-table.js";
+import { removeBridgePrograms } from "../kernel/host-bridges.js";
+import { removeHostPrograms } from "../kernel/host-programs.js";
+import { removeLocalPrograms } from "../kernel/ports/local-port.js";
+import { interfaceNames } from "../kernel/network/interfaces.js";
+import { removeAddresses } from "../kernel/network/own-addresses.js";
+import { removeTable } from "../kernel/netfilter/nft-table.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { EGRESS_TABLE } from "./egress-rules.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";

@@ -2,8 +2,8 @@
  * With a strict `rp_filter` the kernel takes an IPv4 packet only from an interface by which it would answer. A server
  * that is a DIP must then get a client's packet at that card, wherever its tunnel has ended.
  */
-import { reversePathMode } from "../../lib/linux/network/interfaces.js";
-import type { TableRoute } from "../../lib/linux/network/main-table.js";
+import { reversePathMode } from "../kernel/network/interfaces.js";
+import type { TableRoute } from "../kernel/network/main-table.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Route } from "../../lib/linux/network/netlink-routes.js";
 import { ELSEWHERE, type NetworkView } from "../../lib/linux/network/network-view.js";

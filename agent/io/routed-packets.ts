@@ -9,7 +9,7 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import type { LocalPort } from "../../lib/linux/ports/local-port.js";
+import type { LocalPort } from "../kernel/ports/local-port.js";
 import type { PortLosses, Segmentation } from "../../lib/linux/ports/port.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { ICMP_HEADER_BYTES, isIcmpError, parseIcmp } from "../../lib/packet/icmp.js";

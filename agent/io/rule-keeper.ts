@@ -4,8 +4,8 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import type { WayPrograms } from "../../lib/linux/bpf/host-ways.js";
-import type { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
+import type { WayPrograms } from "../kernel/host-ways.js";
+import type { OwnDestinations } from "../kernel/network/local-destinations.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { localRules } from "./local-rules.js";

@@ -1,11 +1,11 @@
 /** The interfaces whose packets the agent reads: their programs and sockets, while the interfaces come and go. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { DELIVERED, type Filter, type HostPrograms, type Side } from "../../lib/linux/bpf/host-programs.js";
+import { DELIVERED, type Filter, type HostPrograms, type Side } from "../kernel/host-programs.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
-import { InterfaceSetup, withAddresses } from "../../lib/linux/network/own-addresses.js";
-import { PacketPort } from "../../lib/linux/ports/packet-port.js";
+import { InterfaceSetup, withAddresses } from "../kernel/network/own-addresses.js";
+import { PacketPort } from "../kernel/ports/packet-port.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { DipsOfPort } from "./dips-of-port.js";
 

@@ -1,17 +1,17 @@
 /**
  * The machines that also have a way past the agent: this server itself with its routed machines, and machines on a
- * bridge. Each kind has its programs and rules while the host has such a machine (`lib/linux/bpf/host-ways.h`).
+ * bridge. Each kind has its programs and rules while the host has such a machine (`agent/kernel/bpf/host-ways.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import { HostBridges, removeBridgePrograms } from "../../lib/linux/bpf/host-bridges.js";
+import { HostBridges, removeBridgePrograms } from "../kernel/host-bridges.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { OwnDestinations } from "../../lib/linux/network/local-destinations.js";
+import { OwnDestinations } from "../kernel/network/local-destinations.js";
 import type { Link, LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
-import { removeAddresses } from "../../lib/linux/network/own-addresses.js";
-import { LocalPort, removeLocalPrograms } from "../../lib/linux/ports/local-port.js";
+import { removeAddresses } from "../kernel/network/own-addresses.js";
+import { LocalPort, removeLocalPrograms } from "../kernel/ports/local-port.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";

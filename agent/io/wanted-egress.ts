@@ -3,7 +3,7 @@ import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { HostItem, HostOutboundItem } from "../../lib/dataplane/host-items.js";
-import { networkOf, NEVER_OUTSIDE } from "../../lib/linux/network/local-destinations.js";
+import { networkOf, NEVER_OUTSIDE } from "../kernel/network/local-destinations.js";
 import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { DipConfig } from "../config.js";
 import type { Roster } from "../discovery/roster.js";

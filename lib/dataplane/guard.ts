@@ -1,4 +1,4 @@
-/** Security groups in the form that the kernel's programs use (`lib/linux/bpf/host-guards.h`). */
+/** Security groups in the form that the kernel's programs use (`agent/kernel/bpf/host-guards.h`). */
 import { HOST_BPF } from "./kernel-layouts.js";
 
 /**

@@ -1,6 +1,6 @@
 /**
- * The contract between a host's pipeline and the kernel for new outbound flows (`lib/linux/bpf/host-outbound.h`). The
- * pipeline lends the kernel SNAT ports for a few destinations, in one table of shared memory each.
+ * The contract between a host's pipeline and the kernel for new outbound flows (`agent/kernel/bpf/host-outbound.h`).
+ * The pipeline lends the kernel SNAT ports for a few destinations, in one table of shared memory each.
  *
  * The kernel logs every packet that it translates by a table, with a *ticket*: the table's index times 65,536, plus the
  * VIP's port. A packet from the wire that it translates by an endpoint has 2^31 plus the id of the DIP. Other packets

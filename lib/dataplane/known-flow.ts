@@ -1,7 +1,7 @@
 /**
  * The contract between a host's pipeline and the kernel for known flows: the pipeline has decided on them, and the
  * kernel translates their packets by itself. The state of a flow is a record in shared memory, laid out as `struct
- * record` in `lib/linux/bpf/host.h`.
+ * record` in `agent/kernel/bpf/host.h`.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Guard } from "./guard.js";
@@ -51,7 +51,9 @@ export interface KernelChoice {
   readonly owners: Uint16Array;
 }
 
-/** Packets of an endpoint that the kernel has kept from the pipeline during a flood (`lib/linux/bpf/host-floods.h`). */
+/**
+ * Packets of an endpoint that the kernel has kept from the pipeline during a flood (`agent/kernel/bpf/host-floods.h`).
+ */
 export interface Tally {
   /** Packets that it has translated and not logged, to the machine and from it, and their bytes. */
   readonly packetsIn: number;

@@ -1,6 +1,6 @@
 /**
  * Words of an entry in the flow table. The kernel's program reads the entries too, so their layout is that of `struct
- * flow_record` in `lib/linux/bpf/mux.h`.
+ * flow_record` in `mux/kernel/bpf/mux.h`.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { flowBucketsFor } from "../../lib/dataplane/layouts.js";

@@ -1,5 +1,5 @@
 /**
- * Tables from which the kernel's program selects the DIP of a flow (`lib/linux/bpf/balance.h`). They repeat the VIPs,
+ * Tables from which the kernel's program selects the DIP of a flow (`mux/kernel/bpf/balance.h`). They repeat the VIPs,
  * ports and Maglev tables of the pipeline, so both select the same DIP.
  *
  *     vipBuckets   hash of the address           -> id and slot of the VIP

@@ -1,5 +1,5 @@
 /**
- * The table of ports of the kernel's program (`struct port` in `lib/linux/bpf/mux.h`): rules, inbound NAT ports, SNAT
+ * The table of ports of the kernel's program (`struct port` in `mux/kernel/bpf/mux.h`): rules, inbound NAT ports, SNAT
  * ranges, and the DIPs that these name. It is a hash table in shared memory, so a change needs no system call, and is
  * in force when its method returns.
  *

@@ -11,7 +11,7 @@
  *     newFlows     per queue                                  | flows that the program has begun
  *
  * A flow in the kernel stores the epochs that it was added with. Incrementing an epoch invalidates all flows that
- * depend on it: the program looks for the DIP of their next packets again. `lib/linux/bpf/mux.h` declares the layouts.
+ * depend on it: the program looks for the DIP of their next packets again. `mux/kernel/bpf/mux.h` declares the layouts.
  * `kernel-balancer.ts` writes the tables for other flows. The program also reads the flow table and the members.
  *
  * Numbers are 32-bit words in host byte order; counters have two words.

@@ -1,5 +1,5 @@
 /**
- * Young flows: those that the kernel's program has begun by itself (`lib/linux/bpf/mux-choose.h`). They get here the
+ * Young flows: those that the kernel's program has begun by itself (`mux/kernel/bpf/mux-choose.h`). They get here the
  * same entries in the flow table as if their packets had passed the pipeline.
  *
  *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or its mark

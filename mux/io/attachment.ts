@@ -5,15 +5,15 @@
  *     card -> XDP program -> AF_XDP sockets            packets of queues with a socket that fit a frame
  *                 '-> packet socket, tc program        all others, and those from this server itself
  */
-import { attachTake, attachTc, type Attached } from "../../lib/linux/bpf/mux-attach.js";
-import type { MuxHook } from "../../lib/linux/bpf/mux-hook.js";
-import type { MuxProgram } from "../../lib/linux/bpf/mux-program.js";
+import { attachTake, attachTc, type Attached } from "../kernel/mux-attach.js";
+import type { MuxHook } from "../kernel/mux-hook.js";
+import type { MuxProgram } from "../kernel/mux-program.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
-import { EthernetPort, receiveQueues } from "../../lib/linux/ports/ethernet-port.js";
-import { type FrameMemory, longestPacket } from "../../lib/linux/ports/frame-memory.js";
-import type { MuxPort } from "../../lib/linux/ports/mux-port.js";
-import { TcPort } from "../../lib/linux/ports/tc-port.js";
+import { EthernetPort, receiveQueues } from "../kernel/ports/ethernet-port.js";
+import { type FrameMemory, longestPacket } from "../kernel/ports/frame-memory.js";
+import type { MuxPort } from "../kernel/ports/mux-port.js";
+import { TcPort } from "../kernel/ports/tc-port.js";
 import type { IoPlan } from "./io-plan.js";
 
 export interface AttachmentOptions {

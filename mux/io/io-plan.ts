@@ -1,5 +1,5 @@
 /** Decides how a MUX uses its interface. A start and `--check` both run this code. */
-import type { MuxHook } from "../../lib/linux/bpf/mux-hook.js";
+import type { MuxHook } from "../kernel/mux-hook.js";
 import type { XdpFeatures } from "../../lib/linux/network/interface-driver.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 

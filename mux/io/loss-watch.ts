@@ -2,7 +2,7 @@
  * Watches the counters of a MUX's interface. Logs where packets are lost or take the slow path, with a remedy, when a
  * problem begins and when it is over.
  */
-import { driverStatistics } from "../../lib/linux/network/interface-statistics.js";
+import { driverStatistics } from "../kernel/interface-statistics.js";
 import type { Log, LogFields } from "../../lib/runtime/env.js";
 
 /** A problem is over after this time in ms without a new sign of it. */

@@ -2,9 +2,9 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { type HopTable, WAY } from "../../lib/linux/bpf/hop-table.js";
-import type { FrameMemory } from "../../lib/linux/ports/frame-memory.js";
-import { SideExits } from "../../lib/linux/ports/side-exits.js";
+import { type HopTable, WAY } from "../kernel/hop-table.js";
+import type { FrameMemory } from "../kernel/ports/frame-memory.js";
+import { SideExits } from "../kernel/ports/side-exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import {
   IPV4_DESTINATION,

@@ -1,9 +1,9 @@
 /** Connects the BGP announcer to this server: TCP connections, BFD, and the kernel's paths to the routers. */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { BfdMonitor } from "../../lib/linux/bfd/monitor.js";
+import { BfdMonitor } from "./bfd/monitor.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { connectTcp } from "../../lib/linux/tcp-md5.js";
+import { connectTcp } from "../kernel/tcp-md5.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { BgpRouterConfig, BgpRoutesConfig, MuxConfig, XdpIoConfig } from "../config.js";
 import { parseCommunity } from "./bgp/community.js";

@@ -2,7 +2,7 @@
 import { assertNever } from "../../lib/core/assert.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
-import { VIP_INTERFACE, VipInterface } from "../../lib/linux/network/vip-interface.js";
+import { VIP_INTERFACE, VipInterface } from "../kernel/vip-interface.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { MuxConfig, XdpIoConfig } from "../config.js";
 import { createSpeaker } from "./bgp-speaker.js";

@@ -1,6 +1,6 @@
 /**
  * Announces VIPs as host routes of this machine's kernel, which a routing daemon beside the MUX exports. The routes
- * point to an interface that disappears soon after the MUX stops working (lib/linux/network/vip-interface.ts), and its
+ * point to an interface that disappears soon after the MUX stops working (mux/kernel/vip-interface.ts), and its
  * routes with it.
  */
 import type { IpAddress } from "../../lib/core/brands.js";

@@ -1,6 +1,6 @@
 /** A BGP session with its TCP connection and timer. A problem is logged once, not with every attempt. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import type { BfdEvent } from "../../lib/linux/bfd/messages.js";
+import type { BfdEvent } from "./bfd/messages.js";
 import type { Path } from "../../lib/linux/network/path.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import { bfdAdvice } from "./bgp/advice.js";

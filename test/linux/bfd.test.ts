@@ -1,8 +1,8 @@
 /** BFD (RFC 5880) between two ends on virtual time. */
 import { describe, expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
-import { encodeBfd, parseBfd, type BfdPacket } from "../../lib/linux/bfd/packet.js";
-import { BfdSession } from "../../lib/linux/bfd/session.js";
+import { encodeBfd, parseBfd, type BfdPacket } from "../../mux/routing/bfd/packet.js";
+import { BfdSession } from "../../mux/routing/bfd/session.js";
 import { testSeed } from "../kit/virtual-world.js";
 
 const PACKET: BfdPacket = {

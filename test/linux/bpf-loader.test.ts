@@ -1,17 +1,18 @@
 /** The loader gives the kernel only the programs that are asked for, and explains a refusal. */
 import { describe, expect, it } from "vitest";
-import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
-import { loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { BRIDGE_OBJECT } from "../../agent/kernel/host-bridges.js";
+import { MUX_OBJECT } from "../../mux/kernel/mux-program.js";
+import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
+import { loadHostObject, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
 import { loadRefusal } from "../../lib/linux/bpf/load-refusal.js";
 import { isRoot } from "../kit/own-network.js";
 
 describe.runIf(isRoot)("an object (needs root)", () => {
-  const MUX = programFile("mux.bpf.o");
-
   it("with a program that the verifier refuses has its other programs, and tells the verifier's reason", () => {
-    const other = new BpfObject(MUX);
+    const other = new BpfObject(MUX_OBJECT);
     // Only the XDP program uses the map of sockets, and a map of another type breaks it.
-    const object = new BpfObject(MUX, undefined, new Map([["sockets", other.map("listed").fd]]));
+    const object = new BpfObject(MUX_OBJECT, undefined, new Map([["sockets", other.map("listed").fd]]));
     expect(object.program("ananta_mux")).toBeGreaterThan(0);
     expect(() => object.program("take")).toThrow(
       /^Linux \S+ refuses the program take of mux\.bpf\.o: its verifier says "cannot pass map_type .*bpf_redirect_map/,
@@ -21,21 +22,23 @@ describe.runIf(isRoot)("an object (needs root)", () => {
 
   it("takes only those shared maps that it has", () => {
     const host = loadHostObject();
-    const bridge = new BpfObject(programFile("host-bridge.bpf.o"), undefined, mapsOf(host, SHARED_MAPS));
+    const bridge = new BpfObject(BRIDGE_OBJECT, undefined, mapsOf(host, SHARED_MAPS));
     expect(bridge.program("ananta_port")).toBeGreaterThan(0);
     expect(() => bridge.map("port_tables")).toThrow("has no port_tables");
     for (const each of [bridge, host]) each.close();
   });
 
   it("loads a program once", () => {
-    const object = new BpfObject(programFile("minimal.bpf.o"));
+    const object = new BpfObject(MINIMAL_OBJECT);
     expect(object.program("take")).toBe(object.program("take"));
     expect(() => object.program("give")).toThrow("has no give");
     object.close();
   });
 
   it("whose maps the kernel refuses says so", () => {
-    expect(() => new BpfObject(MUX, undefined, new Map(), { flows4: 2 ** 31 })).toThrow(/refuses the maps of mux/);
+    expect(() => new BpfObject(MUX_OBJECT, undefined, new Map(), { flows4: 2 ** 31 })).toThrow(
+      /refuses the maps of mux/,
+    );
   });
 });
 

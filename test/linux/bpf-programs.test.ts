@@ -1,8 +1,4 @@
-/**
- * All BPF programs in lib/linux/bpf/: the committed objects are compiled from the current sources, and the kernel
- * accepts them.
- */
-import { fileURLToPath } from "node:url";
+/** All BPF programs: the committed objects are compiled from the current sources, and the kernel accepts them. */
 import { describe, expect, it } from "vitest";
 import * as layouts from "../../lib/dataplane/kernel-layouts.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
@@ -11,12 +7,12 @@ import { programStacks } from "./bpf-stack.js";
 
 interface BuildScript {
   programNames(): string[];
+  objectOf(name: string): string;
   sourceDigest(name: string): string;
   kernelLayouts(): object;
 }
 const buildScript = new URL("../../scripts/build-bpf.mjs", import.meta.url).href;
-const { kernelLayouts, programNames, sourceDigest } = (await import(buildScript)) as BuildScript;
-const objectOf = (name: string): string => fileURLToPath(new URL(`../../lib/linux/bpf/${name}.bpf.o`, import.meta.url));
+const { kernelLayouts, objectOf, programNames, sourceDigest } = (await import(buildScript)) as BuildScript;
 
 it.each(programNames())("%s.bpf.o is compiled from the current sources", (name) => {
   expect(digestOf(objectOf(name)), "run: npm run build:bpf").toBe(sourceDigest(name));

@@ -2,8 +2,8 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { expect, it, onTestFinished } from "vitest";
-import { ownersIn } from "../../lib/linux/containers/cgroups.js";
-import { containerName } from "../../lib/linux/containers/names.js";
+import { ownersIn } from "../../agent/kernel/containers/cgroups.js";
+import { containerName } from "../../agent/kernel/containers/names.js";
 
 const UID = "2c48913c-b29f-11e7-9350-020968147796";
 const ESCAPED = UID.replaceAll("-", "_");

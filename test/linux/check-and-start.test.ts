@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { programFile } from "../../lib/linux/bpf/bpf.js";
+import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import { enterOwnNetwork, isRoot } from "../kit/own-network.js";
 import { until } from "../kit/until.js";
@@ -132,7 +132,7 @@ describe.runIf(isRoot)("--check and a start (needs root)", () => {
   /** `ip` wants a BPF file system, which ends with its mount namespace. */
   const foreignXdp = (mode: string): string =>
     `unshare --mount sh -ec 'mount -t bpf bpf /sys/fs/bpf
-       ip link set ${UPLINK} ${mode} obj ${programFile("minimal.bpf.o")} sec xdp'`;
+       ip link set ${UPLINK} ${mode} obj ${MINIMAL_OBJECT} sec xdp'`;
 
   it.each<Situation & { readonly what: string }>([
     { what: "another program in generic XDP", role: "mux", hook: "xdp", script: foreignXdp("xdpgeneric") },

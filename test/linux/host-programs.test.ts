@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE } from "../../lib/linux/bpf/host-programs.js";
+import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE } from "../../agent/kernel/host-programs.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { encapsulate, tcp, udp } from "../packet/packet-kit.js";
 import { isRoot, needsRoot } from "./namespace.js";

@@ -3,7 +3,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest
 import { LinuxIo } from "../../agent/io/linux-io.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { AnantaError } from "../../lib/core/errors.js";
-import { HostPrograms } from "../../lib/linux/bpf/host-programs.js";
+import { HostPrograms } from "../../agent/kernel/host-programs.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";

@@ -15,7 +15,7 @@ import type { DipConfig, LinuxIoConfig } from "../../agent/config.js";
 import type { DipId, IpAddress, MuxId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { type BpfMap, BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey } from "../../lib/linux/bpf/host-programs.js";
+import { addressKey } from "../../agent/kernel/host-programs.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";

@@ -10,7 +10,7 @@ import type { PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { idleMs } from "../../lib/linux/bpf/seen-clock.js";
+import { idleMs } from "../../agent/kernel/seen-clock.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { type HookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { silentLog } from "../kit/silent-log.js";

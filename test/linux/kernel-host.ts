@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import type { AgentDataplaneOptions } from "../../agent/dataplane/agent-dataplane.js";
 import { DipsOfPort } from "../../agent/io/dips-of-port.js";
-import { LoggedPackets } from "../../agent/io/logged-packets.js";
+import { LoggedPackets } from "../../agent/kernel/logged-packets.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HOST_BPF, LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -21,13 +21,13 @@ import {
   mapsOf,
   SERVER,
   SHARED_MAPS,
-} from "../../lib/linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
-import { FROM_SERVER, NewConnections } from "../../lib/linux/bpf/new-connections.js";
-import { PortTables } from "../../lib/linux/bpf/port-tables.js";
-import { seenNow } from "../../lib/linux/bpf/seen-clock.js";
-import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
+} from "../../agent/kernel/host-programs.js";
+import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
+import { KnownFlows } from "../../agent/kernel/flow-maps.js";
+import { FROM_SERVER, NewConnections } from "../../agent/kernel/new-connections.js";
+import { PortTables } from "../../agent/kernel/port-tables.js";
+import { seenNow } from "../../agent/kernel/seen-clock.js";
+import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
 import { mapMemory } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { AgentBench, DIP, dipItem, muxItem, type Sent } from "../agent/dataplane/agent-kit.js";

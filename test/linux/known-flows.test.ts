@@ -3,11 +3,11 @@ import { afterAll, beforeAll, expect, it, vi } from "vitest";
 import { OPEN } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
-import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
-import { readMap } from "../../lib/linux/bpf/bpf-batch.js";
-import { loadHostObject, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
-import { KnownFlows, type MachineInterfaces } from "../../lib/linux/bpf/known-flows.js";
-import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { readMap } from "../../agent/kernel/bpf-batch.js";
+import { HOST_OBJECT, loadHostObject, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
+import { KnownFlows, type MachineInterfaces } from "../../agent/kernel/flow-maps.js";
+import { NewConnections } from "../../agent/kernel/new-connections.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isRoot } from "./namespace.js";
@@ -73,7 +73,7 @@ it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (
 });
 
 it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which can be tried again (needs root)", () => {
-  const object = new BpfObject(programFile("host.bpf.o"), Uint32Array.of(0, 0), new Map(), { flows: 3 });
+  const object = new BpfObject(HOST_OBJECT, Uint32Array.of(0, 0), new Map(), { flows: 3 });
   try {
     const flows = processOf(false, object);
     const next = processOf(true, object);

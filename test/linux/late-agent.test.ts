@@ -13,11 +13,11 @@ import {
 } from "../../lib/dataplane/host-probe.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../lib/linux/bpf/host-programs.js";
-import { HostRouteMaps } from "../../lib/linux/bpf/host-route-maps.js";
-import { KnownFlows } from "../../lib/linux/bpf/known-flows.js";
-import { NewConnections } from "../../lib/linux/bpf/new-connections.js";
-import { seenNow } from "../../lib/linux/bpf/seen-clock.js";
+import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
+import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
+import { KnownFlows } from "../../agent/kernel/flow-maps.js";
+import { NewConnections } from "../../agent/kernel/new-connections.js";
+import { seenNow } from "../../agent/kernel/seen-clock.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../lib/packet/tunnel.js";
 import { DIP, MUX, VIP } from "../agent/dataplane/agent-kit.js";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { nameServers, networkOf, OwnDestinations } from "../../lib/linux/network/local-destinations.js";
+import { nameServers, networkOf, OwnDestinations } from "../../agent/kernel/network/local-destinations.js";
 
 describe("destinations of a server's own traffic", () => {
   it.each([

@@ -1,6 +1,6 @@
 /**
- * Decisions about a server's own packets by the programs of `lib/linux/bpf/local.bpf.c`, packet by packet. The server
- * is 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
+ * Decisions about a server's own packets by the programs of `agent/kernel/bpf/local.bpf.c`, packet by packet. The
+ * server is 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";
@@ -9,9 +9,9 @@ import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import { EXCEPTIONS_MAX } from "../../lib/core/destinations.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey, loadHostObject, SERVER } from "../../lib/linux/bpf/host-programs.js";
-import { LOCAL_OBJECT } from "../../lib/linux/ports/local-port.js";
-import { LocalMaps } from "../../lib/linux/bpf/host-ways.js";
+import { addressKey, loadHostObject, SERVER } from "../../agent/kernel/host-programs.js";
+import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
+import { LocalMaps } from "../../agent/kernel/host-ways.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
 import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../lib/packet/ipv4.js";

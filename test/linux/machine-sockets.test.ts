@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { socketsOf } from "../../lib/linux/machine-sockets.js";
+import { socketsOf } from "../../agent/kernel/network/machine-sockets.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
 
 async function end(child: ChildProcess): Promise<void> {

@@ -14,9 +14,9 @@ import {
   type MuxItem,
   type MuxPoolMember,
 } from "../../lib/dataplane/mux-items.js";
-import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
-import { MuxProgram } from "../../lib/linux/bpf/mux-program.js";
-import { processorCount } from "../../lib/linux/processors.js";
+import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
+import { MuxProgram } from "../../mux/kernel/mux-program.js";
+import { processorCount } from "../../mux/kernel/processors.js";
 import { KERNEL_DROPS, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
 import {
@@ -66,8 +66,8 @@ const ITEMS: readonly MuxItem[] = [
 ];
 
 /**
- * Least share of each kind of packet that the kernel handles, among those that are whole and of medium length. The rest of open
- * flows is for the pipeline because their members change so often here.
+ * Least share of each kind of packet that the kernel handles, among those that are whole and of medium length. The rest
+ * of open flows is for the pipeline because their members change so often here.
  */
 const KERNEL_SHARES = {
   SYN: 0.5,
@@ -87,7 +87,7 @@ type Path = keyof typeof KERNEL_SHARES;
 
 type Hook = "xdp" | "tc";
 
-/** A MUX whose packets pass its program first, as `lib/linux/` does it. */
+/** A MUX whose packets pass its program first, as `mux/kernel/` does it. */
 class KernelMux extends MuxBench {
   readonly #program: MuxProgram;
   readonly #hook: Hook;

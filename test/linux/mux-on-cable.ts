@@ -9,7 +9,8 @@ import { openSync } from "node:fs";
 import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
-import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import {
@@ -95,7 +96,7 @@ export class Wire {
   /**
    * Passes every packet. A veth interface accepts frames of XDP_TX only if the other end has an XDP program, or GRO.
    */
-  readonly #program = new BpfObject(programFile("minimal.bpf.o"), Uint32Array.of(0));
+  readonly #program = new BpfObject(MINIMAL_OBJECT, Uint32Array.of(0));
   readonly #detach: () => void;
 
   /** `takesXdp`: the other end may send with native XDP. */

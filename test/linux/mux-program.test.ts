@@ -3,8 +3,8 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
 import { MEMBER_ENDED, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
-import { bareHop, WAY } from "../../lib/linux/bpf/hop-table.js";
-import { flowsFor } from "../../lib/linux/bpf/mux-program.js";
+import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
+import { flowsFor } from "../../mux/kernel/mux-program.js";
 import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import {
   dipItem,

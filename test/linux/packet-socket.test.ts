@@ -2,12 +2,12 @@
 import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { FrameBatch, FrameMemory } from "../../lib/linux/ports/frame-memory.js";
+import { FrameBatch, FrameMemory } from "../../mux/kernel/ports/frame-memory.js";
 import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
-import { PacketTap } from "../../lib/linux/ports/packet-tap.js";
+import { PacketTap } from "../../agent/kernel/ports/packet-tap.js";
 import { DATAGRAMS, type Segmentation } from "../../lib/linux/ports/port.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
-import { XdpSocket } from "../../lib/linux/ports/xdp-socket.js";
+import { XdpSocket } from "../../mux/kernel/ports/xdp-socket.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { until } from "../kit/until.js";
 import { batchOf, packetsOf, read, udp } from "../packet/packet-kit.js";

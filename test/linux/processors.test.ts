@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { processorCount } from "../../lib/linux/processors.js";
+import { processorCount } from "../../mux/kernel/processors.js";
 
 it("a MUX has tables for the processors of its virtual machine, not for all that the hypervisor might add", () => {
   const folder = mkdtempSync(join(tmpdir(), "processors-"));

@@ -3,8 +3,9 @@ import { existsSync, writeFileSync } from "node:fs";
 import { beforeAll, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
-import { addressKey } from "../../lib/linux/bpf/host-programs.js";
+import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { MUX_OBJECT } from "../../mux/kernel/mux-program.js";
+import { HOST_OBJECT, addressKey } from "../../agent/kernel/host-programs.js";
 import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
@@ -30,7 +31,7 @@ describe.runIf(isRoot)("a socket with room for 128 instructions (needs root)", (
   });
 
   it("gets the packets that the MUX's filter selects, and no others", async () => {
-    const object = new BpfObject(programFile("mux.bpf.o"));
+    const object = new BpfObject(MUX_OBJECT);
     object.map("listed").set(addressKey(addressWords(VIP)!), Uint32Array.of(1));
     const [mux, router] = [open("near", object.program("hears_mux")), open("far", () => undefined)];
     const [other, wanted] = [udp("198.51.100.2:5000", "192.0.2.9:53"), udp("198.51.100.2:5000", `${VIP}:53`)];
@@ -43,7 +44,7 @@ describe.runIf(isRoot)("a socket with room for 128 instructions (needs root)", (
   });
 
   it("takes every filter of the agent", () => {
-    const object = new BpfObject(programFile("host.bpf.o"));
+    const object = new BpfObject(HOST_OBJECT);
     const filters = object.programNames.filter((name) => name.startsWith("hears_"));
     expect(filters).toContain("hears_wire");
     for (const name of filters) expect(() => open("near", object.program(name)).close(), name).not.toThrow();

@@ -1,7 +1,7 @@
 /** The tables of `/proc/PID/net` as kernel 6.1 writes them, with a service on TCP and UDP port 8080. */
 import { expect, test } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { hasAddress, listeningSockets, listenOverflows } from "../../lib/linux/socket-tables.js";
+import { hasAddress, listeningSockets, listenOverflows } from "../../agent/kernel/network/socket-tables.js";
 
 const HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
 

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { connectTcp } from "../../lib/linux/tcp-md5.js";
+import { connectTcp } from "../../mux/kernel/tcp-md5.js";
 
 it("a connection ends when the other end keeps answering, but reads nothing for the send timeout", async () => {
   const loopback = "127.0.0.1" as IpAddress;

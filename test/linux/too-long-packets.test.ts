@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { TooLongPackets } from "../../lib/linux/ports/too-long-packets.js";
+import { TooLongPackets } from "../../agent/kernel/ports/too-long-packets.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { FLAG_DONT_FRAGMENT, IPV4_FRAGMENT, writeIpv4Checksum } from "../../lib/packet/ipv4.js";
 import { packetsOf, udp } from "../packet/packet-kit.js";

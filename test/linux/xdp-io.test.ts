@@ -3,7 +3,8 @@ import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
-import { attachXdp, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
 import { dipItem, remove, ruleItem, SITE, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
@@ -211,7 +212,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
 
   it("does not start when the interface has another XDP program, and says how to remove it", () => {
     makeCable();
-    const other = new BpfObject(programFile("minimal.bpf.o"), Uint32Array.of(0));
+    const other = new BpfObject(MINIMAL_OBJECT, Uint32Array.of(0));
     const detach = attachXdp(other.program("take"), "eth0");
     expect(() => new MuxOnCable(ITEMS)).toThrow(/eth0 has an XDP program already; .*ip link set eth0 xdp off/);
     detach();

@@ -1,5 +1,5 @@
 /**
- * Known flows: the kernel translates their packets without the pipeline (`lib/linux/bpf/host.h`).
+ * Known flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
  *
  *     new flow to a simple endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory

@@ -1,5 +1,4 @@
 /** Loads compiled BPF objects into the kernel, and attaches their programs. */
-import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { checked, close, ifNameToIndex, mapMemory, type Pointer, SystemError } from "../system.js";
 import { libbpf, lister, withWarnings } from "./libbpf.js";
@@ -69,14 +68,9 @@ const XDP_FLAGS = { generic: 1 << 1, native: 1 << 2 };
 
 export type XdpMode = keyof typeof XDP_FLAGS;
 
-/**
- * Returns the path of a compiled program in this folder, for example "mux.bpf.o". Built files find it beside the
- * sources.
- */
-export function programFile(name: string): string {
-  const beside = fileURLToPath(new URL(name, import.meta.url));
-  return existsSync(beside) ? beside : fileURLToPath(new URL(`../../../../lib/linux/bpf/${name}`, import.meta.url));
-}
+/** Returns the path of a compiled program, which is given relative to a module. The build copies it to dist/. */
+export const programFile = (path: string, moduleUrl = import.meta.url): string =>
+  fileURLToPath(new URL(path, moduleUrl));
 
 /**
  * The maps of a compiled object, and those of its programs that were asked for. The kernel never sees the others, so it

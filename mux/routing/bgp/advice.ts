@@ -1,7 +1,7 @@
 /** Suggests to operators what to change if a router and this MUX cannot establish a session. */
 import type { AddressFamily } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import type { BfdEvent } from "../../../lib/linux/bfd/messages.js";
+import type { BfdEvent } from "../bfd/messages.js";
 import type { Fault } from "./wire.js";
 
 export interface SessionIdentity {

@@ -1,7 +1,7 @@
 /** Answers of a host to the questions of `ananta scope`. */
 import { expect, test } from "vitest";
 import type { DipId } from "../../../lib/core/brands.js";
-import type { ListeningSocket } from "../../../lib/linux/socket-tables.js";
+import type { ListeningSocket } from "../../../agent/kernel/network/socket-tables.js";
 import { answerChecks, type CheckedHost, machineSockets } from "../../../agent/control/flow-checks.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decoded } from "../../kit/decoded.js";

@@ -1,7 +1,7 @@
 /** Reading the log of packets that the kernel has translated by itself. */
 import { expect, it } from "vitest";
-import { LoggedPackets, type PacketLog } from "../../../agent/io/logged-packets.js";
-import { seenNow } from "../../../lib/linux/bpf/seen-clock.js";
+import { LoggedPackets, type PacketLog } from "../../../agent/kernel/logged-packets.js";
+import { seenNow } from "../../../agent/kernel/seen-clock.js";
 import { packetsOf, tcp } from "../../packet/packet-kit.js";
 
 const UPLINK = 3;

@@ -2,7 +2,7 @@ import { readdirSync } from "node:fs";
 import { expect, it } from "vitest";
 import { MachineTaps } from "../../../agent/io/machine-taps.js";
 import type { DipId } from "../../../lib/core/brands.js";
-import type { PacketPort } from "../../../lib/linux/ports/packet-port.js";
+import type { PacketPort } from "../../../agent/kernel/ports/packet-port.js";
 
 const NO_INTERFACE = 0x7fff_ffff;
 

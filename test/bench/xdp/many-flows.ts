@@ -1,6 +1,6 @@
 /**
  * Runs the MUX's XDP program on packets of many flows in a scattered order, with tables of the default sizes. The
- * program changes the source address of the packet with each repetition (`lib/linux/bpf/measure.h`).
+ * program changes the source address of the packet with each repetition (`mux/kernel/bpf/measure.h`).
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { DipId, IpAddress, Ipv4, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
@@ -8,7 +8,7 @@ import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { runXdp } from "../../../lib/linux/bpf/bpf.js";
-import { MuxProgram } from "../../../lib/linux/bpf/mux-program.js";
+import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { buildTcpPacket, buildUdpPacket } from "../../../lib/packet/build.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_SYN } from "../../../lib/packet/tcp.js";

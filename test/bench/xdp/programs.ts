@@ -7,9 +7,10 @@ import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import { BpfObject, programFile, runXdp } from "../../../lib/linux/bpf/bpf.js";
-import { bareHop, WAY } from "../../../lib/linux/bpf/hop-table.js";
-import { MuxProgram } from "../../../lib/linux/bpf/mux-program.js";
+import { BpfObject, runXdp } from "../../../lib/linux/bpf/bpf.js";
+import { MINIMAL_OBJECT } from "./minimal.js";
+import { bareHop, WAY } from "../../../mux/kernel/hop-table.js";
+import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { KernelTables, NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
 import { KnownFlows } from "../../../mux/dataplane/known-flows.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
@@ -87,7 +88,7 @@ function muxProgram(packet: Uint8Array, format: TunnelFormat): BpfObject {
 }
 
 function minimalProgram(): BpfObject {
-  const program = new BpfObject(programFile("minimal.bpf.o"), Uint32Array.of(1));
+  const program = new BpfObject(MINIMAL_OBJECT, Uint32Array.of(1));
   const vip = new DataView(new ArrayBuffer(4));
   vip.setUint32(0, VIP);
   program.map("vips").set(vip, Uint32Array.of(1));

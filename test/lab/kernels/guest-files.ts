@@ -24,7 +24,7 @@ export async function installAnanta(): Promise<void> {
     `mkdir -p ${folder} ${USR_LOCAL}/bin
      cp ${process.execPath} ${USR_LOCAL}/bin/node
      packages=$(npm ls --omit=dev --all --parseable | tail -n +2 | xargs realpath --no-symlinks --relative-to=.)
-     cp -r --parents package.json dist lib/linux/bpf proto $packages ${folder}
+     cp -r --parents package.json dist proto $packages ${folder}
      for role in mux agent; do
        chmod +x ${folder}/dist/$role/main.js
        ln -s ${PACKAGE}/dist/$role/main.js ${USR_LOCAL}/bin/ananta-$role

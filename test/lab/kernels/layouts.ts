@@ -31,7 +31,7 @@ export const LAYOUTS: readonly Layout[] = [
 const SUBNETS = { mux: 1, host: 2 } as const;
 export type Server = keyof typeof SUBNETS;
 export const SERVERS: readonly Server[] = ["mux", "host"];
-/** As in lib/linux/bpf/trunk.bpf.c. */
+/** As in test/lab/kernels/trunk.bpf.c. */
 const VLAN = 7;
 /** Name of the interface that MUX and agent use. */
 export const UPLINK = "uplink";
@@ -84,7 +84,7 @@ export async function connect(guest: Guest, layout: Layout): Promise<void> {
 async function makeSwitch(layout: Layout, server: Server): Promise<void> {
   const bridge = namespaceOf(layout, server);
   await on("router", `ip link add ${bridge} up type bridge; ip addr add ${routerOf(layout, server)}/24 dev ${bridge}`);
-  const trunk = `bpf direct-action object-file ${programFile("trunk.bpf.o")} section tc program`;
+  const trunk = `bpf direct-action object-file ${programFile("trunk.bpf.o", import.meta.url)} section tc program`;
   for (const { name } of cardsOf(layout, server)) {
     await on("router", `ip link set ${name} master ${bridge} up`);
     if (!layout.isBonded) continue;

@@ -87,7 +87,6 @@ export async function buildImages(): Promise<void> {
     "dist",
     "proto/ananta",
     "schema",
-    "lib/linux/bpf",
     ...[...packagesOf(".")].filter((path) => !path.includes("/node_modules/")),
   ];
   const left = ["dist/test", "*.map", "*.d.ts", "*.tsbuildinfo"].map((pattern) => `--exclude '${pattern}'`);

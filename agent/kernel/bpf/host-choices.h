@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The choice among machines that share a locator and a port of a VIP. As in `agent/dataplane/dip-choice.ts`, a new
+// flow belongs to the owner of its Maglev slot. The agent gets the flow if that is no machine of this locator.
+#pragma once
+#include "../../../lib/linux/bpf/flow-hash.h"
+#include "host.h"
+
+#define CHOICES_MAX 8192
+#define PAGE_SLOTS 1024
+#define OWNER_PAGES 2048 // 128 tables of the default size
+
+// `at`: locator of the machine. Where the kernel chooses among several, the machine's number is in the last word
+// instead. The port is in network order.
+struct endpoint_key {
+  struct address at, vip;
+  __u16 port, protocol;
+};
+// `first`, `size`: the slots of the pool in `slot_owners`.
+struct choice {
+  __u32 hash_key[2], distribution, first, size;
+};
+// Number of each slot's machine; 0: it is not here.
+struct owner_page {
+  __u16 machines[PAGE_SLOTS];
+};
+
+// The key has the locator.
+HASH_MAP(choices, struct endpoint_key, struct choice, CHOICES_MAX);
+SHARED_ARRAY(slot_owners, struct owner_page, OWNER_PAGES);
+
+static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {
+  for (int at = 0; is_ipv6 && at < 3; at++) sip_word(sip, address->word[at]);
+  sip_word(sip, address->word[3]);
+}
+
+// Returns the number of the machine for a flow from the wire; 0: there is none.
+static __noinline __u32 choose_machine(const struct choice *choice, const struct flow_key *flow, bool is_ipv6) {
+  struct sip sip = begin_flow_hash(choice->hash_key[0], choice->hash_key[1]);
+  hash_address(&sip, &flow->source, is_ipv6);
+  hash_address(&sip, &flow->destination, is_ipv6);
+  __u32 ports = flow->source_port | (__u32)flow->destination_port << 16;
+  __u32 hash = end_flow_hash(&sip, is_ipv6 ? 6 : 4, ports, (__u8)flow->protocol, choice->distribution);
+  __u32 slot = choice->first + hash % choice->size;
+  __u32 number = slot / PAGE_SLOTS;
+  struct owner_page *page = bpf_map_lookup_elem(&slot_owners, &number);
+  return page ? page->machines[slot % PAGE_SLOTS] : 0;
+}

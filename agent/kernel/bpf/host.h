@@ -1,0 +1,320 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Known flows of a host. The agent has decided on them, and the programs look them up and translate their packets
+// without the agent. The interfaces are:
+//
+//   the uplink             tunnel packets from a MUX, or plain packets between machines
+//   a machine's interface  veth or tap: every packet comes from the machine
+//   a bridge               several machines behind one interface, with others that the agent does not serve
+//
+// The tc programs and the filters of packet sockets share `classify`. Packet sockets see a packet before tc does, so
+// the agent gets exactly the packets that tc then drops.
+#pragma once
+#include "../../../lib/linux/bpf/tunnel.h"
+
+#define FLOWS_MAX 131072 // maximum number of NAT entries of an agent; each flow has two keys
+
+#define SEEN_SHIFT 20 // see `seen_now`
+
+#define OF_WIRE 256
+
+// Fields of a received packet. `at`: outer destination for encapsulated packets from the wire, zero for plain ones;
+// index of the interface for packets from a machine.
+struct flow_key {
+  struct address source, destination, at;
+  __u16 source_port, destination_port;
+  __u32 protocol; // transport protocol, plus `OF_WIRE` for packets from the wire
+};
+struct flow {
+  struct address address; // new source for packets from a machine, new destination for packets from the wire
+  union {
+    struct address next_hop; // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
+    __u64 chosen_hop;        // from a machine: epoch and place of its hop, see host-routes.h
+  };
+  __u32 interface;       // from the wire: interface that leads to the machine; 0: this server's network stack
+  __u32 record, version; // the flow is valid only while the record has this version
+  __u16 port;
+  __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
+};
+// State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
+// packets from the machine.
+struct record {
+  __u32 version;
+  __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
+  __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
+  __u64 packets[2], bytes[2];
+  __u32 notes[4]; // notes of the agent, not used here
+};
+
+enum address_flag {
+  LOCATOR = 1, // leads to a machine of this host: packets to it from the wire go to the agent
+  SERVER = 2,  // of this server itself, and tunnels end there: only encapsulated packets to it go to the agent
+  GATEWAY = 4, // address of this server that machines may reach
+  MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
+  ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
+};
+
+HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
+SHARED_ARRAY(records, struct record, FLOWS_MAX);
+HASH_MAP(addresses, struct address, enum address_flag, 16384);
+// Outer source addresses that may send encapsulated packets.
+HASH_MAP(muxes, struct address, __u32, 1024);
+
+// First bits of addresses.
+enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
+
+enum side { WIRE, CABLE, BRIDGE };
+enum access { BY_COPY, IN_PLACE };
+// `HAND_OVER`: for the agent, by its tap device and not by a packet socket.
+enum verdict { NOT_OURS, FOR_AGENT, KNOWN, HAND_OVER };
+
+// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
+struct ip {
+  struct address source, destination;
+  __u16 checksum, total_bytes;
+  __u8 protocol, bytes, ecn;
+  bool is_ipv6, is_whole;
+  __u8 inner_family;
+};
+// `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
+// option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
+// `has_valid_length`: the length in the transport header fits the packet. `ticket`: see host-outbound.h.
+struct hit {
+  struct flow_key key;
+  struct flow *flow;
+  struct record *record;
+  __u32 acknowledged, mss_max, ticket;
+  __u16 checksum; // of an inner IPv4 header
+  __u8 outer_bytes;
+  bool outer_is_ipv6, is_ipv6, is_congested, has_key, has_valid_length, is_unlogged;
+  __u8 tcp_flags, tcp_bytes;
+};
+
+// Monotonic clock in units of 2^20 ns, about a millisecond.
+static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_SHIFT; }
+
+// Index of the interface at which the program runs.
+static __always_inline __u32 interface_of(struct __sk_buff *skb) { return RELOAD(skb, ifindex); }
+
+// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Only tc programs can
+// read a packet in place, which needs no function call. Its first bytes are usually contiguous.
+static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy,
+                                             __u32 bytes) {
+  if (access == IN_PLACE) {
+    void *header = (void *)(long)skb->data + at;
+    if (header + bytes <= (void *)(long)skb->data_end) return header;
+  }
+  return bpf_skb_load_bytes(skb, at, copy, bytes) ? 0 : copy;
+}
+
+static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, __u32 at, bool is_ipv6, struct ip *to) {
+  if (is_ipv6) {
+    struct ipv6hdr copy;
+    const struct ipv6hdr *ip = header_at(skb, access, at, &copy, sizeof copy);
+    if (!ip || ip->version != 6) return false;
+    __builtin_memcpy(&to->source, &ip->saddr, sizeof to->source);
+    __builtin_memcpy(&to->destination, &ip->daddr, sizeof to->destination);
+    to->protocol = ip->nexthdr;
+    to->bytes = sizeof copy;
+    to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
+    to->is_ipv6 = true;
+    to->checksum = 0;
+    to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
+    to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
+    return true;
+  }
+  struct iphdr copy;
+  const struct iphdr *ip = header_at(skb, access, at, &copy, sizeof copy);
+  if (!ip || ip->version != 4) return false;
+  to->source = mapped_ipv4(ip->saddr);
+  to->destination = mapped_ipv4(ip->daddr);
+  to->protocol = ip->protocol;
+  to->bytes = sizeof copy;
+  to->ecn = ip->tos & ECN_BITS;
+  to->is_ipv6 = false;
+  to->checksum = ip->check;
+  to->total_bytes = bpf_ntohs(ip->tot_len);
+  to->is_whole = ip->ttl && ip->ihl == sizeof copy / 4 && !(ip->frag_off & bpf_htons(IPV4_FRAGMENTED)) &&
+                 bpf_ntohs(ip->tot_len) + at <= skb->len;
+  return true;
+}
+
+// Returns the family of the packet behind the outer header `ip`; 0: this is no tunnel packet.
+static __always_inline int read_tunnel(struct __sk_buff *skb, enum access access, const struct ip *ip) {
+  if (ip->protocol != IPPROTO_UDP) return family_in_ip(ip->protocol);
+  struct gre_in_udp copy;
+  const struct gre_in_udp *udp = ip->is_whole ? header_at(skb, access, ETH_HLEN + ip->bytes, &copy, sizeof copy) : 0;
+  return udp ? family_in_udp(udp) : 0;
+}
+
+// True for an ICMP error about an encapsulated packet.
+static __always_inline bool is_tunnel_error(struct __sk_buff *skb, const struct ip *ip) {
+  __u8 type, protocol;
+  __u16 port;
+  __u32 at = ETH_HLEN + ip->bytes;
+  __u32 quoted = at + ICMP_HEADER_BYTES; // the quoted header is as long as the error's
+  if (ip->protocol != (ip->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP)) return false;
+  if (bpf_skb_load_bytes(skb, at, &type, 1) ||
+      bpf_skb_load_bytes(skb,
+                         quoted + (ip->is_ipv6 ? offsetof(struct ipv6hdr, nexthdr) : offsetof(struct iphdr, protocol)),
+                         &protocol, 1) ||
+      bpf_skb_load_bytes(skb, quoted + ip->bytes + offsetof(struct udphdr, dest), &port, sizeof port))
+    return false;
+  return is_path_error(type, ip->is_ipv6) && is_to_tunnel(protocol, port);
+}
+
+static __always_inline bool has_flag(const struct address *address, enum address_flag flag) {
+  enum address_flag *what = bpf_map_lookup_elem(&addresses, address);
+  return what && *what & flag;
+}
+
+// Returns false if the packet is for the kernel, by its addresses.
+static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
+  enum address_flag *what = bpf_map_lookup_elem(&addresses, &ip->destination);
+  if (side == WIRE)
+    return what && (*what & LOCATOR || (*what & SERVER && (ip->inner_family || is_tunnel_error(skb, ip))));
+  if (side == BRIDGE && skb->mark == LIFTED) return true;
+  if (skb->mark == DELIVERED) return false; // for this server itself, see `enter_at`
+  if (what && *what & GATEWAY) return false;
+  if (side == CABLE) return true;
+  what = bpf_map_lookup_elem(&addresses, &ip->source);
+  return what && *what & MACHINE;
+}
+
+// Looks up the flow of a packet. Returns false if the kernel cannot handle it.
+static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
+                                      const struct ip *outer, struct hit *hit) {
+  struct ip inner = *outer;
+  __u32 at = ETH_HLEN;
+  if (!outer->is_whole) return false;
+  __builtin_memset(hit, 0, sizeof *hit);
+  if (side == WIRE && outer->inner_family) {
+    hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
+    at += hit->outer_bytes;
+    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) ||
+        !inner.is_whole)
+      return false;
+    if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return false;
+    // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
+    if (outer->protocol == IPPROTO_UDP && inner.protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
+    if (outer->ecn == ECN_CONGESTED && !inner.ecn) return false; // RFC 6040: the agent drops it
+    hit->outer_is_ipv6 = outer->is_ipv6;
+    hit->is_congested = outer->ecn == ECN_CONGESTED;
+    hit->key.at = outer->destination;
+  } else if (side != WIRE) {
+    hit->key.at.word[3] = from;
+  }
+  at += inner.bytes;
+  hit->is_ipv6 = inner.is_ipv6;
+  hit->checksum = inner.checksum;
+  int transport_bytes = inner.total_bytes - inner.bytes;
+  if (inner.protocol == IPPROTO_TCP) {
+    struct tcphdr copy;
+    const struct tcphdr *tcp = header_at(skb, access, at, &copy, sizeof copy);
+    if (!tcp) return false;
+    hit->key.source_port = tcp->source;
+    hit->key.destination_port = tcp->dest;
+    hit->acknowledged = bpf_ntohl(tcp->ack_seq);
+    hit->tcp_flags = tcp_flags_of(tcp);
+    hit->tcp_bytes = tcp_bytes_of(tcp);
+    hit->has_valid_length = hit->tcp_bytes >= sizeof copy && hit->tcp_bytes <= transport_bytes;
+  } else {
+    struct udphdr copy;
+    const struct udphdr *udp = inner.protocol == IPPROTO_UDP ? header_at(skb, access, at, &copy, sizeof copy) : 0;
+    if (!udp) return false;
+    hit->key.source_port = udp->source;
+    hit->key.destination_port = udp->dest;
+    hit->has_valid_length = bpf_ntohs(udp->len) >= sizeof copy && bpf_ntohs(udp->len) <= transport_bytes;
+  }
+  hit->key.source = inner.source;
+  hit->key.destination = inner.destination;
+  hit->key.protocol = inner.protocol | (side == WIRE ? OF_WIRE : 0);
+  hit->has_key = true;
+  if (hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)) return false;
+  hit->flow = bpf_map_lookup_elem(&flows, &hit->key);
+  if (!hit->flow) return false;
+  hit->record = bpf_map_lookup_elem(&records, &hit->flow->record);
+  return hit->record && hit->record->version == hit->flow->version;
+}
+
+// True for multicast and broadcast.
+static __always_inline bool is_to_group(const struct ip *ip) {
+  if (ip->is_ipv6) return (__u8)ip->destination.word[0] == IPV6_MULTICAST;
+  return (__u8)ip->destination.word[3] >= MULTICAST_FIRST;
+}
+
+// Decides who handles a packet. Sets `hit` if the result is KNOWN. `from`: interface index in a machine's flows.
+static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
+                                             struct hit *hit) {
+  struct ip ip;
+  hit->has_key = false;
+  // a packet of a VLAN interface, or for another network card
+  if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
+  if (skb->protocol != bpf_htons(ETH_P_IP) && skb->protocol != bpf_htons(ETH_P_IPV6)) return NOT_OURS;
+  if (!read_ip(skb, access, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return NOT_OURS;
+  if (is_to_group(&ip)) return NOT_OURS;
+  if (ip.is_ipv6 && ip.protocol == IPPROTO_ICMPV6) {
+    __u8 type;
+    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || is_discovery_type(type)) return NOT_OURS;
+  }
+  // Where most packets are of known flows, the addresses of the others are looked up afterwards.
+  ip.inner_family = side == WIRE ? read_tunnel(skb, access, &ip) : 0;
+  bool is_mostly_known = side == CABLE || ip.inner_family;
+  if (!is_mostly_known && !is_for_agent(skb, side, &ip)) return NOT_OURS;
+  if (find_flow(skb, side, access, from, &ip, hit)) return KNOWN;
+  return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;
+}
+
+static __always_inline void count(struct record *record, bool from_machine, __u32 packets, __u32 bytes,
+                                  __u32 acknowledged) {
+  record->packets[from_machine] += packets ? packets : 1;
+  record->bytes[from_machine] += bytes;
+  if (acknowledged) record->acknowledged[from_machine] = acknowledged;
+  record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // some ms late
+}
+
+// The changed part of a packet: from the checksum of the IPv4 header to the ports. `unused` aligns the addresses.
+struct ends {
+  __u16 unused, checksum;
+  __u32 source, destination;
+  __u16 source_port, destination_port;
+};
+
+// Translates an address and a port. It handles finished checksums, those that a card will finish, and sums that a card
+// has computed. Returns 0 if successful.
+static __always_inline int translate(struct __sk_buff *skb, const struct hit *hit, bool is_source, __u64 ipv6_flag) {
+  const struct flow *flow = hit->flow;
+  const struct flow_key *key = &hit->key;
+  bool is_tcp = (__u8)key->protocol == IPPROTO_TCP;
+  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
+  __u32 sum = transport + (is_tcp ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
+  __u64 flags = is_tcp ? 0 : BPF_F_MARK_MANGLED_0;
+  struct address old = is_source ? key->source : key->destination;
+  struct address new = flow->address;
+  __u16 old_port = is_source ? key->source_port : key->destination_port;
+  __u16 port = flow->port;
+  if (old_port != port && bpf_l4_csum_replace(skb, sum, old_port, port, flags | sizeof port)) return -1;
+  if (hit->is_ipv6) {
+    __s64 change = bpf_csum_diff((void *)&old, sizeof old, (void *)&new, sizeof new, 0);
+    __u32 port_at = is_source ? offsetof(struct udphdr, source) : offsetof(struct udphdr, dest);
+    __u32 address_at = is_source ? offsetof(struct ipv6hdr, saddr) : offsetof(struct ipv6hdr, daddr);
+    return bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | ipv6_flag) ||
+           bpf_skb_store_bytes(skb, transport + port_at, &port, sizeof port, 0) ||
+           bpf_skb_store_bytes(skb, ETH_HLEN + address_at, &new, sizeof new, 0);
+  }
+  if (bpf_l4_csum_replace(skb, sum, old.word[3], new.word[3], flags | BPF_F_PSEUDO_HDR | sizeof(__u32))) return -1;
+  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], key->source_port, key->destination_port};
+  if (is_source) {
+    ends.source = new.word[3];
+    ends.source_port = port;
+  } else {
+    ends.destination = new.word[3];
+    ends.destination_port = port;
+  }
+  __u32 folded = (__u16)~hit->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16) new.word[3] +
+                 (new.word[3] >> 16); // RFC 1624
+  folded = (folded & 0xffff) + (folded >> 16);
+  ends.checksum = ~(folded + (folded >> 16));
+  return bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, check), &ends.checksum,
+                             sizeof ends - sizeof ends.unused, 0);
+}

@@ -1,0 +1,75 @@
+/** The tables by which the kernel chooses among machines that share a locator (`host-choices.h`). */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import type { KernelChoice } from "../../lib/dataplane/known-flow.js";
+import { mapMemory } from "../../lib/linux/system.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { nameOfKey } from "./host-programs.js";
+
+const { choice: CHOICE } = HOST_BPF.structs;
+const { choices: CHOICES, slot_owners: OWNERS } = HOST_BPF.maps;
+
+/** `key`: a `struct endpoint_key` with the locator. */
+export interface ChoiceRecord {
+  readonly key: DataView;
+  readonly choice: KernelChoice;
+}
+
+export class HostChoices {
+  readonly #choices: BpfMap;
+  readonly #ownersFd: number;
+  /** Null until there is a choice: most hosts never need it. */
+  #owners: Uint16Array | null = null;
+  /** Keys in the kernel with the names of their values, by their own names. */
+  readonly #stored = new Map<string, { readonly key: DataView; readonly value: string }>();
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>) {
+    this.#choices = new BpfMap(maps.get("choices")!); // both are there
+    this.#ownersFd = maps.get("slot_owners")!;
+  }
+
+  /**
+   * Replaces all choices. The agent gets the flows of those that find no room. Meanwhile the kernel may read slots of
+   * another pool. It then finds no endpoint, or that of another member of the rule.
+   */
+  replace(records: readonly ChoiceRecord[]): void {
+    const wanted = new Map(records.map((record) => [nameOfKey(record.key), record]));
+    for (const [name, { key }] of this.#stored) if (!wanted.has(name)) this.#remove(name, key);
+    const firstSlots = new Map<Uint16Array, number>();
+    let usedSlots = 0;
+    for (const [name, { key, choice }] of wanted) {
+      const owners = (this.#owners ??= new Uint16Array(
+        mapMemory(OWNERS.entries * OWNERS.valueBytes, this.#ownersFd).bytes,
+      ));
+      if (!firstSlots.has(choice.owners) && usedSlots + choice.owners.length <= owners.length) {
+        owners.set(choice.owners, usedSlots);
+        firstSlots.set(choice.owners, usedSlots);
+        usedSlots += choice.owners.length;
+      }
+      const first = firstSlots.get(choice.owners);
+      if (first === undefined) this.#remove(name, key);
+      else this.#put(name, key, valueOf(choice, first));
+    }
+  }
+
+  #put(name: string, key: DataView, value: DataView): void {
+    const before = this.#stored.get(name);
+    if (before === undefined ? this.#stored.size === CHOICES.entries : before.value === nameOfKey(value)) return;
+    this.#choices.set(key, value);
+    this.#stored.set(name, { key, value: nameOfKey(value) });
+  }
+
+  #remove(name: string, key: DataView): void {
+    if (this.#stored.delete(name)) this.#choices.delete(key);
+  }
+}
+
+function valueOf({ hashKey, distribution, owners }: KernelChoice, first: number): DataView {
+  const bytes = new Uint8Array(CHOICE.sizeof);
+  bytes.set(hashKey, CHOICE.hash_key);
+  const value = new DataView(bytes.buffer);
+  value.setUint32(CHOICE.distribution, distribution, true);
+  value.setUint32(CHOICE.first, first, true);
+  value.setUint32(CHOICE.size, owners.length, true);
+  return value;
+}

@@ -1,0 +1,102 @@
+/** Keeps the programs of one object at tc hooks, in front of those of other software. They outlive this process. */
+import { interfaceIndex, interfaceNames } from "./network/interfaces.js";
+import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { type Direction, HOOK_KINDS, type HookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+
+/** Programs of one object that are attached to interfaces. */
+export interface ProgramFamily {
+  /** Handle of their classic filters, see `TcHook`. One hook has at most one program of a family. */
+  readonly handle: number;
+  /** The hook of each program, by its name. */
+  readonly directions: Readonly<Record<string, Direction>>;
+}
+
+export interface HookKeeperOptions {
+  readonly family: ProgramFamily;
+  readonly hooks: HookKind;
+  /** The loaded object. The keeper closes it. */
+  readonly object: BpfObject;
+  /** Loads the object again, with the same maps. */
+  readonly reload: () => BpfObject;
+}
+
+export class HookKeeper {
+  readonly #options: HookKeeperOptions;
+  /** Names of the programs that this process has attached, by interface index. */
+  readonly #attached = new Map<number, Set<string>>();
+  #object: BpfObject;
+
+  constructor(options: HookKeeperOptions) {
+    this.#options = options;
+    this.#object = options.object;
+  }
+
+  /** Indexes of the interfaces at which this process has attached programs. */
+  get interfaces(): readonly number[] {
+    return [...this.#attached.keys()];
+  }
+
+  program(name: string): number {
+    return this.#object.program(name);
+  }
+
+  /**
+   * Puts the program first at its hook, in place of others of the family. Returns where other software had left it;
+   * "first" for a new attachment. May be called again at any time, also after it has thrown.
+   */
+  keep(index: number, name: string): PositionAtHook {
+    const { family, hooks } = this.#options;
+    const direction = family.directions[name]!; // callers name programs of the family
+    const hook = new TcHook(index, direction, hooks, family.handle);
+    const names = this.#attached.get(index) ?? new Set();
+    const place = names.has(name) ? hook.placeOf(name) : null;
+    if (place === "first") return place;
+    if (place === "behind") this.#reload(); // an attached program can neither be moved nor be attached twice
+    hook.attach(this.#object.program(name), name);
+    this.#attached.set(index, names.add(name));
+    for (const { hook: other, name: otherName } of hooksOf(family, index)) {
+      if (family.directions[otherName] !== direction || (otherName === name && other.kind === hooks)) continue;
+      other.detach(otherName);
+      if (otherName !== name) names.delete(otherName);
+    }
+    return place ?? "first";
+  }
+
+  detach(index: number): void {
+    this.#attached.delete(index);
+    detachFamily(this.#options.family, index);
+  }
+
+  close(): void {
+    this.#object.close();
+    this.#options.object.close();
+  }
+
+  #reload(): void {
+    const before = this.#object;
+    this.#object = this.#options.reload();
+    if (before !== this.#options.object) before.close(); // the first one has the descriptors of the maps
+  }
+}
+
+/** Descriptors of the maps of the family's programs at the first of these interfaces that has some, by name. */
+export function attachedMaps(family: ProgramFamily, indexes: readonly number[]): ReadonlyMap<string, number> {
+  for (const index of indexes)
+    for (const { hook, name } of hooksOf(family, index)) {
+      const maps = hook.mapsOf(name);
+      if (maps.size > 0) return maps;
+    }
+  return new Map();
+}
+
+/** Detaches the family's programs from all matching interfaces. Returns the names of those that had some. */
+export const removeFamily = (family: ProgramFamily, isMeant: (interfaceName: string) => boolean): readonly string[] =>
+  interfaceNames().filter((name) => isMeant(name) && detachFamily(family, interfaceIndex(name)));
+
+const detachFamily = (family: ProgramFamily, index: number): boolean =>
+  hooksOf(family, index).filter(({ hook, name }) => hook.detach(name)).length > 0;
+
+const hooksOf = ({ handle, directions }: ProgramFamily, index: number): readonly { hook: TcHook; name: string }[] =>
+  Object.entries(directions).flatMap(([name, direction]) =>
+    HOOK_KINDS.map((kind) => ({ hook: new TcHook(index, direction, kind, handle), name })),
+  );

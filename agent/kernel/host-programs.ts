@@ -1,0 +1,172 @@
+/**
+ * Programs of a Host Agent at its interfaces (`host.bpf.c`), and the maps that they share. The programs keep the maps
+ * open. Both therefore stay when this process ends, however it ends, and the next process uses them. Nothing is pinned.
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { structOf } from "../../lib/dataplane/struct-layout.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { close } from "../../lib/linux/system.js";
+import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
+import { readMap } from "./bpf-batch.js";
+import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { type HookKind, hookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { kernelFeatures } from "./features.js";
+
+/**
+ * Kind of an interface by what it leads to: the router ("wire"), one machine ("cable"), a bridge with machines and
+ * others behind it, or a bridge that leads to machines and to the router ("shared").
+ */
+export type Side = "wire" | "cable" | "bridge" | "shared";
+export const SIDES: readonly Side[] = ["wire", "cable", "bridge", "shared"];
+const SENDING = "ananta_sending";
+const FAMILY: ProgramFamily = {
+  handle: 0xa17a,
+  directions: Object.fromEntries(SIDES.map((side) => [`ananta_${side}`, "ingress"])),
+};
+
+/** Packets that a socket gets: those from the wire and from machines at a shared bridge have a socket each. */
+export type Filter = Exclude<Side, "shared"> | "unlifted" | "lifted";
+
+const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
+
+/** Flags of an address, see host.h. */
+export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED } = HOST_BPF.enums.address_flag;
+
+/** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */
+export const DELIVERED = 0x41;
+
+const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
+/** Maps of host-routes.h. Each process has its own. */
+const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
+/** Maps of host-log.h. Programs of older agents lack them. */
+const LOG_MAPS = ["log_state", "log_packets"] as const;
+/** Maps of connections.h and host-probes.h. Each process has its own. */
+const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
+/** Maps of host-choices.h. Each process has its own. */
+const CHOICE_MAPS = ["choices", "slot_owners"] as const;
+/** Maps of host-outbound.h. Each process has its own, so the ports that it has lent end with it. */
+const OUTBOUND_MAPS = ["destinations", "port_tables", "log_tickets"] as const;
+/** Maps that other objects share. */
+export const SHARED_MAPS = [
+  ...FLOW_MAPS,
+  ...ROUTE_MAPS,
+  ...LOG_MAPS,
+  ...YOUNG_MAPS,
+  ...CHOICE_MAPS,
+  ...OUTBOUND_MAPS,
+] as const;
+const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS]);
+
+const BPF_F_IPV6 = 1 << 7;
+export const HOST_OBJECT = programFile("bpf/host.bpf.o", import.meta.url);
+
+export class HostPrograms {
+  /** Descriptors of the shared maps by name, for other objects that read them. */
+  readonly maps: ReadonlyMap<string, number>;
+  /** True if the maps come from an earlier agent. */
+  readonly tookOver: boolean;
+  readonly #addresses: BpfMap;
+  readonly #hooks: HookKind;
+  readonly #keeper: HookKeeper;
+
+  /** `uplink`: index of the interface at which an earlier agent may have left its programs. */
+  constructor(uplink: number, hooks: HookKind = hookKind()) {
+    this.#hooks = hooks;
+    const found = attachedMaps(FAMILY, [uplink]);
+    const kept = new Map([...found].filter(([name]) => KEPT_MAPS.has(name)));
+    for (const [name, fd] of found) if (!kept.has(name)) close(fd); // the kernel frees them with the earlier programs
+    this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
+    const object = loadHostObject(this.tookOver ? kept : new Map());
+    this.maps = mapsOf(object, SHARED_MAPS);
+    this.#addresses = object.map("addresses");
+    const reload = (): BpfObject => loadHostObject(this.maps);
+    this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
+  }
+
+  /** Descriptor of the program that selects the agent's packets for a packet socket. */
+  filter(filter: Filter): number {
+    return this.#keeper.program(`hears_${filter}`);
+  }
+
+  /**
+   * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and drops
+   * its own copies of packets that only the agent handles.
+   */
+  keep(interfaceIndex: number, side: Side): PositionAtHook {
+    return this.#keeper.keep(interfaceIndex, `ananta_${side}`);
+  }
+
+  detach(interfaceIndex: number): void {
+    this.#keeper.detach(interfaceIndex);
+  }
+
+  /** Makes the kernel route the packets that this process writes to a new tap device. */
+  routeFrom(tapIndex: number): void {
+    new TcHook(tapIndex, "ingress", this.#hooks).attach(this.#keeper.program(SENDING), SENDING);
+  }
+
+  /**
+   * Replaces the set of known addresses. `flags`: the flags of host.h. Packets of all other addresses are not touched.
+   */
+  setAddresses(flags: ReadonlyMap<IpAddress, number>): void {
+    const wanted = new Map(
+      [...flags].map(([address, value]) => {
+        const key = addressKey(addressWords(address)!); // the caller passes valid addresses
+        return [nameOfKey(key), { key, value }];
+      }),
+    );
+    for (const { key, value } of wanted.values()) this.#addresses.set(key, Uint32Array.of(value));
+    const gone: DataView[] = [];
+    readMap(this.#addresses.fd, HOST_BPF.maps.addresses, (key) => {
+      if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
+    });
+    for (const key of gone) this.#addresses.delete(key);
+  }
+}
+
+/** Descriptors of an object's maps by name. */
+export const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap<string, number> =>
+  new Map(names.map((name) => [name, object.map(name).fd]));
+
+/** Value of the programs' constant `ipv6_flag`. */
+export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BPF_F_IPV6 : 0);
+
+export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()): BpfObject {
+  return new BpfObject(HOST_OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), shared);
+}
+
+/** Key of an address in the maps, in network order. */
+export function addressKey(words: AddressWords): DataView {
+  const key = new DataView(new ArrayBuffer(ADDRESS.sizeof));
+  writeAddress(key, 0, words);
+  return key;
+}
+
+/** Key of a prefix such as "10.0.0.0/8" in a trie (`struct prefix`). IPv4 prefixes lie within ::ffff:0:0/96. */
+export function prefixKey(prefix: string): DataView {
+  const [address = "", bits = "0"] = prefix.split("/");
+  const key = new DataView(new ArrayBuffer(PREFIX.sizeof));
+  key.setUint32(PREFIX.bits, Number(bits) + (address.includes(":") ? 0 : 96), true);
+  writeAddress(key, PREFIX.address, addressWords(address)!); // the caller passes valid prefixes
+  return key;
+}
+
+export function writeAddress(to: DataView, at: number, words: AddressWords): void {
+  for (let word = 0; word < 4; word++) to.setInt32(at + word * 4, words[word]!);
+}
+
+export const copyOf = (view: DataView): DataView =>
+  new DataView(view.buffer.slice(view.byteOffset, view.byteOffset + view.byteLength) as ArrayBuffer);
+
+/** Text that is equal for equal bytes, as a key of a JavaScript map. */
+export const nameOfKey = (key: DataView): string =>
+  Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString("latin1");
+
+/**
+ * Removes all programs that agents attached at matching interfaces of this network namespace. Returns the names of
+ * these interfaces.
+ */
+export const removeHostPrograms = (isMeant: (interfaceName: string) => boolean): readonly string[] =>
+  removeFamily(FAMILY, isMeant);

@@ -1,0 +1,159 @@
+/** The routes of a host in the maps of `host-routes.h`. */
+import { randomInt } from "node:crypto";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import type { PortLosses } from "../../lib/linux/ports/port.js";
+import { mapMemory } from "../../lib/linux/system.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { prefixKey, writeAddress } from "./host-programs.js";
+
+const { structs, lengths, enums, maps: MAPS } = HOST_BPF;
+const { hop: HOP, route: ROUTE } = structs;
+const ROUTING = inWords(structs.routing);
+export const ROUTES_MAX: number = MAPS.routes.entries;
+const HOPS_PER_ROUTE = lengths.route.hops;
+const HOP_TO_SERVER = 0;
+const HOP_KINDS = {
+  "on-link": enums.hop_kind.ON_LINK,
+  "router-ipv4": enums.hop_kind.ROUTER_IPV4,
+  "router-ipv6": enums.hop_kind.ROUTER_IPV6,
+  "by-frame": enums.hop_kind.BY_FRAME,
+  "into-server": enums.hop_kind.INTO_SERVER,
+};
+/** In the order of `enum loss`. */
+const LOSSES = ["no_route", "too_long", "not_rewritten"] as const;
+
+export interface Hop {
+  readonly kind: keyof typeof HOP_KINDS;
+  readonly interface: number;
+  /** The router's address, or the first 12 bytes of frames. */
+  readonly to: AddressWords;
+  readonly mtuBytes: number;
+  /** Share in a multipath route, from 1. */
+  readonly weight: number;
+  /** True if the kernel might choose another hop for the server's own packets. */
+  readonly isForced?: boolean;
+}
+
+export interface RouteTable {
+  /** Hops by prefix. A prefix without hops discards packets. */
+  readonly routes: ReadonlyMap<string, readonly Hop[]>;
+  /** Way back into this server. */
+  readonly intoServer: Hop;
+  /** Indexes of the cards at which the server itself must get packets, by the prefix of their source. Default: any. */
+  readonly entryCards?: ReadonlyMap<string, number>;
+}
+
+export class HostRouteMaps {
+  readonly #routes: BpfMap;
+  readonly #hops: BpfMap;
+  readonly #entryCards: BpfMap;
+  readonly #state: Uint32Array;
+  /** Indexes of the stored routes' hops, as text, by prefix. */
+  #stored = new Map<string, string>();
+  /** Indexes in `hops` by the name of the hop. */
+  readonly #places = new Map<string, number>();
+  /** Unused indexes. The one that has been free longest is taken first, since programs may still read a recent one. */
+  readonly #free = Array.from({ length: MAPS.hops.entries - 1 }, (_, at) => at + 1);
+  readonly #counted = LOSSES.map(() => 0);
+  #intoServer = "";
+  #storedCards: ReadonlyMap<string, number> = new Map();
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>) {
+    this.#routes = new BpfMap(maps.get("routes")!); // all are there
+    this.#entryCards = new BpfMap(maps.get("entry_cards")!);
+    this.#hops = new BpfMap(maps.get("hops")!);
+    this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
+    // Known flows have stored the epochs of earlier processes.
+    this.#state[ROUTING.epoch] = randomInt(1, 2 ** 31);
+  }
+
+  /** Sets the index of the device that gets packets which are too long for their hop. */
+  setTap(index: number): void {
+    this.#state[ROUTING.tap] = index;
+  }
+
+  /** Puts these routes in force, also for known flows. Writes only what has changed. */
+  replace({ routes, intoServer, entryCards = new Map() }: RouteTable): void {
+    this.#replaceCards(entryCards);
+    if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
+    this.#intoServer = nameOf(intoServer);
+    const before = this.#stored;
+    const stored = new Map<string, string>();
+    const used = new Set<number>();
+    let hasChanged = false;
+    for (const [prefix, hops] of routes) {
+      const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
+      for (const index of indexes) used.add(index);
+      stored.set(prefix, indexes.join());
+      if (before.get(prefix) === indexes.join()) continue;
+      this.#writeRoute(prefix, indexes);
+      hasChanged = true;
+    }
+    const gone = [...before.keys()].filter((prefix) => !stored.has(prefix));
+    for (const prefix of gone) this.#routes.delete(prefixKey(prefix));
+    this.#stored = stored;
+    if (hasChanged || gone.length > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
+    for (const [name, index] of this.#places) if (!used.has(index) && this.#places.delete(name)) this.#free.push(index);
+  }
+
+  /** Adds the packets that the programs have dropped since the last call. */
+  takeLost(losses: PortLosses): void {
+    LOSSES.forEach((reason, at) => {
+      const count = this.#state[ROUTING.lost + 2 * at]!; // the low word
+      losses[reason] += (count - this.#counted[at]!) >>> 0;
+      this.#counted[at] = count;
+    });
+  }
+
+  #replaceCards(cards: ReadonlyMap<string, number>): void {
+    const before = this.#storedCards;
+    for (const [prefix, index] of cards)
+      if (before.get(prefix) !== index) this.#entryCards.set(prefixKey(prefix), Uint32Array.of(index));
+    for (const prefix of before.keys()) if (!cards.has(prefix)) this.#entryCards.delete(prefixKey(prefix));
+    this.#storedCards = cards;
+    this.#state[ROUTING.entry_count] = cards.size;
+  }
+
+  /** Returns undefined if the map is full. */
+  #placeOf(hop: Hop): number | undefined {
+    if (hop.kind === "into-server") return HOP_TO_SERVER;
+    const name = nameOf(hop);
+    const index = this.#places.get(name) ?? this.#free.shift();
+    if (index === undefined || this.#places.has(name)) return index;
+    this.#writeHop(index, hop);
+    this.#places.set(name, index);
+    return index;
+  }
+
+  #writeHop(index: number, hop: Hop): void {
+    const value = new DataView(new ArrayBuffer(HOP.sizeof));
+    writeAddress(value, HOP.to, hop.to);
+    value.setUint32(HOP.interface, hop.interface, true);
+    value.setUint32(HOP.kind, HOP_KINDS[hop.kind], true);
+    value.setUint32(HOP.mtu, hop.mtuBytes, true);
+    value.setUint32(HOP.is_forced, hop.isForced === true ? 1 : 0, true);
+    this.#hops.set(Uint32Array.of(index), value);
+  }
+
+  #writeRoute(prefix: string, indexes: readonly number[]): void {
+    const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
+    value.setUint32(ROUTE.count, indexes.length, true);
+    indexes.forEach((index, at) => value.setUint16(ROUTE.hops + 2 * at, index, true));
+    this.#routes.set(prefixKey(prefix), value);
+  }
+}
+
+const nameOf = (hop: Hop): string => [hop.kind, hop.interface, hop.to, hop.mtuBytes, hop.isForced].join();
+
+/** Repeats each hop in proportion to its weight, and at least once, as far as a route has indexes. */
+function byWeight(all: readonly Hop[]): readonly Hop[] {
+  const hops = all.slice(0, HOPS_PER_ROUTE);
+  const total = hops.reduce((sum, { weight }) => sum + weight, 0);
+  const spare = HOPS_PER_ROUTE - hops.length;
+  const countOf = (weight: number): number =>
+    total <= HOPS_PER_ROUTE ? weight : 1 + Math.floor((weight * spare) / total);
+  return hops.flatMap((hop) => Array.from({ length: countOf(hop.weight) }, () => hop));
+}

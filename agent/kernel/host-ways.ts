@@ -1,0 +1,220 @@
+/**
+ * Programs for machines that also have a way past the agent (`host-ways.h`): those for the server itself, or those for
+ * bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { interfaceIndex, interfaceNames } from "./network/interfaces.js";
+import { close } from "../../lib/linux/system.js";
+import { type BpfMap, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
+import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
+
+/** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
+const KEPT_MAPS = ["connections", "callers", "fragments"];
+const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
+/** Number of the scope without entries. */
+const EVERYWHERE = 1;
+
+/** Whether a VIP covers a prefix. The longest prefix decides. DIPs with the same VIPs share one object. */
+export type OutboundScope = ReadonlyMap<string, boolean>;
+
+/** Rules for a machine's packets that belong to no VIP's connection. */
+export interface LocalRules {
+  /** DIPs whose flows to the outside leave with a VIP as source. */
+  readonly outbound: ReadonlySet<IpAddress>;
+  /** For those whose VIPs are only for some destinations. */
+  readonly scopes?: ReadonlyMap<IpAddress, OutboundScope>;
+  readonly vips: ReadonlySet<IpAddress>;
+  /** Prefixes, such as "10.0.0.0/8", that the machine reaches with its own address. */
+  readonly inside: ReadonlySet<string>;
+}
+
+export interface WayProgramsOptions {
+  readonly file: string;
+  readonly family: ProgramFamily;
+  readonly hooks: HookKind;
+  readonly constants?: Uint32Array;
+  /** Descriptors of `SHARED_MAPS`, by name. */
+  readonly maps: ReadonlyMap<string, number>;
+  /** Names of the object's maps beyond those of `host-ways.h`. */
+  readonly ownMaps?: readonly string[];
+  /** Programs whose connections these continue. Default: those that are attached. */
+  readonly before?: WayPrograms | undefined;
+}
+
+/** A program at an interface. */
+export type Attachment = readonly [index: number, program: string];
+
+export class WayPrograms {
+  /** Has the maps. Its programs may have been replaced. */
+  readonly object: BpfObject;
+  readonly #family: ProgramFamily;
+  readonly #keeper: HookKeeper;
+  readonly #rules: LocalMaps;
+  /** Null: `keep` was not called yet. */
+  #wanted: readonly Attachment[] | null = null;
+  #attached: readonly number[] = [];
+  #state: "without-rules" | "new" | "attached" = "without-rules";
+
+  constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
+    const load = (more: Iterable<readonly [string, number]>): BpfObject =>
+      new BpfObject(file, constants, new Map([...maps, ...more]));
+    const found = before === undefined ? [...attachedMaps(family, interfaceNames().map(interfaceIndex))] : [];
+    try {
+      this.object = load(
+        before ? mapsOf(before.object, KEPT_MAPS) : found.filter(([name]) => KEPT_MAPS.includes(name)),
+      );
+    } finally {
+      for (const [, fd] of found) close(fd);
+    }
+    const reload = (): BpfObject => load(mapsOf(this.object, [...KEPT_MAPS, ...RULE_MAPS, ...ownMaps]));
+    this.#family = family;
+    this.#keeper = new HookKeeper({ family, hooks, object: this.object, reload });
+    this.#rules = new LocalMaps(this.object);
+  }
+
+  /** Indexes of the interfaces that had all their programs after the last `keep`. */
+  get attached(): readonly number[] {
+    return this.#attached;
+  }
+
+  /** Puts rules in force. Until both this and `keep` were called, packets follow the programs of an earlier agent. */
+  setRules(rules: LocalRules): void {
+    this.#rules.replace(rules);
+    if (this.#state !== "without-rules") return;
+    this.#state = "new";
+    try {
+      if (this.#wanted !== null) this.keep(this.#wanted);
+    } catch {
+      // The owner calls `keep` every second, and reports its errors.
+    }
+  }
+
+  /**
+   * Keeps exactly these programs attached. Returns true if other software had removed or preceded one. If an interface
+   * refuses, the others still get theirs, and the first error is thrown.
+   */
+  keep(wanted: readonly Attachment[]): boolean {
+    this.#wanted = wanted;
+    if (this.#state === "without-rules") return false;
+    const indexes = new Set(wanted.map(([index]) => index));
+    if (this.#state === "new") removeFamily(this.#family, (name) => !indexes.has(interfaceIndex(name)));
+    this.#state = "attached";
+    for (const index of this.#keeper.interfaces) if (!indexes.has(index)) this.#keeper.detach(index);
+    const errors: unknown[] = [];
+    let wasChanged = false;
+    for (const [index, program] of wanted) {
+      try {
+        if (this.#keeper.keep(index, program) !== "first") wasChanged = true;
+      } catch (caught) {
+        errors.push(caught);
+        indexes.delete(index);
+      }
+    }
+    this.#attached = [...indexes];
+    if (errors.length > 0) throw errors[0];
+    return wasChanged;
+  }
+
+  /** Attaches the programs to one more interface, until the next `keep`. Does nothing if they are there. */
+  extendTo(index: number): void {
+    if (this.#state !== "attached" || this.#keeper.interfaces.includes(index)) return;
+    for (const program of Object.keys(this.#family.directions)) this.#keeper.keep(index, program);
+  }
+
+  close(): void {
+    this.#keeper.close();
+  }
+}
+
+/** Maps with the rules, as the programs of one object read them. */
+export class LocalMaps {
+  readonly #outbound: NumberMap;
+  readonly #scopes: NumberMap;
+  readonly #vips: NumberMap;
+  readonly #inside: NumberMap;
+  /** Numbers of the scopes in force, by their content. */
+  #numbers = new Map<string, number>();
+  #lastNumber = EVERYWHERE;
+
+  constructor(object: BpfObject) {
+    const keyOfAddress = (address: string): DataView => addressKey(addressWords(address)!); // the Managers checked it
+    this.#outbound = new NumberMap(object.map("outbound"), keyOfAddress);
+    this.#scopes = new NumberMap(object.map("scopes"), scopeKey);
+    this.#vips = new NumberMap(object.map("vips"), keyOfAddress);
+    this.#inside = new NumberMap(object.map("inside"), prefixKey);
+  }
+
+  replace({ outbound, scopes = new Map(), vips, inside }: LocalRules): void {
+    const numbers = this.#number(new Set(scopes.values()));
+    const entries = new Map<string, number>();
+    for (const [scope, number] of numbers)
+      for (const [prefix, isCovered] of scope) entries.set(`${number} ${prefix}`, Number(isCovered));
+    const numberOf = (scope: OutboundScope | undefined): number => (scope && numbers.get(scope)) ?? EVERYWHERE;
+    this.#inside.replace(allOf(inside)); // first, so that no internal destination counts as external
+    this.#scopes.add(entries);
+    this.#vips.replace(allOf(vips));
+    this.#outbound.replace(new Map([...outbound].map((dip) => [dip, numberOf(scopes.get(dip))])));
+    this.#scopes.replace(entries);
+  }
+
+  /** A scope that has changed gets a new number, so that each DIP changes over in one step. */
+  #number(scopes: ReadonlySet<OutboundScope>): ReadonlyMap<OutboundScope, number> {
+    const before = this.#numbers;
+    this.#numbers = new Map();
+    return new Map(
+      [...scopes].map((scope) => {
+        const text = [...scope].join();
+        const number = this.#numbers.get(text) ?? before.get(text) ?? ++this.#lastNumber;
+        this.#numbers.set(text, number);
+        return [scope, number];
+      }),
+    );
+  }
+}
+
+const allOf = (keys: ReadonlySet<string>): ReadonlyMap<string, number> => new Map([...keys].map((key) => [key, 1]));
+
+/** Key of "number prefix" (`struct scope`). */
+function scopeKey(text: string): DataView {
+  const [number, prefix = ""] = text.split(" ");
+  const [address = "", bits = "0"] = prefix.split("/");
+  const { scope: SCOPE } = LOCAL_BPF.structs;
+  const key = new DataView(new ArrayBuffer(SCOPE.sizeof));
+  key.setUint32(SCOPE.bits, 32 + Number(bits) + (address.includes(":") ? 0 : 96), true);
+  key.setUint32(SCOPE.number, Number(number), true);
+  writeAddress(key, SCOPE.remote, addressWords(address)!); // the Managers checked it
+  return key;
+}
+
+/** Map of the kernel with numbers as values. Only its changes are written. */
+class NumberMap {
+  readonly #map: BpfMap;
+  readonly #keyOf: (text: string) => DataView;
+  readonly #content = new Map<string, number>();
+
+  constructor(map: BpfMap, keyOf: (text: string) => DataView) {
+    this.#map = map;
+    this.#keyOf = keyOf;
+  }
+
+  add(content: ReadonlyMap<string, number>): void {
+    for (const [text, value] of content) {
+      if (this.#content.get(text) === value) continue;
+      this.#map.set(this.#keyOf(text), Uint32Array.of(value));
+      this.#content.set(text, value);
+    }
+  }
+
+  replace(content: ReadonlyMap<string, number>): void {
+    this.add(content);
+    for (const text of this.#content.keys()) {
+      if (content.has(text)) continue;
+      this.#map.delete(this.#keyOf(text));
+      this.#content.delete(text);
+    }
+  }
+}

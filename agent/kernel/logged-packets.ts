@@ -1,0 +1,55 @@
+/** Passes packets to the pipeline that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
+import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { FROM_WIRE, type LoggedPacket } from "./new-connections.js";
+import { idleMs, seenNow } from "./seen-clock.js";
+import { TRACKED } from "../dataplane/pipeline.js";
+import type { DipsOfPort } from "../io/dips-of-port.js";
+
+/** The kernel's log, see `NewConnections`. */
+export interface PacketLog {
+  waiting(): number;
+  read(): LoggedPacket | null;
+}
+
+/** Returns the DIPs behind the interface with this index. Null: it leads to the wire. Undefined: it is gone. */
+export type DipsAt = (interfaceIndex: number) => Pick<DipsOfPort, "link"> | null | undefined;
+
+export class LoggedPackets {
+  readonly #log: PacketLog;
+  readonly #dipsAt: DipsAt;
+  readonly #batch = new PacketBatch(TRACKED);
+
+  constructor(log: PacketLog, dipsAt: DipsAt) {
+    this.#log = log;
+    this.#dipsAt = dipsAt;
+  }
+
+  /**
+   * Passes all packets to `track` that are in the log now. Packets that the kernel adds meanwhile wait for the next
+   * call: under load they never end. `ageMs`: time since the packets of a batch arrived.
+   */
+  pass(track: (batch: PacketBatch, ageMs: number) => void): void {
+    const batch = this.#batch;
+    const now = seenNow();
+    let seen = 0;
+    const flush = (): void => {
+      if (batch.count > 0) track(batch, idleMs(now, seen));
+      batch.clear();
+    };
+    for (let left = this.#log.waiting(); left > 0; left--) {
+      const packet = this.#log.read();
+      if (packet === null) break;
+      const { length, head } = packet;
+      const isFull = batch.freePackets === 0 || batch.usedBytes + Math.max(length, head.length) > TRACKED.bytes;
+      if (packet.seen !== seen || isFull) flush();
+      seen = packet.seen;
+      const dips = packet.interface === FROM_WIRE ? null : this.#dipsAt(packet.interface);
+      if (dips === undefined) continue;
+      // There is room for a longest packet. The next one overwrites what lies behind a short one.
+      batch.arena.set(head, batch.reserve(length, WIRE_LINK));
+      batch.sources[batch.count - 1] = packet.ticket;
+      dips?.link(batch, batch.count - 1);
+    }
+    flush();
+  }
+}

@@ -1,0 +1,33 @@
+/** Facts about network interfaces from the kernel, by name. */
+import { readdirSync, readFileSync } from "node:fs";
+import { networkInterfaces } from "node:os";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { ifNameToIndex } from "../../../lib/linux/system.js";
+
+export const interfaceNames = (): readonly string[] =>
+  readdirSync("/sys/class/net").filter((name) => ifNameToIndex(name) > 0);
+
+/** Returns 0 if there is no interface of this name. */
+export const interfaceIndex = (name: string): number => ifNameToIndex(name);
+
+/** Returns the addresses of one interface; none if it is down. Examines all interfaces. */
+export const addressesOf = (name: string): readonly IpAddress[] =>
+  (networkInterfaces()[name] ?? []).map(({ address }) => address as IpAddress);
+
+/** Returns the number of packets that an interface has dropped instead of sending them; 0 if it has disappeared. */
+export function unsentPacketsOf(name: string): number {
+  try {
+    return Number(readFileSync(`/sys/class/net/${name}/statistics/tx_dropped`, "latin1"));
+  } catch {
+    return 0;
+  }
+}
+
+/** Returns `rp_filter` of an interface, or of "all"; 0 if the interface has disappeared. */
+export function reversePathMode(name: string): number {
+  try {
+    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "latin1"));
+  } catch {
+    return 0;
+  }
+}

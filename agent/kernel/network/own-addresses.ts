@@ -1,0 +1,95 @@
+/**
+ * Addresses that only the agent and its machines use, and what the kernel needs to know about them. A tc program still
+ * passes their packets to the agent.
+ *
+ *     at a machine's interface   the address itself: the kernel answers the machine's ARP and neighbour requests
+ *     at the uplink              a route and a neighbour entry: the server's own packets to it reach the program
+ */
+import { spawnSync } from "node:child_process";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
+import { addressesOf } from "./interfaces.js";
+import type { Link } from "../../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../../lib/linux/network/network-view.js";
+
+/** Packets reach the egress of an interface only with a hardware address. Its value does not matter. */
+const ANY_MAC = "02:00:00:00:00:01";
+
+const isIpv6 = (address: IpAddress): boolean => address.includes(":");
+const withBits = (address: IpAddress): string => `${address}/${isIpv6(address) ? 64 : 32}`;
+
+/** Returns the commands of `ip` that an interface lacks. */
+export type Lacking = (link: Link, view: NetworkView) => readonly string[];
+
+/** The interface has these addresses. They are deprecated, so that the server does not choose them as source. */
+export const withAddresses =
+  (addresses: readonly IpAddress[]): Lacking =>
+  ({ index, name }, view) =>
+    addresses
+      .filter((address) => !view.addressesAt(index).some((other) => other.address === address))
+      .map(
+        (address) => `addr replace ${withBits(address)} dev ${name}${isIpv6(address) ? " nodad preferred_lft 0" : ""}`,
+      );
+
+/** Packets to these addresses leave by the interface, whatever other routes there are. */
+export const withWaysTo =
+  (addresses: readonly IpAddress[]): Lacking =>
+  ({ index, name }, view) => {
+    const hasRoute = (destination: IpAddress): boolean =>
+      view.route({ destination })?.hops.some(({ link, gateway }) => link === index && gateway === null) === true;
+    return [
+      ...addresses
+        .filter((address) => view.neighbour(index, address)?.isFixed !== true)
+        .map((address) => `neigh replace ${address} lladdr ${ANY_MAC} nud permanent dev ${name}`),
+      ...addresses // link-local IPv6 addresses need no route
+        .filter((address) => !address.startsWith("fe80:") && !hasRoute(address))
+        .map((address) => `route replace ${address} dev ${name}`),
+    ];
+  };
+
+/** Gives an interface what it lacks, again and again: it loses addresses, routes and neighbours when it goes down. */
+export class InterfaceSetup {
+  readonly #network: Pick<HostNetwork, "view" | "refresh">;
+  /** State after the last attempt. The kernel may refuse for good, as when IPv6 is disabled. */
+  #tried = "";
+
+  constructor(network: Pick<HostNetwork, "view" | "refresh">) {
+    this.#network = network;
+  }
+
+  restore(index: number, lacking: Lacking): void {
+    const { commands, state } = this.#look(index, lacking);
+    if (commands.length === 0 || state === this.#tried) {
+      this.#tried = state;
+      return;
+    }
+    ipBatch(commands);
+    this.#network.refresh();
+    this.#tried = this.#look(index, lacking).state;
+  }
+
+  #look(index: number, lacking: Lacking): { readonly commands: readonly string[]; readonly state: string } {
+    const { view } = this.#network;
+    const link = view.linkAt(index);
+    const commands = link?.isUp === true ? lacking(link, view) : [];
+    return { commands, state: commands.length === 0 ? "" : JSON.stringify([commands, link, view.addressesAt(index)]) };
+  }
+}
+
+/** Removes those of the addresses that the interface has. Returns true if there were any. */
+export function removeAddresses(interfaceName: string, addresses: readonly IpAddress[]): boolean {
+  const found = addressesOf(interfaceName).filter((address) => addresses.includes(address));
+  if (found.length > 0) ipBatch(found.map((address) => `addr del ${withBits(address)} dev ${interfaceName}`));
+  return found.length > 0;
+}
+
+/** Undoes `withWaysTo`. */
+export function removeWaysTo(interfaceName: string, addresses: readonly IpAddress[]): void {
+  // A missing neighbour ends a batch, even with -force.
+  for (const address of addresses) ipBatch(["route", "neigh"].map((it) => `${it} del ${address} dev ${interfaceName}`));
+}
+
+/** Runs commands of `ip`. Continues after an error, because one family may be disabled. */
+export function ipBatch(commands: readonly string[]): void {
+  spawnSync("ip", ["-force", "-batch", "-"], { input: commands.join("\n"), stdio: ["pipe", "ignore", "ignore"] });
+}

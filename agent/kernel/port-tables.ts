@@ -1,0 +1,74 @@
+/** Busy destinations in the kernel's maps, and the memory of their port tables (`host-outbound.h`). */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import {
+  type KernelDestination,
+  type KernelPorts,
+  PORT_TABLES,
+  type PortTable,
+} from "../../lib/dataplane/kernel-ports.js";
+import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { nameOfKey } from "./host-programs.js";
+import type { FlowEntry, KnownFlows, MachineInterfaces } from "./flow-maps.js";
+import { SharedPortTable } from "./port-table.js";
+import { seenNow } from "./seen-clock.js";
+import { mapMemory } from "../../lib/linux/system.js";
+
+const { destination: DESTINATION } = HOST_BPF.structs;
+const TABLE = inWords(HOST_BPF.structs.port_table);
+
+interface OpenTable {
+  readonly dipId: number;
+  readonly machine: MachineInterfaces | undefined;
+  readonly entries: readonly FlowEntry[];
+  readonly words: Uint32Array;
+}
+
+export class PortTables implements KernelPorts {
+  readonly #destinations: BpfMap;
+  readonly #tables: number;
+  readonly #flows: Pick<KnownFlows, "machine" | "entriesOf">;
+  readonly #open = new Map<number, OpenTable>();
+  /** Null until the first table is opened: most hosts never need it. */
+  #memory: ArrayBuffer | null = null;
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>, flows: Pick<KnownFlows, "machine" | "entriesOf">) {
+    this.#destinations = new BpfMap(maps.get("destinations")!);
+    this.#tables = maps.get("port_tables")!;
+    this.#flows = flows;
+  }
+
+  open(index: number, destination: KernelDestination): PortTable | null {
+    const { dipId, mssBytes } = destination;
+    const entries = this.#flows.entriesOf(dipId, { ...destination, dipPort: 0, vipPort: 0 }, DESTINATION.sizeof);
+    // Answers to machines that share locator, VIP and destination have one key, which leads to one table.
+    const taken = new Set([...this.#open.values()].flatMap((table) => table.entries.map(({ key }) => nameOfKey(key))));
+    if (entries.length === 0 || entries.some(({ key }) => taken.has(nameOfKey(key)))) return null;
+    const tableBytes = TABLE.words * WORD_BYTES;
+    this.#memory ??= mapMemory(PORT_TABLES * tableBytes, this.#tables).bytes;
+    const words = new Uint32Array(this.#memory, index * tableBytes, TABLE.words);
+    for (const { key, value } of entries) {
+      value.setUint32(DESTINATION.table, index, true);
+      value.setUint32(DESTINATION.mss, mssBytes, true);
+      this.#destinations.set(key, value);
+    }
+    this.#open.set(index, { dipId, machine: this.#flows.machine(dipId), entries, words });
+    return new SharedPortTable(words);
+  }
+
+  renew(index: number): boolean {
+    const table = this.#open.get(index);
+    if (table === undefined || table.machine !== this.#flows.machine(table.dipId)) return false;
+    Atomics.store(table.words, TABLE.renewed, seenNow() || 1); // never 0
+    return true;
+  }
+
+  close(index: number): void {
+    const table = this.#open.get(index);
+    if (table === undefined) return;
+    Atomics.store(table.words, TABLE.renewed, 0);
+    for (const { key } of table.entries) this.#destinations.delete(key);
+    this.#open.delete(index);
+  }
+}

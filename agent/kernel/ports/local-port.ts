@@ -1,0 +1,149 @@
+/**
+ * Port between the agent and this server's own network stack, for a server that is itself a machine behind VIPs
+ * or has routed machines (`local.bpf.c`).
+ *
+ *     receive   packets of the server that the agent decides on
+ *     send      packets for the server, as if they came from the uplink
+ */
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { LOCAL_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { structOf } from "../../../lib/dataplane/struct-layout.js";
+import { programFile } from "../../../lib/linux/bpf/bpf.js";
+import { type ProgramFamily, removeFamily } from "../host-hooks.js";
+import { ipv6Flag } from "../host-programs.js";
+import { type LocalRules, WayPrograms } from "../host-ways.js";
+import { type HookKind, hookKind, TcHook } from "../../../lib/linux/bpf/tc-hook.js";
+import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
+import type { NetworkView } from "../../../lib/linux/network/network-view.js";
+import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
+import { onReadable } from "../../../lib/linux/system.js";
+import { LocalTap } from "./local-tap.js";
+import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
+
+export const LOCAL_OBJECT = programFile("../bpf/local.bpf.o", import.meta.url);
+const TAP = "ananta-local";
+const ARRIVING = "ananta_arriving";
+/** Programs at each card. */
+const FAMILY: ProgramFamily = { handle: 0xa17b, directions: { ananta_leaving: "egress", ananta_calling: "ingress" } };
+
+export interface LocalPortOptions {
+  /** Descriptors of `SHARED_MAPS`, by name. */
+  readonly maps: ReadonlyMap<string, number>;
+  /** Addresses that only the agent and this server use, the same as in `host-ways.h`. */
+  readonly reserved: readonly IpAddress[];
+  readonly network: HostNetwork;
+  readonly hooks?: HookKind;
+}
+
+export class LocalPort implements Port {
+  readonly #options: Required<LocalPortOptions>;
+  readonly #tap: LocalTap;
+  readonly #setup: InterfaceSetup;
+  #programs: WayPrograms | null = null;
+  /** Index of the interface for which the programs were loaded. */
+  #uplink = 0;
+  #rules: LocalRules | null = null;
+  #stopWaiting: (() => void) | null = null;
+
+  /** Throws if another process serves this server. */
+  constructor(options: LocalPortOptions) {
+    this.#options = { hooks: hookKind(), ...options };
+    this.#setup = new InterfaceSetup(options.network);
+    this.#tap = new LocalTap(TAP);
+  }
+
+  /** Indexes of the cards that have the programs of this process. */
+  get cards(): readonly number[] {
+    return this.#programs?.attached ?? [];
+  }
+
+  /** See `WayPrograms.setRules`. */
+  setRules(rules: LocalRules): void {
+    this.#rules = rules;
+    this.#programs?.setRules(rules);
+  }
+
+  /**
+   * Keeps the programs at the uplink, and at the other `cards` by which the server's packets may leave. Returns true if
+   * other software had removed or preceded one. May be called again after it has thrown. `reserved`: the addresses
+   * whose packets must reach the programs.
+   */
+  keep(uplink: number, cards: readonly number[], reserved = this.#options.reserved): boolean {
+    const programs = this.#programs !== null && uplink === this.#uplink ? this.#programs : this.#load(uplink);
+    this.#setup.restore(uplink, withWaysTo(reserved));
+    const names = Object.keys(FAMILY.directions);
+    return programs.keep(
+      [...new Set([uplink, ...cards])].flatMap((index) => names.map((name) => [index, name] as const)),
+    );
+  }
+
+  /**
+   * Attaches the present programs to an uplink that was made again. Loading new ones takes longer than it takes to give
+   * the interface its routes. Segments of open connections would then leave with the server's own address, and the
+   * clients would answer them with resets.
+   */
+  guard(uplink: number): void {
+    if (uplink !== this.#uplink) this.#programs?.extendTo(uplink);
+  }
+
+  start(arrived: () => void): void {
+    this.#stopWaiting = onReadable(this.#tap.fd, arrived);
+  }
+
+  receive(batch: PacketBatch, link: number, how: Segmentation): number {
+    return this.#tap.receive(batch, link, how);
+  }
+
+  send(batch: PacketBatch, index: number, how: Segmentation): void {
+    this.#tap.send(batch, index, how);
+  }
+
+  /** Does nothing, because each packet is sent by its own system call. */
+  flush(): void {}
+
+  /** See `LocalTap.restore`. */
+  restoreTap(view: NetworkView): string | null {
+    return this.#tap.restore(view);
+  }
+
+  takeLost(losses: PortLosses): void {
+    losses.not_sent += this.#tap.takeUnsent();
+    losses.queue_full += this.#tap.takeDropped();
+  }
+
+  close(): void {
+    this.#stopWaiting?.();
+    this.#tap.close();
+    this.#programs?.close();
+  }
+
+  /** Loads programs for a new uplink. They continue the connections of the former ones. */
+  #load(uplink: number): WayPrograms {
+    const { maps, hooks } = this.#options;
+    const before = this.#programs ?? undefined;
+    const constants = structOf(LOCAL_BPF.constants, { uplink, tap: this.#tap.index, ipv6_flag: ipv6Flag() });
+    const programs = new WayPrograms({ file: LOCAL_OBJECT, family: FAMILY, hooks, constants, maps, before });
+    try {
+      new TcHook(this.#tap.index, "ingress", hooks).attach(programs.object.program(ARRIVING), ARRIVING);
+    } catch (caught) {
+      programs.close();
+      throw caught;
+    }
+    before?.close();
+    this.#programs = programs;
+    this.#uplink = uplink;
+    if (this.#rules !== null) programs.setRules(this.#rules);
+    return programs;
+  }
+}
+
+/**
+ * Removes everything that a `LocalPort` ever left in this network namespace, because no server address is a DIP any
+ * more. Returns the names of the affected interfaces.
+ */
+export function removeLocalPrograms(reserved: readonly IpAddress[]): readonly string[] {
+  const names = removeFamily(FAMILY, () => true);
+  for (const name of names) removeWaysTo(name, reserved);
+  return names;
+}

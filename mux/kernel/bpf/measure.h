@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Support for measurements. BPF_PROG_TEST_RUN repeats a program on one packet. If `is_measured` is set, an
+// encapsulating program therefore removes its outer header again. In production the constant is 0, and the kernel omits
+// this code.
+//
+// The identification of an IPv4 packet says how many low bits of its source address change with each repetition. They
+// take all their values in a scattered order, so that one packet stands for many flows.
+#pragma once
+#include "ethernet.h"
+#include "../../../lib/linux/bpf/tunnel.h"
+
+volatile const __u32 is_measured = 0;
+
+// A linear congruential generator, which has a full period modulo every power of two (Numerical Recipes).
+static __always_inline void next_flow(struct iphdr *ip) {
+  __u32 mask = (1u << (bpf_ntohs(ip->id) & 31)) - 1;
+  __u32 source = bpf_ntohl(ip->saddr);
+  ip->saddr = bpf_htonl((source & ~mask) | ((source * 1664525 + 1013904223) & mask));
+}
+
+// Restores the received frame, with the Ethernet addresses `macs` and an IP packet of `family`.
+static __always_inline int undo(struct xdp_md *ctx, struct macs macs, int family) {
+  struct iphdr *outer = (void *)(long)ctx->data + ETH_HLEN;
+  if ((void *)(outer + 1) > (void *)(long)ctx->data_end) return XDP_DROP;
+  bool is_ipv6 = outer->version == 6;
+  __u8 protocol = is_ipv6 ? ((struct ipv6hdr *)outer)->nexthdr : outer->protocol;
+  if (bpf_xdp_adjust_head(ctx, overhead_bytes(is_ipv6, protocol == IPPROTO_UDP))) return XDP_DROP;
+  void *eth = (void *)(long)ctx->data;
+  struct iphdr *inner = eth + ETH_HLEN;
+  if ((void *)(inner + 1) > (void *)(long)ctx->data_end) return XDP_DROP;
+  write_ethernet(eth, macs, family);
+  if (family == 4 && inner->id) next_flow(inner);
+  return XDP_TX;
+}
