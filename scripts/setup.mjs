@@ -21,6 +21,7 @@ import { rmSync, statSync, symlinkSync, utimesSync, writeFileSync } from "node:f
 import { constants, hostname } from "node:os";
 import { dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { writeForwardings } from "./former-paths.mjs";
 
 export const root = resolve(dirname(fileURLToPath(import.meta.url)), "..");
 const dist = join(root, "dist");
@@ -256,6 +257,8 @@ function sourceState() {
     "tsconfig.json",
     "tsconfig.build.json",
     "scripts/bundle.mjs",
+    "scripts/former-paths.mjs",
+    "scripts/former-paths.txt",
     "scripts/inline-constants.mjs",
     "scripts/setup.mjs",
   ].map((name) => join(root, name));
@@ -276,25 +279,6 @@ function sourceState() {
 function commit() {
   const { status, stdout } = spawnSync("git", ["rev-parse", "--short=7", "HEAD"], { cwd: root, encoding: "utf8" });
   return status === 0 ? stdout.trim() : "";
-}
-
-/**
- * Makes the former folders of dist/, which `exports` maps for imports by name, work as file paths too. `npm pack`
- * leaves the links out.
- */
-function linkFormerFolders() {
-  if (process.platform === "win32") return; // links need a privilege there
-  const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-  for (const [pattern, target] of Object.entries(exports)) {
-    if (!/^\.\/dist\/[^/]+\/\*$/.test(pattern)) continue;
-    const [former, current] = [pattern, target].map((path) => join(root, dirname(path)));
-    mkdirSync(former, { recursive: true });
-    for (const name of readdirSync(current)) {
-      if (Object.hasOwn(exports, pattern.replace("*", name))) continue; // it has a place of its own
-      rmSync(join(former, name), { recursive: true, force: true });
-      symlinkSync(relative(former, join(current, name)), join(former, name));
-    }
-  }
 }
 
 async function build({ force, types }) {
@@ -319,10 +303,10 @@ async function build({ force, types }) {
     mkdirSync(dirname(target), { recursive: true });
     copyFileSync(path, target);
   }
+  writeForwardings(root); // first, because the bundler writes the former entry dist/fabric/main.js itself
   const bundler = join(root, "scripts", "bundle.mjs");
   if ((await run(process.execPath, [bundler], { waiting: "still joining modules" })) !== 0)
     throw new SetupError("the modules of the programs were not joined; the error is above.");
-  linkFormerFolders();
   writeFileSync(join(dist, "build.json"), JSON.stringify({ commit: commit() }));
   writeFileSync(stampFile, stamp);
   say("built");

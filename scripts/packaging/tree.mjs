@@ -11,7 +11,7 @@ import { root, SetupError } from "../setup.mjs";
 export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
 
 /** Files that only compilers and debuggers read. */
-const FOR_DEVELOPERS = /\.([cm]?ts|map|tsbuildinfo|c|cc|h|hh|S|asm|inc)$|^dist\/(test\/|\.)/;
+const FOR_DEVELOPERS = /\.([cm]?ts|map|tsbuildinfo|c|cc|h|hh|S|asm|inc)$|^dist\/((test|bench|lab)\/|\.)/;
 /** Files of dependencies that no process reads. Their licences stay. */
 const UNUSED = /(^|\/)(tests?|docs?|examples?|benchmarks?|\.[^/]+)\/|(^|\/)(readme|changelog)[^/]*\.md$/i;
 

@@ -1,6 +1,6 @@
 /** The build and its package keep what the releases had (docs/stable-interface.md). */
 import { execFileSync } from "node:child_process";
-import { readFileSync, realpathSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { type ListName, readList } from "../released/lists.js";
@@ -19,13 +19,19 @@ test("no part of the released interface has disappeared", () => {
   expect(released.filter((line) => !present.has(line))).toEqual([]);
 });
 
-test.skipIf(process.platform === "win32").each([
+test.each([
   ["dist/client/index.js", "dist/lib/client/index.js"],
   ["dist/runtime/node/env.js", "dist/lib/runtime/node/env.js"],
   ["dist/fabric/site.js", "dist/sandbox/site.js"],
-  ["dist/fabric/main.js", "dist/fabric/main.js"],
-])("in a checkout, the file %s is %s", (former, current) => {
-  expect(realpathSync(join(ROOT, former))).toBe(join(realpathSync(ROOT), current));
+  ["dist/linux/bfd/packet.js", "dist/mux/routing/bfd/packet.js"],
+])("the file %s has the exports of %s", (former, present) => {
+  const script = `
+    import { deepStrictEqual, ok } from "node:assert";
+    import * as former from "./${former}";
+    import * as present from "./${present}";
+    ok(Object.keys(present).length > 0);
+    deepStrictEqual({ ...former }, { ...present });`;
+  expect(output(process.execPath, "--input-type=module", "--eval", script)).toBe("");
 });
 
 describe("the package", () => {
@@ -41,11 +47,18 @@ describe("the package", () => {
   });
 
   test("has the module behind each released path", () => {
-    expect(absent(resolveModules(ROOT, promised("modules")))).toEqual([]);
+    const modules = resolveModules(ROOT, promised("modules"));
+    const forwardedTo = modules.flatMap((module) =>
+      matches(module, /^export \* from "(\..+)";$/gm).map((path) => posix.join(posix.dirname(module), path)),
+    );
+    expect(forwardedTo.length).toBeGreaterThan(200);
+    expect(absent([...modules, ...forwardedTo])).toEqual([]);
   });
 
   test("has the files behind the former paths of BPF objects and of the console", () => {
-    expect(absent(resolveModules(ROOT, ["linux/bpf/mux.bpf.o", "console/index.html"]))).toEqual([]);
+    const programs = ["host", "host-bridge", "local", "minimal", "mux", "probes", "relay", "trunk"];
+    const objects = programs.flatMap((name) => [`linux/bpf/${name}.bpf.o`, `lib/linux/bpf/${name}.bpf.o`]);
+    expect(absent(resolveModules(ROOT, [...objects, "console/index.html"]))).toEqual([]);
   });
 
   test("has all that its README and its pages link to", () => {
