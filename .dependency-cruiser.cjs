@@ -125,12 +125,17 @@ module.exports = {
       to: { path: "^(manager|mux|agent|cli|lib/linux|sandbox|test)/" },
     },
     {
+      name: "lib-knows-no-program",
+      severity: "error",
+      from: { path: "^lib/" },
+      to: { path: "^(manager|mux|agent|cli|sandbox)/" },
+    },
+    {
       name: "kubernetes-is-a-client",
-      comment: "The controller talks to Managers through lib/client.",
+      comment: "The controller talks to Managers through lib/client, and nodes join through lib/enrolment.",
       severity: "error",
       from: { path: "^kubernetes/" },
-      // nodes join as servers
-      to: { path: "^(manager|mux|agent|cli|lib/linux|sandbox)/", pathNot: "^cli/enrolment/enrol\\.ts$" },
+      to: { path: "^(manager|mux|agent|cli|lib/linux|sandbox)/" },
     },
     {
       name: "nothing-imports-kubernetes",
@@ -186,7 +191,7 @@ module.exports = {
       comment: "Wire types are converted once, where messages arrive.",
       severity: "error",
       from: {
-        pathNot: "^(lib/(runtime|client|documents)|cli|test|proto)/|/(api|control|transport|projection)/",
+        pathNot: "^(lib/(runtime|client|documents|enrolment)|cli|test|proto)/|/(api|control|transport|projection)/",
       },
       to: { path: "^proto/gen/" },
     },

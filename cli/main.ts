@@ -7,7 +7,7 @@ import { decodeFileText } from "../lib/core/file-text.js";
 import { SERVER_FOLDER } from "../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../lib/runtime/node/env.js";
 import { nodeServiceClient } from "../lib/runtime/node/service-client.js";
-import { joinedServer } from "./enrolment/joined-server.js";
+import { joinedServer } from "./install/joined-server.js";
 import { loadCommands } from "./load-commands.js";
 import { ownPackage } from "./package-folder.js";
 import { runCli } from "./program.js";

@@ -1,7 +1,7 @@
 /** Functions shared by the commands that only read. */
 import type { Command } from "commander";
 import { noAnswer } from "../lib/client/client.js";
-import { clusterView, type ClusterView } from "./cluster-view.js";
+import { clusterView, type ClusterView } from "./status/cluster-view.js";
 import type { Context } from "./context.js";
 import { formatDuration } from "./terminal/durations.js";
 import { UsageError } from "./terminal/exit-codes.js";

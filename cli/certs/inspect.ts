@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../lib/core/identity.js";
 import { nameInOneLine } from "../../lib/runtime/node/tls/certificates.js";
-import { WARNING_PART } from "../certificate-expiry.js";
+import { WARNING_PART } from "../status/certificate-expiry.js";
 import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } from "./authority.js";
 import { failed, readIfPresent } from "./files.js";
 

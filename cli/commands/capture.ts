@@ -10,7 +10,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import { capturedPackets, type CapturingPlace } from "../captures/captured-packets.js";
 import { pcapngFile } from "../captures/pcapng-file.js";
 import type { Context } from "../context.js";
-import { writeNewFile } from "../new-file.js";
+import { writeNewFile } from "../terminal/new-file.js";
 import { listText } from "../objects/object-columns.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
@@ -18,7 +18,7 @@ import { untilInterrupted } from "../terminal/interruption.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { createTable, type Cell } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
-import { vipAddressOf } from "../vip-address.js";
+import { vipAddressOf } from "../objects/vip-address.js";
 
 type Place = ananta.v1.CapturePlace;
 

@@ -5,7 +5,7 @@ import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
 import type { Fields } from "../../lib/objects/fields.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
-import { clusterListings } from "../cluster-tables.js";
+import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
@@ -16,9 +16,9 @@ import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/re
 import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";
 import { STALE, reportAge, surveyedView, warnIfNoObjects } from "../reading.js";
 import { trafficSection } from "../traffic/traffic-tables.js";
-import { refOf } from "../vip-address.js";
+import { refOf } from "../objects/vip-address.js";
 import { ananta } from "../../proto/gen/wire.js";
-import { blockOf, metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../message-parts.js";
+import { blockOf, metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 interface DescribeOptions {
   readonly tenant: string;

@@ -9,7 +9,7 @@ import { oneObject } from "../objects/resource-types.js";
 import { finish, mergedWith, readStored, type Update, update, withUpdateOptions } from "../objects/updating.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { serialize } from "../terminal/output.js";
-import { refOf } from "../vip-address.js";
+import { refOf } from "../objects/vip-address.js";
 
 const HEADER = "# Save and close to apply the changes. Close without saving to change nothing.\n";
 

@@ -5,7 +5,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
-import { clusterView } from "../cluster-view.js";
+import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
@@ -17,7 +17,7 @@ import { machinesOf } from "../objects/machines.js";
 import { afterChange, poll } from "../objects/polling.js";
 import { finish, type Plan, readStored, type Update, update, withUpdateOptions } from "../objects/updating.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
-import { survivalOf } from "../survival.js";
+import { survivalOf } from "../status/survival.js";
 import { parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 

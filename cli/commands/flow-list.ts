@@ -8,7 +8,7 @@ import { listed } from "../../lib/core/listed.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { formatFlow, parseFlow } from "../five-tuple.js";
+import { formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { differenceOf } from "../flows/difference.js";
 import { type FlowRecord, lastEventMs, recordDocument, recordOf } from "../flows/record.js";
 import { isFine, secondsText, verdictOn } from "../flows/verdict.js";
@@ -16,7 +16,7 @@ import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format } from "../terminal/output.js";
 import { createTable, renderFields } from "../terminal/table.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
-import { vipAddressOf } from "../vip-address.js";
+import { vipAddressOf } from "../objects/vip-address.js";
 import { AROUND_MS, silentHosts } from "./flow-why.js";
 
 const LIMIT_MAX = 1_000;

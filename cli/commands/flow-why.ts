@@ -5,7 +5,7 @@ import type { Client } from "../../lib/client/client.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { type Flow, formatFlow, parseFlow } from "../five-tuple.js";
+import { type Flow, formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { eventsOf, hopsOf, ledgerOf, type MuxRecord } from "../flows/events.js";
 import { whyThisVip } from "../flows/outbound-vip.js";
 import { type FlowRecord, recordDocument, recordOf } from "../flows/record.js";

@@ -7,11 +7,11 @@ import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { formatFlow, parseFlow } from "../five-tuple.js";
+import { formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { operator } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { createTable, renderFields, type Cell } from "../terminal/table.js";
-import { vipAddressOf } from "../vip-address.js";
+import { vipAddressOf } from "../objects/vip-address.js";
 import { flowDiffCommand, flowListCommand } from "./flow-list.js";
 import { flowWhyCommand } from "./flow-why.js";
 

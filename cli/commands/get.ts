@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { documentFromWire } from "../../lib/documents/wire.js";
-import { clusterListings } from "../cluster-tables.js";
+import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "../objects/label-selector.js";
@@ -29,8 +29,8 @@ import {
   warnIfNoObjects,
   warnIgnored,
 } from "../reading.js";
-import { refOf } from "../vip-address.js";
-import { watch } from "../watch.js";
+import { refOf } from "../objects/vip-address.js";
+import { watch } from "../objects/watch.js";
 
 export function getCommand(context: Context): Command {
   return new Command("get")

@@ -4,7 +4,7 @@
  */
 import { Command } from "commander";
 import type { Context } from "../context.js";
-import { exitCodeOf, reasonOf } from "../maintenance.js";
+import { exitCodeOf, reasonOf } from "../objects/maintenance.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
 

@@ -6,7 +6,7 @@ import { loadServerProcess } from "../../lib/linux/load.js";
 import type { Context } from "../context.js";
 import { type InitRequest, install } from "../install/install.js";
 import { leave } from "../install/leave.js";
-import type { Machine } from "../install/machine.js";
+import type { LocalServer } from "../install/local-server.js";
 import { Processes } from "../install/processes.js";
 import { restart } from "../install/restart.js";
 import { type SiteAccess, siteAccess } from "../install/site-access.js";
@@ -37,12 +37,12 @@ interface InitOptions extends ServerOptions {
 }
 
 /** Returns the server and the site that the commands work on. Tests have their own. */
-export type Open = (context: Context) => Promise<{ readonly machine: Machine; readonly site: SiteAccess }>;
+export type Open = (context: Context) => Promise<{ readonly server: LocalServer; readonly site: SiteAccess }>;
 
 const openThisServer: Open = async (context) => {
   await loadServerProcess(); // says what is missing, on another system or without koffi
-  const { linuxMachine } = await import("../install/linux-machine.js");
-  return { machine: linuxMachine(), site: siteAccess(context.shell) };
+  const { linuxServer } = await import("../install/linux-server.js");
+  return { server: linuxServer(), site: siteAccess(context.shell) };
 };
 
 const withServerOptions = (command: Command, roles: string): Command =>
@@ -102,16 +102,16 @@ function actionOf<Arguments extends unknown[]>(
   run: (on: Surroundings, ...given: Arguments) => Promise<ExitCode>,
 ): (...given: Arguments) => Promise<void> {
   const action = async (...given: Arguments): Promise<ExitCode> => {
-    const { machine, site } = await open(context);
+    const { server, site } = await open(context);
     const on: Surroundings = {
-      machine,
+      server,
       site,
-      processes: new Processes(machine, context.shell.env.clock),
+      processes: new Processes(server, context.shell.env.clock),
       say: (line) => context.print(`${line}\n`),
       warn: (line) => context.notify(`${context.paintError("warning:")} ${line}`),
       progress: (text) => context.progress.show(text),
     };
-    return exclusively(machine, () => run(on, ...given));
+    return exclusively(server, () => run(on, ...given));
   };
   return context.action(action, { isChange: true });
 }

@@ -1,7 +1,7 @@
 /** `ananta mux drain` withdraws a MUX from the routers for maintenance; `ananta mux undrain` brings it back. */
 import { Command } from "commander";
 import type { Context } from "../context.js";
-import { exitCodeOf, reasonOf } from "../maintenance.js";
+import { exitCodeOf, reasonOf } from "../objects/maintenance.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
 

@@ -2,15 +2,15 @@
 import { Command } from "commander";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
-import type { ClusterView } from "../cluster-view.js";
+import type { ClusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { namedService } from "../named-service.js";
+import { namedService } from "../objects/named-service.js";
 import { surveyedView } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
-import { reportedHosts } from "../cluster-rows.js";
-import { metadataOf, vipSpecOf } from "../message-parts.js";
+import { reportedHosts } from "../status/cluster-rows.js";
+import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 interface ShowOptions {
   readonly tenant: string;

@@ -9,7 +9,7 @@ import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
-import { metadataOf, statusOf } from "../message-parts.js";
+import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 import { addMemberCommands } from "./pool-members.js";
 
 interface HealthOptions {

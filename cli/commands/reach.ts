@@ -7,11 +7,11 @@ import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/
 import type { IpAddress } from "../../lib/core/brands.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { namedService } from "../named-service.js";
+import { namedService } from "../objects/named-service.js";
 import { serviceProblem } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { metadataOf, vipSpecOf } from "../message-parts.js";
+import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 interface ReachOptions {
   readonly from: string;

@@ -8,7 +8,7 @@ import { objectChange } from "../objects/object-changes.js";
 import { oneObject } from "../objects/resource-types.js";
 import { conflict, finish, readStored, storedOf, update, withUpdateOptions } from "../objects/updating.js";
 import { UsageError } from "../terminal/exit-codes.js";
-import { refOf } from "../vip-address.js";
+import { refOf } from "../objects/vip-address.js";
 
 interface RollbackOptions {
   readonly to?: string;

@@ -7,7 +7,7 @@ import { operator, snat } from "../../lib/client/methods.js";
 import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
 import type { ConnectionOptions } from "../connection.js";
 import type { Context } from "../context.js";
-import { type Flow, formatEnd } from "../five-tuple.js";
+import { type Flow, formatEnd } from "../flows/five-tuple.js";
 import { connectionsWithoutPort, judgeOutbound } from "../scope/outbound.js";
 import { checkOwnMembership, serviceOf, wholeNumber } from "../scope/arguments.js";
 import { testDatagram } from "../scope/datagram.js";

@@ -3,7 +3,7 @@ import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import { clusterView, type ClusterView } from "../cluster-view.js";
+import { clusterView, type ClusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { cleanUpLines, membershipsOf } from "../objects/memberships.js";
 import { STALE } from "../reading.js";

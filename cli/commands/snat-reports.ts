@@ -13,8 +13,8 @@ import { formatOption, isStructured, listDocument, serialize, type Document, typ
 import { STALE, TABLE_FORMAT, reportAge, warnIfOnlyTable } from "../reading.js";
 import { reportUsage } from "./snat-usage.js";
 import { createTable } from "../terminal/table.js";
-import { vipAddressOf } from "../vip-address.js";
-import { blockOf } from "../message-parts.js";
+import { vipAddressOf } from "../objects/vip-address.js";
+import { blockOf } from "../../lib/client/message-parts.js";
 
 interface ReportOptions {
   readonly output: Format;

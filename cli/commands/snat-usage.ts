@@ -14,7 +14,7 @@ import { reportAge, warnIfOnlyTable } from "../reading.js";
 import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";
 import { isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
-import { vipAddressOf } from "../vip-address.js";
+import { vipAddressOf } from "../objects/vip-address.js";
 
 interface UsageOptions {
   readonly output: Format;

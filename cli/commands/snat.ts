@@ -11,8 +11,8 @@ import { formatOption, isStructured, listDocument, serialize, type Document, typ
 import { snatReportCommands } from "./snat-reports.js";
 import { createTable, type Cell } from "../terminal/table.js";
 import { STALE, reportAge } from "../reading.js";
-import { vipAddressOf } from "../vip-address.js";
-import { blockOf } from "../message-parts.js";
+import { vipAddressOf } from "../objects/vip-address.js";
+import { blockOf } from "../../lib/client/message-parts.js";
 
 const PORTS_PER_RANGE = 8;
 

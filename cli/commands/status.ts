@@ -5,10 +5,10 @@
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
-import { clusterListings, type Listings } from "../cluster-tables.js";
-import { buildText, type ClusterView, commonLevel } from "../cluster-view.js";
+import { clusterListings, type Listings } from "../status/cluster-tables.js";
+import { buildText, type ClusterView, commonLevel } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { survivalOf, survivalText } from "../survival.js";
+import { survivalOf, survivalText } from "../status/survival.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Document, type Format } from "../terminal/output.js";

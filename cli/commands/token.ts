@@ -4,7 +4,7 @@ import { servers } from "../../lib/client/methods.js";
 import { checkRoles, SERVER_ROLES } from "../../lib/core/join-token.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { createToken } from "../enrolment/tokens.js";
+import { createToken } from "../../lib/enrolment/tokens.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";

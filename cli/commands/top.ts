@@ -12,7 +12,7 @@ import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
 import { missingTexts, readTraffic, type TrafficReport } from "../traffic/traffic-report.js";
 import { type List, type RateLayout, rateTable } from "../traffic/traffic-tables.js";
-import { vipRefOf } from "../vip-address.js";
+import { vipRefOf } from "../objects/vip-address.js";
 
 const { TrafficOrder } = ananta.v1;
 const ORDERS = {

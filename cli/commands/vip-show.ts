@@ -13,8 +13,8 @@ import { STALE, reportAge, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
-import { vipRefOf } from "../vip-address.js";
-import { metadataOf, vipSpecOf } from "../message-parts.js";
+import { vipRefOf } from "../objects/vip-address.js";
+import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 interface ShowOptions {
   readonly output: Format;

@@ -5,7 +5,7 @@ import type { Context } from "../context.js";
 import { formatDuration, parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
-import { vipRefOf } from "../vip-address.js";
+import { vipRefOf } from "../objects/vip-address.js";
 import { vipShowCommand } from "./vip-show.js";
 
 /** Range of the duration of a withdrawal in seconds (operator.proto). */

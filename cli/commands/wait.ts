@@ -7,7 +7,7 @@ import { listed } from "../../lib/core/listed.js";
 import { documentFromWire } from "../../lib/documents/wire.js";
 import { DEFAULT_TENANT, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { statusOf } from "../message-parts.js";
+import { statusOf } from "../../lib/client/message-parts.js";
 import { ChangeOutput, outputOption } from "../objects/change-output.js";
 import { shortName } from "../objects/changing.js";
 import { poll } from "../objects/polling.js";
@@ -16,7 +16,7 @@ import { select, selectedKinds, SELECTOR_FLAGS } from "../objects/selecting.js";
 import { ifMissing } from "../objects/updating.js";
 import { parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { refOf } from "../vip-address.js";
+import { refOf } from "../objects/vip-address.js";
 
 /** Conditions that must hold for each value of `--for`. */
 const CONDITIONS = {

@@ -5,12 +5,12 @@
 import { type Client, noAnswer } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import { ananta } from "../../proto/gen/wire.js";
-import type { HostRow, MuxRow } from "../cluster-rows.js";
-import { clusterView } from "../cluster-view.js";
+import type { HostRow, MuxRow } from "../status/cluster-rows.js";
+import { clusterView } from "../status/cluster-view.js";
 import { protocolText, serviceProblem } from "../objects/object-columns.js";
 import { type MemberFacts, memberShares } from "./member-shares.js";
 import { Rates } from "./rates.js";
-import { metadataOf, vipSpecOf } from "../message-parts.js";
+import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 /** Maximum age in ms of the answers. */
 const AGE = { cluster: 400, vips: 3_000, snat: 15_000, events: 1_500 };

@@ -2,10 +2,10 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { ananta } from "../../proto/gen/wire.js";
-import { formatEnd } from "../five-tuple.js";
+import { formatEnd } from "../flows/five-tuple.js";
 import { lastEventMs, recordOf } from "../flows/record.js";
 import { isFine, verdictOn } from "../flows/verdict.js";
-import { vipSpecOf } from "../message-parts.js";
+import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { protocolText, serviceProblem } from "../objects/object-columns.js";
 import { missingTexts, readTraffic, type TrafficReport } from "../traffic/traffic-report.js";
 import { wordOf } from "./form-commands.js";

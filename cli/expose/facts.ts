@@ -6,7 +6,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { addressOf } from "../../lib/objects/chosen-address.js";
 import { protocolNumber } from "../../lib/objects/vip.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { ClusterView } from "../cluster-view.js";
+import type { ClusterView } from "../status/cluster-view.js";
 import type { Stored } from "../objects/updating.js";
 import { poolSpecIn } from "../objects/written.js";
 import type { ExposedPort } from "./ports.js";

@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
-import { vipSpecOf } from "../message-parts.js";
+import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 

@@ -1,5 +1,5 @@
 /** [pure] Events of a flow in order of time, and the hops on its way with what each has seen. */
-import { formatEnd } from "../five-tuple.js";
+import { formatEnd } from "./five-tuple.js";
 import { type FlowRecord, type SideRecord, wasReset } from "./record.js";
 import { secondsText } from "./verdict.js";
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";

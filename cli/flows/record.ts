@@ -1,6 +1,6 @@
 /** Record of a flow as the commands use it: all fields present, times in ms since 1970. */
 import { ananta } from "../../proto/gen/wire.js";
-import { type Flow, formatFlow } from "../five-tuple.js";
+import { type Flow, formatFlow } from "./five-tuple.js";
 import { timeText } from "../terminal/times.js";
 import { FlowEnd, flowEndOf } from "../../lib/runtime/flow-end-codes.js";
 

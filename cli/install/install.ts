@@ -57,13 +57,13 @@ export interface JoinRequest extends CommonRequest {
 type Request = InitRequest | JoinRequest;
 
 export async function install(on: Surroundings, request: Request): Promise<ExitCode> {
-  const { machine } = on;
-  let earlier = await readSetup(machine);
+  const { server } = on;
+  let earlier = await readSetup(server);
   if ((earlier?.stage === "leaving" || earlier?.stage === "removing") && !request.isDryRun) {
     await undo(on, earlier);
     earlier = null;
   }
-  if (earlier === null) await checkUnused(machine);
+  if (earlier === null) await checkUnused(server);
   else checkSame(earlier, request);
   if (earlier !== null && !request.isDryRun) return complete(on, earlier, request);
 
@@ -80,7 +80,7 @@ export async function install(on: Surroundings, request: Request): Promise<ExitC
   if (earlier === null) await checkServer(on, setup, record);
   if (request.isDryRun) return printPlan(on, setup, record);
   try {
-    return await complete(on, await writeSetup(machine, setup), request); // (I1)
+    return await complete(on, await writeSetup(server, setup), request); // (I1)
   } catch (caught) {
     await takeBack(on, caught); // (I3)
     throw caught;
@@ -121,13 +121,13 @@ function checkSame(setup: Setup, request: Request): void {
     );
 }
 
-function firstSetup({ machine }: Surroundings, request: Request): Setup {
-  const name = request.name ?? machine.hostName.toLowerCase().replace(/\..*/, "");
+function firstSetup({ server }: Surroundings, request: Request): Setup {
+  const name = request.name ?? server.hostName.toLowerCase().replace(/\..*/, "");
   if (!processName.safeParse(name).success)
     throw new UsageError(`"${name}" cannot name a server; give --name with 1 to 63 of a-z, 0-9 and "-"`);
   const ofInit = request.command === "init" ? request : null;
   const { addresses = [], bgp = null, certificateSeconds = null } = ofInit ?? {};
-  const link = chooseInterface(machine, request.interface, neighbourOf(request));
+  const link = chooseInterface(server, request.interface, neighbourOf(request));
   const [{ address, subnet }] = link.addresses;
   const roles = [...(request.roles ?? ROLES)];
   const muxSubnet = bgp === null && roles.includes("mux") ? subnet : null;
@@ -165,27 +165,27 @@ function enrol({ site }: Surroundings, setup: Setup, request: Request, dryRun: b
 
 /** Performs all steps after the first one (I2). */
 async function complete(on: Surroundings, begun: Setup, request: Request): Promise<ExitCode> {
-  const { machine, site, processes } = on;
+  const { server, site, processes } = on;
   let setup = begun;
   on.progress(request.command === "init" ? "making the site's keys" : "joining the site");
-  await machine.makeFolder(DATA_FOLDER);
+  await server.makeFolder(DATA_FOLDER);
   const record = await enrol(on, setup, request, false);
-  if (setup.command === "init" && !record.isFounder) setup = await writeSetup(machine, { ...setup, command: "join" });
+  if (setup.command === "init" && !record.isFounder) setup = await writeSetup(server, { ...setup, command: "join" });
   const roles = processesOf(record);
   const isFirstStart = record.nodeId !== setup.startedNodeId;
   if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);
   const firstStart = record.isFounder ? "ANANTA_BOOTSTRAP=true" : "ANANTA_JOIN=true";
   const needsFirstStart = isFirstStart && roles.includes("manager");
-  if (needsFirstStart && machine.hasSystemd) await machine.write(FIRST_START_FILE, `${firstStart}\n`);
-  await processes.install(await filesToWrite(machine, setup, record), roles);
-  if (!machine.hasSystemd && (await printMissing(on, roles, needsFirstStart ? firstStart : ""))) return EXIT.unhealthy;
+  if (needsFirstStart && server.hasSystemd) await server.write(FIRST_START_FILE, `${firstStart}\n`);
+  await processes.install(await filesToWrite(server, setup, record), roles);
+  if (!server.hasSystemd && (await printMissing(on, roles, needsFirstStart ? firstStart : ""))) return EXIT.unhealthy;
 
   if (roles.includes("manager")) {
     on.progress("starting the Manager");
     await processes.start("manager");
     await processes.untilServing("manager", new Set(["votes"])); // the leader decides when it votes
-    await machine.remove(FIRST_START_FILE);
-    if (isFirstStart) setup = await writeSetup(machine, { ...setup, startedNodeId: record.nodeId });
+    await server.remove(FIRST_START_FILE);
+    if (isFirstStart) setup = await writeSetup(server, { ...setup, startedNodeId: record.nodeId });
   }
   const isFounding = record.isFounder && setup.stage === "installing";
   if (isFounding) await site.registerFounder();
@@ -195,7 +195,7 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   for (const role of others) await processes.untilServing(role, setup.choices.bgp === null ? NO_VIP : OF_THE_ROUTER);
   if (isFounding && setup.addresses.length > 0) await site.setAddresses(setup.addresses);
   const joinCommand = request.command === "init" ? await site.joinCommand() : null;
-  if (setup.stage === "installing") await writeSetup(machine, { ...setup, stage: "installed" });
+  if (setup.stage === "installing") await writeSetup(server, { ...setup, stage: "installed" });
   printResult(on, setup, roles, joinCommand);
   return EXIT.ok;
 }
@@ -204,12 +204,12 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
 const NO_VIP: ReadonlySet<string> = new Set(["path"]);
 
 /** Removes a Manager that is no member any more. Its successor needs an empty folder. */
-async function forgetManager({ machine, processes }: Surroundings, setup: Setup): Promise<Setup> {
+async function forgetManager({ server, processes }: Surroundings, setup: Setup): Promise<Setup> {
   await processes.stop("manager");
-  for (const path of [...(await dataFoldersOf(machine, "manager")), settingsFileOf("manager")])
-    await machine.remove(path);
+  for (const path of [...(await dataFoldersOf(server, "manager")), settingsFileOf("manager")])
+    await server.remove(path);
   await processes.uninstall(["manager"]);
-  return writeSetup(machine, { ...setup, startedNodeId: 0 });
+  return writeSetup(server, { ...setup, startedNodeId: 0 });
 }
 
 /** Says how to start the processes that do not run, and returns true if there are any. */
@@ -228,8 +228,8 @@ async function printMissing(on: Surroundings, roles: readonly Role[], firstStart
   return true;
 }
 
-async function printPlan({ machine, say }: Surroundings, setup: Setup, record: ServerRecord): Promise<ExitCode> {
-  for (const { path, text } of await filesToWrite(machine, setup, record)) say(`# ${path}\n${text}`);
+async function printPlan({ server, say }: Surroundings, setup: Setup, record: ServerRecord): Promise<ExitCode> {
+  for (const { path, text } of await filesToWrite(server, setup, record)) say(`# ${path}\n${text}`);
   say(`# ${SETUP_FILE}: the options of this command\n# ${SERVER_FOLDER}/: the key and the certificates\n`);
   if (setup.addresses.length > 0) say(`The AddressPool "default" would have ${setup.addresses.join(", ")}.`);
   say(`${setup.name} would serve as ${placeText(setup, processesOf(record))}. Nothing was changed.`);

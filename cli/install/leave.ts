@@ -10,7 +10,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { cleanUpLines } from "../objects/memberships.js";
 import { type Role, ROLES } from "../site/site-schema.js";
-import { survivalText } from "../survival.js";
+import { survivalText } from "../status/survival.js";
 import { drainIfSpare } from "./host-drain.js";
 import type { Outlook } from "./outlook.js";
 import { unitPathsOf } from "./processes.js";
@@ -28,14 +28,12 @@ interface LeaveRequest {
 const FORWARDERS = ["mux", "host"] as const;
 
 export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveRequest): Promise<void> {
-  const { machine, say } = on;
-  if ((await machine.read(SETUP_FILE)) === null) {
+  const { server, say } = on;
+  if ((await server.read(SETUP_FILE)) === null) {
     say("Neither `ananta init` nor `ananta join` has set this server up. Nothing was changed.");
     return;
   }
-  const setup = await readSetup(machine).catch((caught: unknown) =>
-    isForced ? null : Promise.reject(caught as Error),
-  );
+  const setup = await readSetup(server).catch((caught: unknown) => (isForced ? null : Promise.reject(caught as Error)));
   const name = setup?.name ?? "this server";
   const parting = setup === null ? "unheard" : await askSite(on, setup, isForced);
   if (isDryRun) {
@@ -44,13 +42,13 @@ export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveReque
     return;
   }
   const aftermath = setup !== null && parting === "agreed" ? await part(on, setup) : [];
-  if (setup !== null) await writeSetup(machine, { ...setup, stage: "removing" });
+  if (setup !== null) await writeSetup(server, { ...setup, stage: "removing" });
   await removeAll(on);
   say(`${name} has left ${parting === "last" ? "and ended " : ""}the site. Its network is as it was before.`);
   for (const line of aftermath) say(line);
   if (parting === "unheard")
     say(`If the site still lists it, run on another server: ananta server remove ${setup?.name ?? "NAME"}`);
-  if ((await machine.list(DATA_FOLDER)).includes("backups"))
+  if ((await server.list(DATA_FOLDER)).includes("backups"))
     say(`The backups stay in ${DATA_FOLDER}/backups. They have no keys of servers, and a new site would replace them.`);
 }
 
@@ -88,9 +86,9 @@ async function askSite({ site, progress }: Surroundings, setup: Setup, isForced:
  */
 async function part(on: Surroundings, setup: Setup): Promise<readonly string[]> {
   const { name } = setup;
-  const { machine, site, processes } = on;
+  const { server, site, processes } = on;
   const present: Role[] = [];
-  for (const role of FORWARDERS) if ((await machine.read(settingsFileOf(role))) !== null) present.push(role);
+  for (const role of FORWARDERS) if ((await server.read(settingsFileOf(role))) !== null) present.push(role);
   const outlook = await outlookOf(on, setup);
   const isDrained = await drainIfSpare(on, setup);
   on.progress("leaving the site");
@@ -131,16 +129,16 @@ function aftermathOf(
 
 /** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if something must stay. */
 export async function takeBack(on: Surroundings, cause: unknown): Promise<void> {
-  const { machine, site, warn } = on;
+  const { server, site, warn } = on;
   try {
-    const setup = await readSetup(machine);
+    const setup = await readSetup(server);
     if (setup === null) return;
     const isJoin = setup.command === "join";
     // The site may know the key, and only that key gets the name again.
     if (isJoin && site.record() === null && cause instanceof AnantaError && cause.outcomeUnknown) return;
     // If the site does not answer, the next run finishes this one and needs no new token.
     if (isJoin) await site.leave({ dryRun: true });
-    await undo(on, await writeSetup(machine, { ...setup, stage: isJoin ? "leaving" : "removing" }));
+    await undo(on, await writeSetup(server, { ...setup, stage: isJoin ? "leaving" : "removing" }));
   } catch (caught) {
     if (!(caught instanceof AnantaError)) throw caught;
     warn(`the setup is unfinished (${caught.message}); repeat the command, or undo it with: ananta leave`);
@@ -152,27 +150,27 @@ export async function undo(on: Surroundings, setup: Setup): Promise<void> {
   if (setup.stage === "leaving") {
     for (const role of FORWARDERS) await on.processes.stop(role);
     await on.site.leave({});
-    await writeSetup(on.machine, { ...setup, stage: "removing" });
+    await writeSetup(on.server, { ...setup, stage: "removing" });
   }
   await removeAll(on);
 }
 
 /** Removes all that `init` or `join` has made on this server, except backups and the user. */
 async function removeAll(on: Surroundings): Promise<void> {
-  const { machine, processes } = on;
+  const { server, processes } = on;
   on.progress("cleaning up this server");
   for (const role of [...FORWARDERS, "manager"] as const) await processes.stop(role);
   await processes.uninstall(ROLES);
   for (const role of FORWARDERS)
-    if ((await machine.read(settingsFileOf(role))) !== null) await processes.run(programOf(role), "--remove");
-  for (const path of await ownPaths(on)) await machine.remove(path);
-  if ((await machine.list(DATA_FOLDER)).length === 0) await machine.remove(DATA_FOLDER);
-  await machine.remove(SETUP_FILE);
-  if ((await machine.list(SETTINGS_FOLDER)).length === 0) await machine.remove(SETTINGS_FOLDER);
+    if ((await server.read(settingsFileOf(role))) !== null) await processes.run(programOf(role), "--remove");
+  for (const path of await ownPaths(on)) await server.remove(path);
+  if ((await server.list(DATA_FOLDER)).length === 0) await server.remove(DATA_FOLDER);
+  await server.remove(SETUP_FILE);
+  if ((await server.list(SETTINGS_FOLDER)).length === 0) await server.remove(SETTINGS_FOLDER);
 }
 
-const ownPaths = async ({ machine }: Surroundings): Promise<readonly string[]> => [
-  ...(await dataFoldersOf(machine)),
+const ownPaths = async ({ server }: Surroundings): Promise<readonly string[]> => [
+  ...(await dataFoldersOf(server)),
   SERVER_FOLDER,
   FIRST_START_FILE,
   USERS_FILE,
@@ -182,6 +180,6 @@ const ownPaths = async ({ machine }: Surroundings): Promise<readonly string[]> =
 async function presentPaths(on: Surroundings): Promise<readonly string[]> {
   const found: string[] = [];
   for (const path of [...unitPathsOf(ROLES), ...(await ownPaths(on)), SETUP_FILE])
-    if ((await on.machine.list(dirname(path))).includes(basename(path))) found.push(path);
+    if ((await on.server.list(dirname(path))).includes(basename(path))) found.push(path);
   return found;
 }

@@ -1,9 +1,9 @@
 /** State of the site after a server has left it. It is read before, because afterwards the site refuses the server. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
-import { clusterView } from "../cluster-view.js";
+import { clusterView } from "../status/cluster-view.js";
 import { type Membership, membershipsOf } from "../objects/memberships.js";
-import { type Survival, survivalWithout } from "../survival.js";
+import { type Survival, survivalWithout } from "../status/survival.js";
 
 export interface Outlook {
   readonly memberships: readonly Membership[];

@@ -10,7 +10,7 @@ import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolme
 import { API_PORT, RAFT_PORT, ROLE_FACTS } from "../site/process-settings.js";
 import { ROLES } from "../site/site-schema.js";
 import { UsageError } from "../terminal/exit-codes.js";
-import { type LocalInterface, type Machine, UNIT_PATH } from "./machine.js";
+import { type LocalInterface, type LocalServer, UNIT_PATH } from "./local-server.js";
 import { unitPathsOf } from "./processes.js";
 import { dataFoldersOf, firstSettingsOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
@@ -21,11 +21,11 @@ const PROBED_MAX = 1_024;
 const LOOPBACK = "127.0.0.1" as IpAddress;
 
 /** Returns the named interface, else that towards `neighbour`, else that of the default route, else the only one. */
-export function chooseInterface(machine: Machine, name: string | undefined, neighbour?: IpAddress): LocalInterface {
-  const all = machine.interfaces();
+export function chooseInterface(server: LocalServer, name: string | undefined, neighbour?: IpAddress): LocalInterface {
+  const all = server.interfaces();
   const named = (wanted: string | null): LocalInterface | undefined => all.find((each) => each.name === wanted);
   const towards = (address?: IpAddress) =>
-    address === undefined ? undefined : named(machine.interfaceTowards(address));
+    address === undefined ? undefined : named(server.interfaceTowards(address));
   const found =
     name === undefined
       ? (towards(neighbour) ?? towards(ELSEWHERE.ipv4) ?? (all.length === 1 ? all[0] : undefined))
@@ -42,11 +42,11 @@ export function chooseInterface(machine: Machine, name: string | undefined, neig
 }
 
 /** Refuses a server with files that another installation has made, so that no command ever removes them. */
-export async function checkUnused(machine: Machine): Promise<void> {
-  const found = [...(await dataFoldersOf(machine))];
-  if ((await machine.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
+export async function checkUnused(server: LocalServer): Promise<void> {
+  const found = [...(await dataFoldersOf(server))];
+  if ((await server.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
   for (const path of [...unitPathsOf(ROLES), ...ROLES.map(settingsFileOf)])
-    if ((await machine.read(path)) !== null) found.unshift(path);
+    if ((await server.read(path)) !== null) found.unshift(path);
   if (found.length === 0) return;
   throw new AnantaError(
     "FAILED_PRECONDITION",
@@ -56,16 +56,16 @@ export async function checkUnused(machine: Machine): Promise<void> {
 
 /** `record` is what the server would be in the site. */
 export async function checkServer(on: Surroundings, setup: Setup, record: ServerRecord): Promise<void> {
-  const { machine, warn } = on;
+  const { server, warn } = on;
   const roles = processesOf(record);
   checkSubnet(setup);
-  await checkPrograms(machine, record);
-  await checkPorts(machine, setup, record);
+  await checkPrograms(server, record);
+  await checkPorts(server, setup, record);
   await checkAddresses(on, setup);
   const warnings = new Set<string>();
   for (const role of roles) {
     if (role === "manager") continue;
-    for (const finding of await machine.inspect(role, firstSettingsOf(setup, record, role))) {
+    for (const finding of await server.inspect(role, firstSettingsOf(setup, record, role))) {
       if (finding.stopsStart === true)
         throw new AnantaError(
           "FAILED_PRECONDITION",
@@ -74,7 +74,7 @@ export async function checkServer(on: Surroundings, setup: Setup, record: Server
       if (finding.level !== "ok") warnings.add(`${finding.name}: ${sentence(finding)}`);
     }
   }
-  const firewall = roles.includes("manager") ? await firewallWarning(machine) : null;
+  const firewall = roles.includes("manager") ? await firewallWarning(server) : null;
   for (const line of [...warnings, ...(firewall === null ? [] : [firewall])]) warn(line);
 }
 
@@ -92,9 +92,9 @@ function checkSubnet({ roles, address, choices: { muxSubnet } }: Setup): void {
   );
 }
 
-async function checkPrograms(machine: Machine, record: ServerRecord): Promise<void> {
-  if (!machine.hasSystemd) return;
-  const installed = (await Promise.all(UNIT_PATH.map((folder) => machine.list(folder)))).flat();
+async function checkPrograms(server: LocalServer, record: ServerRecord): Promise<void> {
+  if (!server.hasSystemd) return;
+  const installed = (await Promise.all(UNIT_PATH.map((folder) => server.list(folder)))).flat();
   const missing = processesOf(record).find((role) => !installed.includes(programOf(role)));
   if (missing === undefined) return;
   throw new AnantaError(
@@ -103,11 +103,11 @@ async function checkPrograms(machine: Machine, record: ServerRecord): Promise<vo
   );
 }
 
-async function checkPorts(machine: Machine, { address }: Setup, record: ServerRecord): Promise<void> {
+async function checkPorts(server: LocalServer, { address }: Setup, record: ServerRecord): Promise<void> {
   for (const role of processesOf(record)) {
     const own = role === "manager" ? [RAFT_PORT, API_PORT].map((port) => [address, port] as const) : [];
     for (const [at, port] of [...own, [LOOPBACK, ROLE_FACTS[role].opsPort] as const]) {
-      if (!(await machine.isTaken(at, port))) continue;
+      if (!(await server.isTaken(at, port))) continue;
       throw new AnantaError(
         "FAILED_PRECONDITION",
         `${programOf(role)} needs ${endpointText(at, port)}, which is in use; end the program that this shows: ss -ltnp sport = ${port}`,
@@ -116,8 +116,8 @@ async function checkPorts(machine: Machine, { address }: Setup, record: ServerRe
   }
 }
 
-async function checkAddresses({ machine, warn }: Surroundings, setup: Setup): Promise<void> {
-  const all = machine.interfaces();
+async function checkAddresses({ server, warn }: Surroundings, setup: Setup): Promise<void> {
+  const all = server.interfaces();
   const subnets = all.flatMap(({ name, addresses }) => (name === setup.interface ? addresses : []));
   for (const text of setup.addresses) {
     const { first, last } = parseRange(text)!; // the command has checked it
@@ -129,7 +129,7 @@ async function checkAddresses({ machine, warn }: Surroundings, setup: Setup): Pr
     if (setup.choices.bgp !== null) continue;
     const count = Math.min(PROBED_MAX, Number(last - first) + 1);
     const probed = Array.from({ length: count }, (_, at) => addressAt(first + BigInt(at)));
-    const [other] = await machine.othersWith(setup.interface, probed);
+    const [other] = await server.othersWith(setup.interface, probed);
     if (other !== undefined)
       throw new AnantaError(
         "FAILED_PRECONDITION",
@@ -144,9 +144,9 @@ async function checkAddresses({ machine, warn }: Surroundings, setup: Setup): Pr
  * Tunnels and the messages of MUXes are taken before a firewall sees them, but the Managers have ordinary sockets. Only
  * another server could tell whether a firewall lets them pass, so this is a warning.
  */
-async function firewallWarning(machine: Machine): Promise<string | null> {
+async function firewallWarning(server: LocalServer): Promise<string | null> {
   const output = async (program: string, ...words: readonly string[]): Promise<string> =>
-    (await machine.run(program, ...words))?.text ?? "";
+    (await server.run(program, ...words))?.text ?? "";
   const rules = `${await output("nft", "list", "ruleset")}\n${await output("iptables-save")}`;
   if ([RAFT_PORT, API_PORT].every((port) => new RegExp(`\\b${port}\\b`).test(rules))) return null;
   const text = `a firewall may keep other servers from TCP ports ${RAFT_PORT} and ${API_PORT}`;

@@ -4,7 +4,7 @@ import type { Clock } from "../../lib/runtime/env.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { RenderedFile } from "../site/render.js";
 import type { Role } from "../site/site-schema.js";
-import type { Machine } from "./machine.js";
+import type { LocalServer } from "./local-server.js";
 import { programOf, UNIT_FOLDER, USERS_FILE } from "./server-files.js";
 
 const BACKUP_TIMER = "ananta-backup.timer";
@@ -26,41 +26,41 @@ const POLL_MS = 100;
 export const OF_THE_ROUTER: ReadonlySet<string> = new Set(["routes", "path"]);
 
 export class Processes {
-  readonly #machine: Machine;
+  readonly #server: LocalServer;
   readonly #clock: Clock;
 
-  constructor(machine: Machine, clock: Clock) {
-    this.#machine = machine;
+  constructor(server: LocalServer, clock: Clock) {
+    this.#server = server;
     this.#clock = clock;
   }
 
   /** Writes the files, and lets the processes start at each boot. */
   async install(files: readonly RenderedFile[], roles: readonly Role[]): Promise<void> {
-    for (const { path, text } of files) await this.#machine.write(path, text);
-    if (!this.#machine.hasSystemd || roles.length === 0) return;
+    for (const { path, text } of files) await this.#server.write(path, text);
+    if (!this.#server.hasSystemd || roles.length === 0) return;
     await this.run("systemd-sysusers", USERS_FILE);
     await this.run("systemctl", "enable", ...roles.map(unitOf)); // also makes systemd read the units again
     if (roles.includes("manager")) await this.run("systemctl", "enable", "--now", "--no-reload", BACKUP_TIMER);
-    for (const folder of WANTS_FOLDERS) await this.#machine.flush(folder);
+    for (const folder of WANTS_FOLDERS) await this.#server.flush(folder);
   }
 
   /** Removes the units. Their processes must have been stopped. */
   async uninstall(roles: readonly Role[]): Promise<void> {
-    const present = await this.#machine.list(UNIT_FOLDER);
+    const present = await this.#server.list(UNIT_FOLDER);
     const units = unitsOf(roles).filter((unit) => present.includes(unit));
-    if (this.#machine.hasSystemd && units.length > 0) await this.run("systemctl", "disable", "--now", ...units);
-    for (const path of unitPathsOf(roles)) await this.#machine.remove(path);
-    if (!this.#machine.hasSystemd) return;
+    if (this.#server.hasSystemd && units.length > 0) await this.run("systemctl", "disable", "--now", ...units);
+    for (const path of unitPathsOf(roles)) await this.#server.remove(path);
+    if (!this.#server.hasSystemd) return;
     await this.run("systemctl", "daemon-reload");
-    await this.#machine.run("systemctl", "reset-failed", "ananta-*");
+    await this.#server.run("systemctl", "reset-failed", "ananta-*");
   }
 
   /** Resolves when the process has started. Rejects with its last words if it cannot. */
   async start(role: Role, verb: "start" | "restart" = "start"): Promise<void> {
-    if (!this.#machine.hasSystemd) return;
-    const started = await this.#machine.run("systemctl", verb, unitOf(role));
+    if (!this.#server.hasSystemd) return;
+    const started = await this.#server.run("systemctl", verb, unitOf(role));
     if (started?.isSuccess === true) return;
-    const journal = await this.#machine.run("journalctl", "--unit", unitOf(role), "--lines", "30", "--output", "cat");
+    const journal = await this.#server.run("journalctl", "--unit", unitOf(role), "--lines", "30", "--output", "cat");
     const lines = (journal?.text ?? "").split("\n");
     const reason = lines.findLast((line) => line.startsWith("ananta: "))?.replace(/^ananta: | \([A-Z_]+\)$/g, "");
     throw new AnantaError(
@@ -71,7 +71,7 @@ export class Processes {
 
   /** Resolves when the process has ended. */
   async stop(role: Role): Promise<void> {
-    const hasUnit = this.#machine.hasSystemd && (await this.#machine.list(UNIT_FOLDER)).includes(unitOf(role));
+    const hasUnit = this.#server.hasSystemd && (await this.#server.list(UNIT_FOLDER)).includes(unitOf(role));
     if (hasUnit) await this.run("systemctl", "stop", unitOf(role));
     else if ((await this.failedChecks(role)) !== null)
       throw new AnantaError(
@@ -82,7 +82,7 @@ export class Processes {
 
   /** Null: the process does not run. */
   failedChecks(role: Role): Promise<ReadonlyMap<string, string> | null> {
-    return this.#machine.failedChecks(`127.0.0.1:${ROLE_FACTS[role].opsPort}`);
+    return this.#server.failedChecks(`127.0.0.1:${ROLE_FACTS[role].opsPort}`);
   }
 
   /** Resolves when the process passes all its checks except the `excused` ones. */
@@ -109,7 +109,7 @@ export class Processes {
 
   /** Rejects unless the program succeeds. */
   async run(program: string, ...words: readonly string[]): Promise<void> {
-    const outcome = await this.#machine.run(program, ...words);
+    const outcome = await this.#server.run(program, ...words);
     if (outcome?.isSuccess === true) return;
     const reason = outcome?.text.replaceAll("\n", "; ") ?? "it is not installed";
     throw new AnantaError("FAILED_PRECONDITION", `"${[program, ...words].join(" ")}" has failed: ${reason}`);

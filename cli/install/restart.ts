@@ -8,10 +8,10 @@ import { readSetup } from "./setup.js";
 import { rolesText, type Surroundings } from "./surroundings.js";
 
 export async function restart(on: Surroundings): Promise<void> {
-  const { machine, site, processes } = on;
-  const setup = await readSetup(machine);
+  const { server, site, processes } = on;
+  const setup = await readSetup(server);
   const known = site.record();
-  if (setup?.stage !== "installed" || known === null || !machine.hasSystemd)
+  if (setup?.stage !== "installed" || known === null || !server.hasSystemd)
     throw new AnantaError(
       "FAILED_PRECONDITION",
       'this needs systemd, and a server on which "ananta init" or "ananta join" has finished; restart the processes by hand',
@@ -31,7 +31,7 @@ export async function restart(on: Surroundings): Promise<void> {
     await processes.start(role, "restart");
     await processes.untilServing(role, its);
   };
-  await processes.install(await filesToWrite(machine, setup, record), roles);
+  await processes.install(await filesToWrite(server, setup, record), roles);
   await again("manager");
   const isDrained = await drainIfSpare(on, setup);
   try {

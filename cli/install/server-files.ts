@@ -4,7 +4,7 @@ import { isMapping } from "../../lib/objects/unchecked.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
 import { type RenderedFile, serverFiles } from "../site/render.js";
 import { type Role, ROLES, type Server, type Settings, type Site, siteSchema } from "../site/site-schema.js";
-import type { Machine } from "./machine.js";
+import type { LocalServer } from "./local-server.js";
 import { SETTINGS_FOLDER, type Setup } from "./setup.js";
 
 export const DATA_FOLDER = "/var/lib/ananta";
@@ -21,9 +21,9 @@ export const processesOf = ({ roles, nodeId }: ServerRecord): readonly Role[] =>
   ROLES.filter((role) => roles.includes(role) && (role !== "manager" || nodeId > 0));
 
 /** Paths of the folders in which processes, of one role or of all, keep their data. */
-export async function dataFoldersOf(machine: Machine, only?: Role): Promise<readonly string[]> {
+export async function dataFoldersOf(server: LocalServer, only?: Role): Promise<readonly string[]> {
   const programs: readonly string[] = (only === undefined ? ROLES : [only]).map((role) => ROLE_FACTS[role].program);
-  const names = await machine.list(DATA_FOLDER);
+  const names = await server.list(DATA_FOLDER);
   return names.filter((name) => programs.includes(name.replace(/-\d+$/, ""))).map((name) => `${DATA_FOLDER}/${name}`);
 }
 
@@ -48,8 +48,8 @@ function describe(setup: Setup, record: ServerRecord): { readonly site: Site; re
 }
 
 export function firstSettingsOf(setup: Setup, record: ServerRecord, role: Role): Settings {
-  const { site, server } = describe(setup, record);
-  return settingsOf(site, server, role);
+  const { site, server: planned } = describe(setup, record);
+  return settingsOf(site, planned, role);
 }
 
 /**
@@ -57,23 +57,23 @@ export function firstSettingsOf(setup: Setup, record: ServerRecord, role: Role):
  * stay, and the units follow them.
  */
 export async function filesToWrite(
-  machine: Machine,
+  server: LocalServer,
   setup: Setup,
   record: ServerRecord,
 ): Promise<readonly RenderedFile[]> {
   if (processesOf(record).length === 0) return [];
-  const { site, server } = describe(setup, record);
+  const { site, server: planned } = describe(setup, record);
   const present = new Map<Role, Settings>();
-  for (const role of server.roles) {
-    const text = await machine.read(settingsFileOf(role));
-    if (text !== null) present.set(role, settingsIn(text) ?? settingsOf(site, server, role));
+  for (const role of planned.roles) {
+    const text = await server.read(settingsFileOf(role));
+    if (text !== null) present.set(role, settingsIn(text) ?? settingsOf(site, planned, role));
   }
   const kept = new Set([...present.keys()].map(settingsFileOf));
   const files: RenderedFile[] = [];
-  for (const file of serverFiles(site, server, (role) => present.get(role) ?? settingsOf(site, server, role))) {
+  for (const file of serverFiles(site, planned, (role) => present.get(role) ?? settingsOf(site, planned, role))) {
     const path = `/${file.path}`;
-    const isWanted = path.startsWith(SETTINGS_FOLDER) ? !kept.has(path) : machine.hasSystemd;
-    if (isWanted && (await machine.read(path)) !== file.text) files.push({ path, text: file.text });
+    const isWanted = path.startsWith(SETTINGS_FOLDER) ? !kept.has(path) : server.hasSystemd;
+    if (isWanted && (await server.read(path)) !== file.text) files.push({ path, text: file.text });
   }
   return files;
 }

@@ -9,7 +9,7 @@ import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
 import { ipAddress, processName } from "../../lib/runtime/setting-parts.js";
 import { ROLES } from "../site/site-schema.js";
-import type { Machine } from "./machine.js";
+import type { LocalServer } from "./local-server.js";
 
 export const SETTINGS_FOLDER = "/etc/ananta";
 export const SETUP_FILE = `${SETTINGS_FOLDER}/setup.json`;
@@ -43,16 +43,16 @@ const setup = z.object({
 export type Setup = z.infer<typeof setup>;
 
 /** Returns null on a server that neither `init` nor `join` has touched. */
-export async function readSetup(machine: Machine): Promise<Setup | null> {
-  const text = await machine.read(SETUP_FILE);
+export async function readSetup(server: LocalServer): Promise<Setup | null> {
+  const text = await server.read(SETUP_FILE);
   if (text === null) return null;
   const found = parsed(setup, text);
   if (found !== null) return found;
   throw new AnantaError("FAILED_PRECONDITION", `${SETUP_FILE} is damaged; restore it, or run: ananta leave --force`);
 }
 
-export async function writeSetup(machine: Machine, next: Setup): Promise<Setup> {
-  await machine.write(SETUP_FILE, `${JSON.stringify(next, null, 2)}\n`);
+export async function writeSetup(server: LocalServer, next: Setup): Promise<Setup> {
+  await server.write(SETUP_FILE, `${JSON.stringify(next, null, 2)}\n`);
   return next;
 }
 

@@ -9,9 +9,9 @@ import {
   SERVER_FOLDER,
   type ServerRecord,
 } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { foundSite, joinSite, leaveSite, registerFounder } from "../enrolment/enrol.js";
-import { createToken } from "../enrolment/tokens.js";
-import { statusOf } from "../message-parts.js";
+import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
+import { createToken } from "../../lib/enrolment/tokens.js";
+import { statusOf } from "../../lib/client/message-parts.js";
 import type { Shell } from "../terminal/shell.js";
 import { type Outlook, outlookWithout } from "./outlook.js";
 

@@ -1,12 +1,12 @@
 /** The parts that `init`, `join`, `leave` and `restart` work with. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Role } from "../site/site-schema.js";
-import type { Machine } from "./machine.js";
+import type { LocalServer } from "./local-server.js";
 import type { Processes } from "./processes.js";
 import type { SiteAccess } from "./site-access.js";
 
 export interface Surroundings {
-  readonly machine: Machine;
+  readonly server: LocalServer;
   readonly site: SiteAccess;
   readonly processes: Processes;
   /** Prints a line of the result. */
@@ -17,10 +17,10 @@ export interface Surroundings {
 }
 
 /** Runs a command as the only one that changes this server. */
-export async function exclusively<Result>(machine: Machine, run: () => Promise<Result>): Promise<Result> {
-  if (!machine.isRoot)
+export async function exclusively<Result>(server: LocalServer, run: () => Promise<Result>): Promise<Result> {
+  if (!server.isRoot)
     throw new AnantaError("PERMISSION_DENIED", "only root can set up this server; repeat the command with sudo");
-  const unlock = await machine.lock();
+  const unlock = await server.lock();
   try {
     return await run();
   } finally {

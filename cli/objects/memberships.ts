@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
-import { metadataOf, poolSpecOf, statusOf } from "../message-parts.js";
+import { metadataOf, poolSpecOf, statusOf } from "../../lib/client/message-parts.js";
 
 /** Maximum number of commands that are printed. */
 const COMMANDS_MAX = 10;

@@ -6,7 +6,7 @@ import type { DecodedObject } from "../../lib/client/object-client.js";
 import { stateCell } from "../terminal/style.js";
 import type { Cell } from "../terminal/table.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import { metadataOf, statusOf } from "../message-parts.js";
+import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 
 /** Maximum number of items in a table cell; `-o wide` shows all. */
 const LISTED_MAX = 3;

@@ -3,7 +3,7 @@ import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { DEFAULT_TENANT, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
-import { metadataOf } from "../message-parts.js";
+import { metadataOf } from "../../lib/client/message-parts.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "./label-selector.js";
 import { objectType, parseTargets } from "./resource-types.js";

@@ -20,7 +20,7 @@ import { type FieldChange, mergeVersions } from "../../lib/objects/differences.j
 import { type ApplyObject, objectKey, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { statusOf } from "../message-parts.js";
+import { statusOf } from "../../lib/client/message-parts.js";
 import type { ExitCode } from "../terminal/exit-codes.js";
 import { ChangeOutput, outputOption } from "./change-output.js";
 import { printWarnings, reportNotInForce, shortName, waitInForce } from "./changing.js";

@@ -4,9 +4,9 @@ import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
-import { vipSpecOf } from "../message-parts.js";
+import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
-import { vipAddressOf } from "../vip-address.js";
+import { vipAddressOf } from "../objects/vip-address.js";
 import { membersOfVip, vipAt } from "./facts.js";
 import type { Service } from "./test-connections.js";
 

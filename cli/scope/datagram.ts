@@ -4,7 +4,7 @@
  */
 import type { Client } from "../../lib/client/client.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
-import type { Flow } from "../five-tuple.js";
+import type { Flow } from "../flows/five-tuple.js";
 import { type FlowFacts, readFlow, readService, readSite, type ServiceFacts } from "./facts.js";
 import { foreignAnswer, withSightings } from "./sightings.js";
 import { askedFlow, type Service } from "./test-connections.js";

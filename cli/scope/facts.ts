@@ -3,11 +3,11 @@ import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { ananta } from "../../proto/gen/wire.js";
-import { clusterView, muxProblem } from "../cluster-view.js";
-import type { Flow } from "../five-tuple.js";
-import { hostFault } from "../host-problems.js";
-import { vipRefOf } from "../vip-address.js";
-import { metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../message-parts.js";
+import { clusterView, muxProblem } from "../status/cluster-view.js";
+import type { Flow } from "../flows/five-tuple.js";
+import { hostFault } from "../status/host-problems.js";
+import { vipRefOf } from "../objects/vip-address.js";
+import { metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 /** A member of the pool, as the Managers and its host see it. */
 export interface MemberFacts {

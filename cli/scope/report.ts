@@ -5,7 +5,7 @@
  */
 import type { Context } from "../context.js";
 import type { ConnectionOptions } from "../connection.js";
-import { expectNoFile, writeNewFile } from "../new-file.js";
+import { expectNoFile, writeNewFile } from "../terminal/new-file.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { ServiceFacts } from "./facts.js";
 import type { TestCapture } from "./test-capture.js";

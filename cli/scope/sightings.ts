@@ -4,7 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import { sleep } from "../../lib/client/watch.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
-import type { Flow } from "../five-tuple.js";
+import type { Flow } from "../flows/five-tuple.js";
 import { readFlow, type ServiceFacts } from "./facts.js";
 import { flowOf, type Service } from "./test-connections.js";
 import { type Finding, finding, type Verdict, verdict } from "./verdict.js";

@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
-import type { Flow } from "../five-tuple.js";
+import type { Flow } from "../flows/five-tuple.js";
 import { readFlow } from "./facts.js";
 import type { TestedFlow } from "./verdict.js";
 

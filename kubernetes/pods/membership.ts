@@ -2,7 +2,7 @@
 import { randomBytes, X509Certificate } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { type JoinOptions, joinSite, leaveSite } from "../../cli/enrolment/enrol.js";
+import { type JoinOptions, joinSite, leaveSite } from "../../lib/enrolment/enrol.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { pinOf } from "../../lib/runtime/key-proof.js";

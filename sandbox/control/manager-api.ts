@@ -9,7 +9,7 @@ import { hex } from "../../lib/core/hex.js";
 import { protocolName } from "../../lib/documents/wire.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Env, Method } from "../../lib/runtime/env.js";
-import { metadataOf, statusOf, vipSpecOf } from "../../cli/message-parts.js";
+import { metadataOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 export type { ApiObject };
 export type TransportProtocol = "tcp" | "udp";

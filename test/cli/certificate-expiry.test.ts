@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { clusterView } from "../../cli/cluster-view.js";
+import { clusterView } from "../../cli/status/cluster-view.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { decoded } from "../kit/decoded.js";
 

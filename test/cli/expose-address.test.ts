@@ -1,6 +1,6 @@
 /** `ananta expose` believes the MUXes about the address, also when the Vip's own status is good. */
 import { expect, test } from "vitest";
-import type { ClusterView } from "../../cli/cluster-view.js";
+import type { ClusterView } from "../../cli/status/cluster-view.js";
 import { isInDoubt, unreachable } from "../../cli/expose/facts.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { decoded } from "../kit/decoded.js";

@@ -1,7 +1,7 @@
 /** Faults that only an agent or a MUX knows, on their way to `ananta status` and `ananta scope`. */
 import { expect, it } from "vitest";
 import { PortReports as AgentReports } from "../../agent/control/port-reports.js";
-import { clusterView } from "../../cli/cluster-view.js";
+import { clusterView } from "../../cli/status/cluster-view.js";
 import { finding, verdict, withSiteFaults } from "../../cli/scope/verdict.js";
 import type { HostId } from "../../lib/core/brands.js";
 import { PortReports } from "../../manager/projection/port-reports.js";

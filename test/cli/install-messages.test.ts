@@ -2,17 +2,17 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import { obstacle } from "../../lib/linux/check/finding.js";
 import { provokeAll } from "../manager/messages/document.js";
-import { FakeMachine, link } from "./fake-machine.js";
+import { FakeServer, link } from "./fake-server.js";
 
 const INIT = "init --addresses 10.0.0.50-10.0.0.59";
 const JOIN = "join 10.0.0.1 TOKEN";
 const TWO_INTERFACES = { interfaces: [link("eth0", "10.0.0.11"), link("eth1", "10.0.1.11")] };
-const failing = (command: string): Partial<FakeMachine> => ({
+const failing = (command: string): Partial<FakeServer> => ({
   failure: (text) => (text.startsWith(command) ? new AnantaError("STORAGE_FAILED", "the disk is full") : null),
 });
 
 /** Facts of the server, or a function that prepares it. */
-type Given = Partial<FakeMachine> | ((machine: FakeMachine) => unknown);
+type Given = Partial<FakeServer> | ((server: FakeServer) => unknown);
 
 const provocations: Readonly<Record<string, readonly [words: string, given?: Given]>> = {
   "only root can set up this server; repeat the command with sudo": ["init", { isRoot: false }],
@@ -52,16 +52,16 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     ["init", ({ files }) => files.set("/etc/ananta/mux.json", "{}")],
   'this server belongs to a site as web1, by "ananta join"; to begin again, run: ananta leave': [
     "init",
-    (machine) => machine.run(JOIN),
+    (server) => server.run(JOIN),
   ],
   "this server was set up with other --name; leave that out, or to begin again, run: ananta leave": [
     "init --name web9",
-    (machine) => machine.run(INIT),
+    (server) => server.run(INIT),
   ],
   "this server was set up without --addresses; leave that out, and apply an AddressPool; see: ananta explain addresspool":
-    [INIT, (machine) => machine.run("init")],
+    [INIT, (server) => server.run("init")],
   "this server was set up with other --addresses; leave that out, and change them with: ananta edit addresspool default":
-    ["init --addresses 10.0.0.60", (machine) => machine.run(INIT)],
+    ["init --addresses 10.0.0.60", (server) => server.run(INIT)],
   "/etc/ananta/setup.json is damaged; restore it, or run: ananta leave --force": [
     "init",
     ({ files }) => files.set("/etc/ananta/setup.json", "{"),
@@ -78,14 +78,14 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     [JOIN, { notReady: { manager: { leader: "none is known" } } }],
   "web1 is the last server, and the site has VIPs; --force ends the site with all its objects": [
     "leave",
-    (machine) => machine.run(INIT).then(() => (machine.site.vips = 1)),
+    (server) => server.run(INIT).then(() => (server.site.vips = 1)),
   ],
   "ananta-mux runs without a unit of systemd; end it with SIGTERM, and repeat this command": [
     "leave",
-    async (machine) => {
-      machine.hasSystemd = false;
-      await machine.run(INIT);
-      machine.start("mux");
+    async (server) => {
+      server.hasSystemd = false;
+      await server.run(INIT);
+      server.start("mux");
     },
   ],
   'this needs systemd, and a server on which "ananta init" or "ananta join" has finished; restart the processes by hand':
@@ -93,9 +93,9 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
 };
 
 provokeAll("Setting up a server", provocations, async ([words, given]) => {
-  const machine = new FakeMachine();
-  if (typeof given === "function") await given(machine);
-  else Object.assign(machine, given);
-  const { err } = await machine.run(words);
+  const server = new FakeServer();
+  if (typeof given === "function") await given(server);
+  else Object.assign(server, given);
+  const { err } = await server.run(words);
   return [err.replace(/^error: /, "").replace(/( \([A-Z_]+\))?\n$/, "")]; // it is the only line
 });

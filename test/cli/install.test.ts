@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { warning } from "../../lib/linux/check/finding.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
-import { FakeMachine, link } from "./fake-machine.js";
+import { FakeServer, link } from "./fake-server.js";
 
 const INIT = "init --addresses 10.0.0.50-10.0.0.59";
 const JOIN = "join 10.0.0.1 TOKEN";
@@ -13,23 +13,23 @@ const SETUP = "/etc/ananta/setup.json";
 const MANAGER_DATA = "/var/lib/ananta/manager/data";
 
 /** All that a later command or boot can see. Keys differ from run to run. */
-const stateOf = ({ files, running, inNetwork, site }: FakeMachine) => ({
+const stateOf = ({ files, running, inNetwork, site }: FakeServer) => ({
   files: Object.fromEntries([...files].filter(([path]) => !path.endsWith(".key"))),
   running: [...running].sort(),
   inNetwork: [...inNetwork].sort(),
   members: [...site.members.keys()],
   drain: site.drain,
 });
-const BARE = stateOf(new FakeMachine());
+const BARE = stateOf(new FakeServer());
 
-async function after(...lines: readonly string[]): Promise<FakeMachine> {
-  const machine = new FakeMachine();
-  for (const line of lines) expect(await machine.run(line)).toMatchObject({ code: 0, err: "" });
-  machine.changes.length = 0;
-  return machine;
+async function after(...lines: readonly string[]): Promise<FakeServer> {
+  const server = new FakeServer();
+  for (const line of lines) expect(await server.run(line)).toMatchObject({ code: 0, err: "" });
+  server.changes.length = 0;
+  return server;
 }
 
-const settingsOf = ({ files }: FakeMachine, program: string): Record<string, unknown> =>
+const settingsOf = ({ files }: FakeServer, program: string): Record<string, unknown> =>
   JSON.parse(files.get(`/etc/ananta/${program}.json`) ?? "null") as Record<string, unknown>;
 
 const refusing = (change: string) => (text: string) =>
@@ -37,33 +37,33 @@ const refusing = (change: string) => (text: string) =>
 
 describe("init", () => {
   test("starts a site without a router, and prints the next commands", async () => {
-    const machine = new FakeMachine();
-    const { code, out } = await machine.run(INIT);
+    const server = new FakeServer();
+    const { code, out } = await server.run(INIT);
     expect(code).toBe(0);
     expect(out).toContain("web1 serves as Manager, MUX and host at 10.0.0.11 (eth0).");
     expect(out).toContain("\n  ananta join 10.0.0.11 TOKEN\n");
-    expect(stateOf(machine)).toMatchObject({ running: ["agent", "manager", "mux"], members: ["web1"] });
-    expect(machine.files.get(MANAGER_DATA)).toBe("ANANTA_BOOTSTRAP=true");
-    expect(machine.site.addresses).toEqual(["10.0.0.50-10.0.0.59"]);
-    expect(settingsOf(machine, "mux")).toMatchObject({ tls: "required", routes: { kind: "layer2" } });
-    expect(machine.files.get("/etc/systemd/system/ananta-mux.service")).toContain("StateDirectory=ananta/server\n");
+    expect(stateOf(server)).toMatchObject({ running: ["agent", "manager", "mux"], members: ["web1"] });
+    expect(server.files.get(MANAGER_DATA)).toBe("ANANTA_BOOTSTRAP=true");
+    expect(server.site.addresses).toEqual(["10.0.0.50-10.0.0.59"]);
+    expect(settingsOf(server, "mux")).toMatchObject({ tls: "required", routes: { kind: "layer2" } });
+    expect(server.files.get("/etc/systemd/system/ananta-mux.service")).toContain("StateDirectory=ananta/server\n");
   });
 
   test.each([INIT, `${INIT} --router 10.0.0.1`, JOIN])(
     "writes settings that the processes accept: %s",
     async (line) => {
-      const machine = await after(line);
+      const server = await after(line);
       for (const [program, schema] of Object.entries({
         manager: managerSettings,
         mux: muxSettings,
         agent: agentSettings,
       }))
-        expect(schema.strict().safeParse(settingsOf(machine, program)).error).toBeUndefined();
+        expect(schema.strict().safeParse(settingsOf(server, program)).error).toBeUndefined();
     },
   );
 
   test("with a router prints its side, does not wait for it, and lets other servers inherit it", async () => {
-    const first = new FakeMachine();
+    const first = new FakeServer();
     first.notReady = { mux: { routes: "no session", path: "lost" } };
     const { code, out } = await first.run(
       "init --addresses 203.0.113.8-203.0.113.15,2001:db8::/120 --router 10.0.0.1 --asn 65001",
@@ -72,7 +72,7 @@ describe("init", () => {
     expect(out).toContain("neighbor 10.0.0.11 as 65001;");
     expect(out).toContain("ipv4 { import where net ~ [ 203.0.113.8/29{32,32} ]; export none; };");
     expect(out).toContain("ipv6 prefix-list vips permit 2001:db8::/120 ge 128");
-    const second = new FakeMachine();
+    const second = new FakeServer();
     second.interfaces = [link("eth0", "10.0.7.12")];
     second.site.setup = first.site.setup = (
       JSON.parse(first.files.get("/var/lib/ananta/server/server.json")!) as { setup: string }
@@ -91,24 +91,24 @@ describe("init", () => {
     [INIT, { "128.0.0.0": "eth1" }, "eth1"],
     ["join 10.0.0.1:7400 TOKEN", { "10.0.0.1": "eth1", "128.0.0.0": "eth0" }, "eth1"],
   ])("%s with the routes %j uses %s", async (line, routes, wanted) => {
-    const machine = Object.assign(new FakeMachine(), {
+    const server = Object.assign(new FakeServer(), {
       routes,
       interfaces: [link("eth0", "10.0.0.11"), link("eth1", "10.0.0.21")],
     });
-    await machine.run(line);
-    expect(settingsOf(machine, "mux")["io"]).toEqual({ kind: "xdp", interface: wanted });
+    await server.run(line);
+    expect(settingsOf(server, "mux")["io"]).toEqual({ kind: "xdp", interface: wanted });
   });
 
   test("a second time changes neither the pool nor settings that were edited", async () => {
-    const machine = await after(INIT);
-    machine.site.addresses = ["10.0.0.70"];
-    machine.files.set(
+    const server = await after(INIT);
+    server.site.addresses = ["10.0.0.70"];
+    server.files.set(
       "/etc/ananta/manager.json",
-      JSON.stringify({ ...settingsOf(machine, "manager"), logLevel: "debug" }),
+      JSON.stringify({ ...settingsOf(server, "manager"), logLevel: "debug" }),
     );
-    const before = stateOf(machine);
-    for (const line of [INIT, "init"]) expect((await machine.run(line)).out).toContain("ananta join");
-    expect([stateOf(machine), machine.site.addresses]).toEqual([before, ["10.0.0.70"]]);
+    const before = stateOf(server);
+    for (const line of [INIT, "init"]) expect((await server.run(line)).out).toContain("ananta join");
+    expect([stateOf(server), server.site.addresses]).toEqual([before, ["10.0.0.70"]]);
   });
 
   test.each([
@@ -119,22 +119,22 @@ describe("init", () => {
     [{ outputs: { nft: "type filter hook input priority filter; policy drop;" } }, "7100 and 7400; let them pass"],
     [{ outputs: { nft: "hook input priority 0; policy drop;\ntcp dport { 7100, 7400 } accept" } }, null],
   ])("on a server with %j warns once: %s", async (facts, text) => {
-    const { code, err } = await Object.assign(new FakeMachine(), facts).run(INIT);
+    const { code, err } = await Object.assign(new FakeServer(), facts).run(INIT);
     expect(code).toBe(0);
     expect(err.split("\n").slice(0, -1)).toEqual(text === null ? [] : [expect.stringContaining(text)]);
   });
 
   test("without systemd prints how to start the processes, and a second run finishes", async () => {
-    const machine = Object.assign(new FakeMachine(), { hasSystemd: false });
-    const first = await machine.run(INIT);
+    const server = Object.assign(new FakeServer(), { hasSystemd: false });
+    const first = await server.run(INIT);
     expect(first.code).toBe(3);
     expect(first.out).toContain("  ANANTA_BOOTSTRAP=true ananta-manager --config /etc/ananta/manager.json");
-    expect([...machine.files.keys()].filter((path) => /systemd|sysusers/.test(path))).toEqual([]);
-    for (const program of ["manager", "mux"]) machine.start(program, "ANANTA_BOOTSTRAP=true");
-    expect((await machine.run(INIT)).out).toMatch(/:\n {2}ananta-agent --config \S+\n$/);
-    machine.start("agent");
-    expect((await machine.run(INIT)).code).toBe(0);
-    expect(machine.site.addresses).toHaveLength(1);
+    expect([...server.files.keys()].filter((path) => /systemd|sysusers/.test(path))).toEqual([]);
+    for (const program of ["manager", "mux"]) server.start(program, "ANANTA_BOOTSTRAP=true");
+    expect((await server.run(INIT)).out).toMatch(/:\n {2}ananta-agent --config \S+\n$/);
+    server.start("agent");
+    expect((await server.run(INIT)).code).toBe(0);
+    expect(server.site.addresses).toHaveLength(1);
   });
 });
 
@@ -148,37 +148,37 @@ describe("join", () => {
   });
 
   test("again starts a Manager on an empty folder when the site has a new seat for it", async () => {
-    const machine = new FakeMachine();
-    machine.site.nodeId = 0;
-    await machine.run(JOIN);
-    expect(stateOf(machine).running).toEqual(["agent", "mux"]);
+    const server = new FakeServer();
+    server.site.nodeId = 0;
+    await server.run(JOIN);
+    expect(stateOf(server).running).toEqual(["agent", "mux"]);
     for (const nodeId of [6, 7]) {
-      machine.site.nodeId = nodeId;
-      await machine.run(JOIN);
-      expect([settingsOf(machine, "manager")["nodeId"], machine.files.get(MANAGER_DATA)]).toEqual([
+      server.site.nodeId = nodeId;
+      await server.run(JOIN);
+      expect([settingsOf(server, "manager")["nodeId"], server.files.get(MANAGER_DATA)]).toEqual([
         nodeId,
         "ANANTA_JOIN=true",
       ]);
-      machine.files.set(MANAGER_DATA, "used");
+      server.files.set(MANAGER_DATA, "used");
     }
   });
 
   test("keeps its key when the site's answer is lost, and gets its name at the next try", async () => {
-    const machine = new FakeMachine();
-    machine.failure = (text) => (text === "write record" ? new AnantaError("LEADERSHIP_LOST", "no answer") : null);
-    expect((await machine.run(JOIN)).code).toBe(5);
-    machine.failure = () => null;
-    expect((await machine.run(JOIN)).code).toBe(0);
+    const server = new FakeServer();
+    server.failure = (text) => (text === "write record" ? new AnantaError("LEADERSHIP_LOST", "no answer") : null);
+    expect((await server.run(JOIN)).code).toBe(5);
+    server.failure = () => null;
+    expect((await server.run(JOIN)).code).toBe(0);
   });
 
   test("stays unfinished if the site dies meanwhile, and then goes on with the same key", async () => {
-    const machine = new FakeMachine();
-    machine.notReady = { manager: { leader: "none is known" } };
-    machine.failure = refusing("ask to leave");
-    expect((await machine.run(JOIN)).err).toContain("the setup is unfinished");
-    const members = [...machine.site.members];
-    Object.assign(machine, { notReady: {}, failure: () => null });
-    expect([(await machine.run(JOIN)).code, [...machine.site.members]]).toEqual([0, members]);
+    const server = new FakeServer();
+    server.notReady = { manager: { leader: "none is known" } };
+    server.failure = refusing("ask to leave");
+    expect((await server.run(JOIN)).err).toContain("the setup is unfinished");
+    const members = [...server.site.members];
+    Object.assign(server, { notReady: {}, failure: () => null });
+    expect([(await server.run(JOIN)).code, [...server.site.members]]).toEqual([0, members]);
   });
 
   test("reads the token from standard input", async () => {
@@ -186,32 +186,29 @@ describe("join", () => {
   });
 
   test("gives the first server a new Manager, after which it is a server like the others", async () => {
-    const machine = await after(INIT, JOIN);
-    expect([settingsOf(machine, "manager")["nodeId"], machine.files.get(MANAGER_DATA)]).toEqual([
-      2,
-      "ANANTA_JOIN=true",
-    ]);
-    expect((await machine.run(INIT)).err).toContain('by "ananta join"');
+    const server = await after(INIT, JOIN);
+    expect([settingsOf(server, "manager")["nodeId"], server.files.get(MANAGER_DATA)]).toEqual([2, "ANANTA_JOIN=true"]);
+    expect((await server.run(INIT)).err).toContain('by "ananta join"');
   });
 
   test("with a name that is taken writes nothing", async () => {
-    const machine = new FakeMachine();
-    machine.site.members.set("web1", "another key");
-    expect([(await machine.run(JOIN)).code, machine.changes]).toEqual([1, []]);
-    expect((await machine.run(`${JOIN} --name web2`)).code).toBe(0);
+    const server = new FakeServer();
+    server.site.members.set("web1", "another key");
+    expect([(await server.run(JOIN)).code, server.changes]).toEqual([1, []]);
+    expect((await server.run(`${JOIN} --name web2`)).code).toBe(0);
   });
 });
 
 describe.each([INIT, JOIN])("%s", (line) => {
   /** The site of a founder ends with its data. */
-  const leftOf = (machine: FakeMachine) => ({ ...stateOf(machine), ...(line === INIT ? { members: [] } : {}) });
+  const leftOf = (server: FakeServer) => ({ ...stateOf(server), ...(line === INIT ? { members: [] } : {}) });
 
   test("with --dry-run prints the files that it then writes, and changes nothing", async () => {
-    const machine = new FakeMachine();
-    const { out } = await machine.run(`${line} --dry-run`);
-    expect(machine.changes).toEqual([]);
-    await machine.run(line);
-    const written = [...machine.files].filter(
+    const server = new FakeServer();
+    const { out } = await server.run(`${line} --dry-run`);
+    expect(server.changes).toEqual([]);
+    await server.run(line);
+    const written = [...server.files].filter(
       ([path, text]) => path.startsWith("/etc/") && path !== SETUP && text !== "",
     );
     expect(written).toHaveLength(9);
@@ -219,46 +216,46 @@ describe.each([INIT, JOIN])("%s", (line) => {
   });
 
   test("is finished by a second run, or undone by leave, after a loss of power at any step", async () => {
-    const whole = new FakeMachine();
+    const whole = new FakeServer();
     await whole.run(line);
     expect(whole.changes.length).toBeGreaterThan(20);
     for (let steps = 0; steps < whole.changes.length; steps++)
       for (const next of [line, "leave --force"]) {
-        const machine = Object.assign(new FakeMachine(), { powerFor: steps });
-        expect((await machine.run(line)).code).not.toBe(0);
-        machine.boot();
+        const server = Object.assign(new FakeServer(), { powerFor: steps });
+        expect((await server.run(line)).code).not.toBe(0);
+        server.boot();
         const place = `${next} before ${whole.changes[steps]}`;
-        expect((await machine.run(next)).code, place).toBe(0);
-        if (next === line) expect(stateOf(machine), place).toEqual(stateOf(whole));
-        else expect(leftOf(machine), place).toEqual(BARE);
+        expect((await server.run(next)).code, place).toBe(0);
+        if (next === line) expect(stateOf(server), place).toEqual(stateOf(whole));
+        else expect(leftOf(server), place).toEqual(BARE);
       }
   });
 
   test("leaves a bare server when any step fails", async () => {
-    const whole = new FakeMachine();
+    const whole = new FakeServer();
     await whole.run(line);
     for (const [step, change] of whole.changes.entries()) {
-      const machine = new FakeMachine();
+      const server = new FakeServer();
       let count = 0;
-      machine.failure = (text) =>
+      server.failure = (text) =>
         text !== "ask to leave" && count++ === step ? new AnantaError("UNAVAILABLE", "no") : null;
-      expect((await machine.run(line)).code, change).not.toBe(0);
-      expect(leftOf(machine), change).toEqual(BARE);
+      expect((await server.run(line)).code, change).not.toBe(0);
+      expect(leftOf(server), change).toEqual(BARE);
     }
   });
 
   test("succeeds at the next try after a loss of power while it undoes a failure", async () => {
     const failing = (powerFor: number) =>
-      Object.assign(new FakeMachine(), { powerFor, failure: refusing("systemctl start ananta-mux.service") });
+      Object.assign(new FakeServer(), { powerFor, failure: refusing("systemctl start ananta-mux.service") });
     const [whole, undone] = [await after(line), failing(Infinity)];
     await undone.run(line);
     for (let steps = 0; steps <= undone.changes.length; steps++) {
-      const machine = failing(steps);
-      await machine.run(line);
-      machine.failure = () => null;
-      machine.boot();
-      expect((await machine.run(line)).code).toBe(0);
-      expect(stateOf(machine)).toEqual(stateOf(whole));
+      const server = failing(steps);
+      await server.run(line);
+      server.failure = () => null;
+      server.boot();
+      expect((await server.run(line)).code).toBe(0);
+      expect(stateOf(server)).toEqual(stateOf(whole));
     }
   });
 
@@ -267,44 +264,44 @@ describe.each([INIT, JOIN])("%s", (line) => {
     "/var/lib/ananta/manager-2/log",
     "/var/lib/ananta/server/ca.key",
   ])("does not touch a server that has %s", async (path) => {
-    const machine = new FakeMachine();
-    machine.files.set(path, "by hand");
-    expect([(await machine.run(line)).code, (await machine.run("leave --force")).code]).toEqual([1, 0]);
-    expect(machine.changes).toEqual([]);
+    const server = new FakeServer();
+    server.files.set(path, "by hand");
+    expect([(await server.run(line)).code, (await server.run("leave --force")).code]).toEqual([1, 0]);
+    expect(server.changes).toEqual([]);
   });
 
   test("says when the server was set up already", async () => {
-    const machine = new FakeMachine();
-    expect((await machine.run(line)).out).toMatch(/^web1 serves as /);
-    expect((await machine.run(line)).out).toMatch(/^web1 was set up already, and serves as /);
+    const server = new FakeServer();
+    expect((await server.run(line)).out).toMatch(/^web1 serves as /);
+    expect((await server.run(line)).out).toMatch(/^web1 was set up already, and serves as /);
   });
 
   test("does not undo a server that an earlier run has set up", async () => {
-    const machine = await after(line);
-    const before = stateOf(machine);
-    machine.notReady = { manager: { leader: "none is known" } };
-    expect((await machine.run(line)).code).toBe(1);
-    expect(stateOf(machine)).toEqual(before);
+    const server = await after(line);
+    const before = stateOf(server);
+    server.notReady = { manager: { leader: "none is known" } };
+    expect((await server.run(line)).code).toBe(1);
+    expect(stateOf(server)).toEqual(before);
   });
 
   test("is undone by leave, also after a loss of power at any of its steps", async () => {
     const whole = await after(line);
     await whole.run("leave");
     for (let steps = 0; steps <= whole.changes.length; steps++) {
-      const machine = Object.assign(await after(line), { powerFor: steps });
-      await machine.run("leave");
-      machine.boot();
-      expect((await machine.run("leave")).code).toBe(0);
-      expect(leftOf(machine), whole.changes[steps]).toEqual(BARE);
+      const server = Object.assign(await after(line), { powerFor: steps });
+      await server.run("leave");
+      server.boot();
+      expect((await server.run("leave")).code).toBe(0);
+      expect(leftOf(server), whole.changes[steps]).toEqual(BARE);
     }
   });
 });
 
 describe("leave", () => {
   test("drains, hands the VIPs over, and tells the site while its Manager runs", async () => {
-    const machine = await after(JOIN);
-    await machine.run("leave");
-    expect(machine.changes.slice(0, 4)).toEqual([
+    const server = await after(JOIN);
+    await server.run("leave");
+    expect(server.changes.slice(0, 4)).toEqual([
       "drain",
       "systemctl stop ananta-mux.service",
       "systemctl stop ananta-agent.service",
@@ -323,92 +320,92 @@ describe("leave", () => {
 
   test("names the commands that tell so if it may not ask, or gets no answer", async () => {
     const unanswered = Object.assign(await after(JOIN), { failure: refusing("ask for the outlook") });
-    for (const machine of [await after(`${JOIN} --roles host`), unanswered]) {
-      const { code, out } = await machine.run("leave");
+    for (const server of [await after(`${JOIN} --roles host`), unanswered]) {
+      const { code, out } = await server.run("leave");
       expect([code, out]).toEqual([0, expect.stringMatching(/ananta status\n.*pool remove POOL 10.0.0.11\n$/)]);
     }
   });
 
   test("lets the server serve again if the site refuses", async () => {
-    const machine = await after(JOIN);
-    const before = stateOf(machine);
-    machine.failure = refusing("leave");
-    expect((await machine.run("leave")).code).toBe(4);
-    expect(stateOf(machine)).toEqual(before);
+    const server = await after(JOIN);
+    const before = stateOf(server);
+    server.failure = refusing("leave");
+    expect((await server.run("leave")).code).toBe(4);
+    expect(stateOf(server)).toEqual(before);
   });
 
   test("needs --force without the site, and then names the command that tells it", async () => {
-    const machine = await after(JOIN);
-    machine.failure = refusing("ask to leave");
-    expect([(await machine.run("leave")).err, machine.changes]).toEqual([expect.stringContaining("--force"), []]);
-    expect((await machine.run("leave --force")).out).toContain("ananta server remove web1");
-    expect(stateOf(machine)).toEqual({ ...BARE, members: ["web1"] });
+    const server = await after(JOIN);
+    server.failure = refusing("ask to leave");
+    expect([(await server.run("leave")).err, server.changes]).toEqual([expect.stringContaining("--force"), []]);
+    expect((await server.run("leave --force")).out).toContain("ananta server remove web1");
+    expect(stateOf(server)).toEqual({ ...BARE, members: ["web1"] });
   });
 
   test("keeps backups and files of others, and with --dry-run everything", async () => {
-    const machine = await after(INIT);
+    const server = await after(INIT);
     const others = ["/etc/ananta/bgp-password", "/var/lib/ananta/backups/1.snap"];
-    for (const path of others) machine.files.set(path, "");
-    expect((await machine.run("leave --dry-run")).out).toContain("would remove /var/lib/ananta/manager\n");
-    expect(machine.changes).toEqual([]);
-    await machine.run("leave");
-    expect([...machine.files.keys()]).toEqual([...Object.keys(BARE.files), ...others]);
+    for (const path of others) server.files.set(path, "");
+    expect((await server.run("leave --dry-run")).out).toContain("would remove /var/lib/ananta/manager\n");
+    expect(server.changes).toEqual([]);
+    await server.run("leave");
+    expect([...server.files.keys()]).toEqual([...Object.keys(BARE.files), ...others]);
   });
 
   test("with --force cleans up a server whose record is damaged", async () => {
-    const machine = await after(JOIN);
-    machine.files.set(SETUP, "{");
-    await machine.run("leave --force");
-    expect(stateOf(machine)).toEqual({ ...BARE, members: ["web1"] });
+    const server = await after(JOIN);
+    server.files.set(SETUP, "{");
+    await server.run("leave --force");
+    expect(stateOf(server)).toEqual({ ...BARE, members: ["web1"] });
   });
 });
 
 describe("restart", () => {
-  const stepsOf = ({ changes }: FakeMachine): readonly string[] =>
+  const stepsOf = ({ changes }: FakeServer): readonly string[] =>
     changes.flatMap((change) => /^(?:systemctl restart ananta-(\w+)|(\w*drain))/.exec(change)?.slice(1).join("") ?? []);
 
   test("restarts the agent of a drained host, and brings the units up to date", async () => {
-    const machine = await after(JOIN);
-    const before = stateOf(machine);
-    machine.files.set("/etc/systemd/system/ananta-mux.service", "of an older build");
-    expect((await machine.run("restart")).code).toBe(0);
-    expect(stepsOf(machine)).toEqual(["manager", "drain", "agent", "undrain", "mux"]);
-    expect(stateOf(machine)).toEqual(before);
+    const server = await after(JOIN);
+    const before = stateOf(server);
+    server.files.set("/etc/systemd/system/ananta-mux.service", "of an older build");
+    expect((await server.run("restart")).code).toBe(0);
+    expect(stepsOf(server)).toEqual(["manager", "drain", "agent", "undrain", "mux"]);
+    expect(stateOf(server)).toEqual(before);
   });
 
   test.each([{ canSpare: false }, { drain: "new disks" }])("does not touch the drain with %j", async (facts) => {
-    const machine = await after(JOIN);
-    Object.assign(machine.site, facts);
-    await machine.run("restart");
-    expect(stepsOf(machine)).toEqual(["manager", "agent", "mux"]);
+    const server = await after(JOIN);
+    Object.assign(server.site, facts);
+    await server.run("restart");
+    expect(stepsOf(server)).toEqual(["manager", "agent", "mux"]);
   });
 
   test("does not try to drain a server that is no operator", async () => {
-    const machine = await after(`${JOIN} --roles mux,host`);
-    expect([(await machine.run("restart")).err, stepsOf(machine)]).toEqual(["", ["agent", "mux"]]);
+    const server = await after(`${JOIN} --roles mux,host`);
+    expect([(await server.run("restart")).err, stepsOf(server)]).toEqual(["", ["agent", "mux"]]);
   });
 
   test("works without a majority of the Managers", async () => {
-    const machine = await after(JOIN);
-    machine.notReady = { manager: { leader: "none is known" } };
-    machine.failure = refusing("drain");
-    const { code, err } = await machine.run("restart");
+    const server = await after(JOIN);
+    server.notReady = { manager: { leader: "none is known" } };
+    server.failure = refusing("drain");
+    const { code, err } = await server.run("restart");
     expect([code, err]).toEqual([0, expect.stringContaining("cannot be drained")]);
   });
 
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
-    const machine = Object.assign(await after(JOIN), { powerFor: 5 });
-    await machine.run("restart");
-    machine.boot();
-    expect(machine.site.drain).not.toBeNull();
-    machine.failure = refusing("systemctl restart ananta-agent.service");
-    expect([(await machine.run("restart")).code, machine.site.drain]).toEqual([1, null]);
+    const server = Object.assign(await after(JOIN), { powerFor: 5 });
+    await server.run("restart");
+    server.boot();
+    expect(server.site.drain).not.toBeNull();
+    server.failure = refusing("systemctl restart ananta-agent.service");
+    expect([(await server.run("restart")).code, server.site.drain]).toEqual([1, null]);
   });
 
   test("takes no line for a unit from the settings", async () => {
-    const machine = await after(JOIN);
-    machine.files.set("/etc/ananta/mux.json", JSON.stringify({ dataFolder: "/a\nExecStartPre=+/bin/false" }));
-    await machine.run("restart");
-    expect(machine.files.get("/etc/systemd/system/ananta-mux.service")).not.toContain("/bin/false");
+    const server = await after(JOIN);
+    server.files.set("/etc/ananta/mux.json", JSON.stringify({ dataFolder: "/a\nExecStartPre=+/bin/false" }));
+    await server.run("restart");
+    expect(server.files.get("/etc/systemd/system/ananta-mux.service")).not.toContain("/bin/false");
   });
 });

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { foundSite } from "../../cli/enrolment/enrol.js";
+import { foundSite } from "../../lib/enrolment/enrol.js";
 import { joinNetwork } from "../../sandbox/visitor.js";
 import { nodeId } from "../../lib/core/brands.js";
 import { identitySettings, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";

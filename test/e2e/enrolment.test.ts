@@ -6,8 +6,8 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, wri
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { foundSite, joinSite, leaveSite, registerFounder } from "../../cli/enrolment/enrol.js";
-import { joinedServer } from "../../cli/enrolment/joined-server.js";
+import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
+import { joinedServer } from "../../cli/install/joined-server.js";
 import { enrolment, operator, servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";

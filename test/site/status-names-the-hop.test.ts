@@ -1,6 +1,6 @@
 /** If packets to a VIP cannot arrive, `ananta status` is not healthy and says where they are lost. */
 import { afterEach, describe, expect, it } from "vitest";
-import { clusterView } from "../../cli/cluster-view.js";
+import { clusterView } from "../../cli/status/cluster-view.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";

@@ -1,6 +1,6 @@
 /** `ananta status` reports machines that cannot open connections to the outside. */
 import { expect, it } from "vitest";
-import { clusterView } from "../../cli/cluster-view.js";
+import { clusterView } from "../../cli/status/cluster-view.js";
 import { SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import { managerMetrics } from "../../manager/metrics.js";

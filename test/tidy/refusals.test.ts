@@ -14,6 +14,7 @@ const ROOT = new URL("../../", import.meta.url);
 const SOURCES = [
   "cli/",
   "lib/documents/",
+  "lib/enrolment/",
   "lib/objects/",
   "manager/api/",
   "manager/api/flows/",

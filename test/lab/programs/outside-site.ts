@@ -7,8 +7,8 @@ import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { foundSite, registerFounder } from "../../../cli/enrolment/enrol.js";
-import { createToken } from "../../../cli/enrolment/tokens.js";
+import { foundSite, registerFounder } from "../../../lib/enrolment/enrol.js";
+import { createToken } from "../../../lib/enrolment/tokens.js";
 import { connect } from "../../../lib/client/index.js";
 import { identitySettings } from "../../../lib/runtime/node/enrolment/server-folder.js";
 

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { createAgent } from "../../../agent/agent.js";
 import { agentConfig } from "../../../agent/config.js";
 import { outlookWithout } from "../../../cli/install/outlook.js";
-import { survivalText } from "../../../cli/survival.js";
+import { survivalText } from "../../../cli/status/survival.js";
 import { Client } from "../../../lib/client/client.js";
 import { enrolment, operator, servers } from "../../../lib/client/methods.js";
 import type { IpAddress } from "../../../lib/core/brands.js";

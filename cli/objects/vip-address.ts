@@ -1,10 +1,10 @@
 /** Finds VIPs that are given on the command line by address or by name. */
-import { parseIpAddress } from "../lib/core/address.js";
-import { AnantaError } from "../lib/core/errors.js";
-import { DEFAULT_TENANT, type ObjectKind } from "../lib/objects/kinds.js";
-import type { Client } from "../lib/client/client.js";
-import { operator } from "../lib/client/methods.js";
-import { metadataOf } from "./message-parts.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
+import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
+import { metadataOf } from "../../lib/client/message-parts.js";
 
 interface NamedVip {
   /** Address or name. */

@@ -1,7 +1,7 @@
 /** Writes data to a new file, part by part as it arrives. */
 import { basename, dirname } from "node:path";
-import { AnantaError } from "../lib/core/errors.js";
-import type { Disk } from "../lib/runtime/env.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Disk } from "../../lib/runtime/env.js";
 
 /** Rejects with ALREADY_EXISTS if a file or folder has this name. */
 export async function expectNoFile(disk: Disk, path: string): Promise<void> {

@@ -1,7 +1,7 @@
 /** A server with a simulated disk, systemd and site, for `init`, `join`, `leave` and `restart`. */
 import { basename } from "node:path";
 import { initCommand, joinCommand, leaveCommand, restartCommand } from "../../cli/commands/install.js";
-import type { LocalInterface, Machine, Outcome } from "../../cli/install/machine.js";
+import type { LocalInterface, LocalServer, Outcome } from "../../cli/install/local-server.js";
 import type { SiteAccess } from "../../cli/install/site-access.js";
 import { type CreateCommand, runCli } from "../../cli/program.js";
 import type { Shell } from "../../cli/terminal/shell.js";
@@ -26,7 +26,7 @@ export const link = (name: string, address: string): LocalInterface => ({
 /** Ends a command as a loss of power does: nothing that it tries afterwards has an effect. */
 class PowerLoss extends Error {}
 
-export class FakeMachine {
+export class FakeServer {
   /** Texts by path. Folders exist through their files. */
   readonly files = new Map(PROGRAMS.map((program) => [`/usr/bin/ananta-${program}`, ""]));
   /** Programs that run, such as "mux". */
@@ -79,7 +79,7 @@ export class FakeMachine {
       out: terminal("out"),
       err: terminal("err"),
     };
-    const open = () => Promise.resolve({ machine: this.#machine(), site: this.#site() });
+    const open = () => Promise.resolve({ server: this.#server(), site: this.#site() });
     const commands = [initCommand, joinCommand, leaveCommand, restartCommand].map(
       (create): CreateCommand =>
         (context, run) =>
@@ -114,7 +114,7 @@ export class FakeMachine {
     return Promise.resolve().then(change);
   }
 
-  #machine(): Machine {
+  #server(): LocalServer {
     const { files, isRoot, hasSystemd, hostName } = this;
     const under = (folder: string) => [...files.keys()].filter((path) => path.startsWith(`${folder}/`));
     const done = (): Promise<void> => Promise.resolve();

@@ -2,8 +2,8 @@
  * Parts of messages that the Managers always send, although protobuf lets every message field be absent. An absent part
  * reads as an empty one.
  */
-import type { DecodedObject } from "../lib/client/object-client.js";
-import { ananta } from "../proto/gen/wire.js";
+import type { DecodedObject } from "./object-client.js";
+import { ananta } from "../../proto/gen/wire.js";
 
 const { v1 } = ananta;
 

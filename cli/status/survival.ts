@@ -2,7 +2,7 @@
  * [pure] Losses of one server that the site would not survive, as it is now. Traffic needs a MUX that announces, also
  * without Managers. Changes need a majority of the voters. Pools are not judged here.
  */
-import { listed } from "../lib/core/listed.js";
+import { listed } from "../../lib/core/listed.js";
 import { type ClusterView, muxProblem } from "./cluster-view.js";
 
 /** Each field names the servers whose loss alone would stop it; null: it does not work even now. */

@@ -3,14 +3,14 @@
  * answer counts for facts that only it knows (leases, progress of the others), and the newest state for everything
  * else.
  */
-import { FEATURE_LEVEL_FIRST } from "../lib/core/feature-level.js";
-import { ananta } from "../proto/gen/wire.js";
-import type { ReplicaStatus, Survey } from "../lib/client/client.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { ananta } from "../../proto/gen/wire.js";
+import type { ReplicaStatus, Survey } from "../../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
 import { hostProblems } from "./host-problems.js";
 import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
-import { formatDuration } from "./terminal/durations.js";
-import { withFields } from "../lib/runtime/message.js";
+import { formatDuration } from "../terminal/durations.js";
+import { withFields } from "../../lib/runtime/message.js";
 
 /** Age in ms at which a renewal counts as late. A MUX renews every 200 ms; this is half of the usual lease. */
 const RENEWAL_LATE_MS = 1_000;

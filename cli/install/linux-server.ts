@@ -1,4 +1,4 @@
-/** The real server behind `Machine`. */
+/** The real server behind `LocalServer`. */
 import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { chmod, mkdir, open, readdir, rename, rm } from "node:fs/promises";
@@ -21,14 +21,14 @@ import { configOf as muxConfigOf, muxSettings } from "../../mux/settings.js";
 import { failed, readIfPresent } from "../certs/files.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Settings } from "../site/site-schema.js";
-import { type LocalInterface, type Machine, type Outcome, UNIT_PATH } from "./machine.js";
+import { type LocalInterface, type LocalServer, type Outcome, UNIT_PATH } from "./local-server.js";
 
 const FILE_MODE = 0o644;
 const FOLDER_MODE = 0o755;
 /** Time limit in ms for the answer of a process on loopback. */
 const ANSWER_MS = 5_000;
 
-export const linuxMachine = (): Machine => ({
+export const linuxServer = (): LocalServer => ({
   isRoot: process.getuid?.() === 0,
   hostName: hostname(),
   hasSystemd: existsSync("/run/systemd/system"), // as sd_booted(3)

@@ -1,4 +1,4 @@
-/** The server on which `init`, `join`, `leave` and `restart` run. `linux-machine.ts` is the real one. */
+/** The server on which `init`, `join`, `leave` and `restart` run. `linux-server.ts` is the real one. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import type { Settings } from "../site/site-schema.js";
@@ -6,7 +6,7 @@ import type { Settings } from "../site/site-schema.js";
 /** Folders in which systemd looks for programs. */
 export const UNIT_PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
-export interface Machine extends Disk, Network {
+export interface LocalServer extends Disk, Network {
   readonly isRoot: boolean;
   readonly hostName: string;
   /** True if systemd is process 1. */

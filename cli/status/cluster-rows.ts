@@ -1,6 +1,6 @@
 /** Replicas, MUXes and hosts as the tables of the command line show them. */
-import type { ReplicaStatus } from "../lib/client/client.js";
-import type { ananta } from "../proto/gen/wire.js";
+import type { ReplicaStatus } from "../../lib/client/client.js";
+import type { ananta } from "../../proto/gen/wire.js";
 
 export interface ReplicaRow {
   /** Null: it did not answer, and no other replica knows the address. */

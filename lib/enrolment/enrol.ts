@@ -4,16 +4,16 @@
  * last, and the Managers give the same key the same answer.
  */
 import { generateKeyPairSync, randomBytes, X509Certificate } from "node:crypto";
-import { Client } from "../../lib/client/client.js";
-import { isEndpoint } from "../../lib/client/endpoints.js";
-import { cluster, enrolment, servers } from "../../lib/client/methods.js";
-import { endpointText, parseIpAddress } from "../../lib/core/address.js";
-import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { checkRoles, parseToken, type ServerRole } from "../../lib/core/join-token.js";
-import type { Network } from "../../lib/runtime/env.js";
-import { pinOf, proofOf } from "../../lib/runtime/key-proof.js";
-import { LocalAuthority, trustDomainOf } from "../../lib/runtime/node/enrolment/local-authority.js";
+import { Client } from "../client/client.js";
+import { isEndpoint } from "../client/endpoints.js";
+import { cluster, enrolment, servers } from "../client/methods.js";
+import { endpointText, parseIpAddress } from "../core/address.js";
+import { AnantaError } from "../core/errors.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../core/feature-level.js";
+import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
+import type { Network } from "../runtime/env.js";
+import { pinOf, proofOf } from "../runtime/key-proof.js";
+import { LocalAuthority, trustDomainOf } from "../runtime/node/enrolment/local-authority.js";
 import {
   CERTIFICATE_SECONDS,
   identitySettings,
@@ -27,10 +27,10 @@ import {
   writeCertificates,
   writeServerFile,
   writeServerJson,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
-import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
-import { issueCa } from "../../lib/runtime/node/tls/issue.js";
+} from "../runtime/node/enrolment/server-folder.js";
+import { createNodeEnv } from "../runtime/node/env.js";
+import { GrpcNetwork } from "../runtime/node/grpc-network.js";
+import { issueCa } from "../runtime/node/tls/issue.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { API_PORT } from "./tokens.js";
 

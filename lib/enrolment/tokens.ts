@@ -1,9 +1,9 @@
 /** Makes tokens. The secret is drawn here, and the Managers get only its hash. */
 import { randomBytes } from "node:crypto";
-import type { Client } from "../../lib/client/client.js";
-import { servers } from "../../lib/client/methods.js";
-import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../../lib/core/join-token.js";
-import { secretHashOf } from "../../lib/runtime/key-proof.js";
+import type { Client } from "../client/client.js";
+import { servers } from "../client/methods.js";
+import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../core/join-token.js";
+import { secretHashOf } from "../runtime/key-proof.js";
 
 /** Port of the Managers' API where an address has none. */
 export const API_PORT = 7_400;

@@ -1,14 +1,14 @@
 /** Replicas, MUXes and hosts as tables and documents. */
-import { API_VERSION } from "../lib/objects/kinds.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 import type { ClusterView } from "./cluster-view.js";
-import { listText } from "./objects/object-columns.js";
+import { listText } from "../objects/object-columns.js";
 import { hostFault } from "./host-problems.js";
-import { formatDuration } from "./terminal/durations.js";
-import type { Document } from "./terminal/output.js";
-import { stateCell } from "./terminal/style.js";
-import type { Cell } from "./terminal/table.js";
-import { ananta } from "../proto/gen/wire.js";
+import { formatDuration } from "../terminal/durations.js";
+import type { Document } from "../terminal/output.js";
+import { stateCell } from "../terminal/style.js";
+import type { Cell } from "../terminal/table.js";
+import { ananta } from "../../proto/gen/wire.js";
 
 /** Kind of row: its name, columns and document. */
 export interface Listing {

@@ -1,8 +1,8 @@
 /** Parser of flows in text: "tcp 198.51.100.10:40000 203.0.113.10:80" or "tcp:198.51.100.10:40000->203.0.113.10:80". */
-import { parseIpAddress } from "../lib/core/address.js";
-import { ananta } from "../proto/gen/wire.js";
-import { UsageError } from "./terminal/exit-codes.js";
-import { protocolText } from "./objects/object-columns.js";
+import { parseIpAddress } from "../../lib/core/address.js";
+import { ananta } from "../../proto/gen/wire.js";
+import { UsageError } from "../terminal/exit-codes.js";
+import { protocolText } from "../objects/object-columns.js";
 
 export interface Flow {
   readonly protocol: ananta.v1.Protocol;

@@ -1,7 +1,7 @@
 /** Common parts of the commands that drain hosts and MUXes. */
 import type { Command } from "commander";
-import type { Context } from "./context.js";
-import { EXIT, type ExitCode, UsageError } from "./terminal/exit-codes.js";
+import type { Context } from "../context.js";
+import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 
 /** Maximum length in characters of `--reason`. */
 const REASON_MAX = 256;

@@ -2,8 +2,8 @@
  * Files of `ananta cluster snapshot backup`. Their names have the time at which they were begun, so they sort by age.
  */
 import { join } from "node:path";
-import { isCompleteSnapshotFile } from "../manager/raft/index.js";
-import type { Disk } from "../lib/runtime/env.js";
+import { isCompleteSnapshotFile } from "../../manager/raft/index.js";
+import type { Disk } from "../../lib/runtime/env.js";
 
 const NAME = /^ananta-\d{8}T\d{6}Z\.snap$/;
 

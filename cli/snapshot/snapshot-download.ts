@@ -1,11 +1,11 @@
 /** Receives the state of the Managers from one of the replicas, for `ananta cluster snapshot save` and `backup`. */
 import type { Command } from "commander";
-import { cluster } from "../lib/client/methods.js";
-import { AnantaError, type ErrorCode } from "../lib/core/errors.js";
-import { writeSnapshotFile, type SnapshotFileFacts } from "../manager/raft/index.js";
-import type { Clock, MessageStream } from "../lib/runtime/env.js";
-import type { Context } from "./context.js";
-import { isInterrupted, untilInterrupted } from "./terminal/interruption.js";
+import { cluster } from "../../lib/client/methods.js";
+import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
+import { writeSnapshotFile, type SnapshotFileFacts } from "../../manager/raft/index.js";
+import type { Clock, MessageStream } from "../../lib/runtime/env.js";
+import type { Context } from "../context.js";
+import { isInterrupted, untilInterrupted } from "../terminal/interruption.js";
 
 /** Errors after which the next endpoint may succeed. */
 const ANOTHER_MAY_ANSWER: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED"]);

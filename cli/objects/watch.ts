@@ -1,17 +1,17 @@
 /** `get --watch`: shows the current state, then changes in log order until Ctrl-C. */
 import type { Command } from "commander";
-import { watchObjects } from "../lib/client/watch.js";
-import { documentFromWire } from "../lib/documents/wire.js";
-import type { ananta } from "../proto/gen/wire.js";
-import { type GetOptions, listsAllTenants } from "./reading.js";
-import type { Context } from "./context.js";
-import { EXIT, UsageError, type ExitCode } from "./terminal/exit-codes.js";
-import { objectHeader, objectRow } from "./objects/object-columns.js";
-import { isStructured, serialize } from "./terminal/output.js";
-import type { ObjectType } from "./objects/resource-types.js";
-import { createTable, type Cell } from "./terminal/table.js";
-import { withFields } from "../lib/runtime/message.js";
-import { metadataOf, statusOf } from "./message-parts.js";
+import { watchObjects } from "../../lib/client/watch.js";
+import { documentFromWire } from "../../lib/documents/wire.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { type GetOptions, listsAllTenants } from "../reading.js";
+import type { Context } from "../context.js";
+import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";
+import { objectHeader, objectRow } from "./object-columns.js";
+import { isStructured, serialize } from "../terminal/output.js";
+import type { ObjectType } from "./resource-types.js";
+import { createTable, type Cell } from "../terminal/table.js";
+import { withFields } from "../../lib/runtime/message.js";
+import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 
 export interface WatchRequest {
   readonly type: ObjectType;
