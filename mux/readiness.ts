@@ -1,6 +1,6 @@
 /** Lists what prevents a MUX from doing its work. /readyz, metrics and `ananta get muxes` show this list. */
 import type { IpAddress } from "../lib/core/brands.js";
-import type { ManagerClientStatus } from "./control/manager-client.js";
+import type { ManagerClientStatus } from "./control/mux-manager-client.js";
 import type { RouterSessionStatus } from "./routing/route-announcer.js";
 
 /** State of this MUX's routes at its routers. */

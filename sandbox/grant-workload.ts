@@ -13,7 +13,7 @@ import type { Env } from "../lib/runtime/env.js";
 import { hex } from "../lib/core/hex.js";
 import { type ManagerApi, type PortBlock, type TransportProtocol } from "./control/manager-api.js";
 import { GrantLedger } from "./ownership.js";
-import { Turns } from "./turns.js";
+import { FixedSchedule } from "./fixed-schedule.js";
 
 export interface GrantPlan {
   readonly host: string;
@@ -78,7 +78,7 @@ export class GrantWorkload {
     const held: PortBlock[] = [];
     const first = index % this.#api.endpoints.length;
     const owner = { host: this.#plan.host, incarnation: this.#incarnation, dip };
-    const turns = new Turns(
+    const turns = new FixedSchedule(
       clock.nowMs() + (this.#plan.periodMs * index) / this.#plan.dips.length,
       this.#plan.periodMs,
     );

@@ -11,7 +11,7 @@ import { unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { Owner } from "../kernel/containers/cgroups.js";
-import { Processes, type Witness } from "../kernel/containers/processes.js";
+import { NamespaceOwners, type Witness } from "../kernel/containers/namespace-owners.js";
 import { type FarEnd, FarEnds } from "../kernel/network/far-ends.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
@@ -55,7 +55,7 @@ export interface ContainersOptions {
 export class Containers {
   readonly #options: ContainersOptions;
   readonly #farEnds = new FarEnds();
-  readonly #processes = new Processes((pid) => this.#farEnds.namespaceOf(pid));
+  readonly #processes = new NamespaceOwners((pid) => this.#farEnds.namespaceOf(pid));
   /** By index of the interface. */
   readonly #veths = new Map<number, Veth>();
   #all: readonly Container[] = [];

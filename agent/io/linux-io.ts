@@ -17,7 +17,7 @@ import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
 import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
 import { HostRouteMaps } from "../kernel/host-route-maps.js";
-import { KnownFlows } from "../kernel/flow-maps.js";
+import { FlowMaps } from "../kernel/flow-maps.js";
 import { FROM_SERVER, NewConnections } from "../kernel/new-connections.js";
 import { PortTables } from "../kernel/port-tables.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
@@ -93,7 +93,7 @@ export class LinuxIo implements PacketIo {
   readonly #options: LinuxIoOptions;
   readonly #network = HostNetwork.shared;
   readonly #programs: HostPrograms;
-  readonly #known: KnownFlows;
+  readonly #known: FlowMaps;
   readonly #logged: LoggedPackets;
   readonly #routes: HostRoutes;
   readonly #routeMaps: HostRouteMaps;
@@ -138,7 +138,7 @@ export class LinuxIo implements PacketIo {
     const programs = new HostPrograms(uplink, hooks);
     const connections = new NewConnections(programs.maps);
     this.#programs = programs;
-    this.#known = new KnownFlows(programs, connections);
+    this.#known = new FlowMaps(programs, connections);
     if (!config.fast) {
       this.#known.forgetAll();
       connections.stop();

@@ -58,7 +58,7 @@ export interface FlowEntry {
   readonly value: DataView;
 }
 
-export class KnownFlows implements KernelFlows {
+export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
   readonly #muxes: BpfMap;

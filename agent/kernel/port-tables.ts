@@ -9,7 +9,7 @@ import {
 import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { nameOfKey } from "./host-programs.js";
-import type { FlowEntry, KnownFlows, MachineInterfaces } from "./flow-maps.js";
+import type { FlowEntry, FlowMaps, MachineInterfaces } from "./flow-maps.js";
 import { SharedPortTable } from "./port-table.js";
 import { seenNow } from "./seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";
@@ -27,13 +27,13 @@ interface OpenTable {
 export class PortTables implements KernelPorts {
   readonly #destinations: BpfMap;
   readonly #tables: number;
-  readonly #flows: Pick<KnownFlows, "machine" | "entriesOf">;
+  readonly #flows: Pick<FlowMaps, "machine" | "entriesOf">;
   readonly #open = new Map<number, OpenTable>();
   /** Null until the first table is opened: most hosts never need it. */
   #memory: ArrayBuffer | null = null;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>, flows: Pick<KnownFlows, "machine" | "entriesOf">) {
+  constructor(maps: ReadonlyMap<string, number>, flows: Pick<FlowMaps, "machine" | "entriesOf">) {
     this.#destinations = new BpfMap(maps.get("destinations")!);
     this.#tables = maps.get("port_tables")!;
     this.#flows = flows;

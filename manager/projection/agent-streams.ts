@@ -27,7 +27,7 @@ import { PortReports } from "./port-reports.js";
 import { Questions } from "./questions.js";
 import { checkOrigin } from "./origin.js";
 import { HealthReports } from "./health-report.js";
-import { ReceiverSession, Sessions } from "./receiver-session.js";
+import { ReceiverSession, OpenSessions } from "./receiver-session.js";
 import { mayMissIdentities, registration } from "./registration.js";
 import { INITIAL_WINDOW } from "./stream-windows.js";
 import { TenantTurns } from "./tenant-turns.js";
@@ -64,7 +64,7 @@ export class AgentStreams {
   readonly traffic: HostTraffics;
   readonly tenantTurns: TenantTurns;
   readonly #options: AgentSessionOptions;
-  readonly #sessions = new Sessions<AgentSession>();
+  readonly #sessions = new OpenSessions<AgentSession>();
   #pumpedTo = 0 as LogIndex;
 
   constructor(options: AgentStreamsOptions) {

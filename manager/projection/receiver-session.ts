@@ -201,7 +201,7 @@ function messageOf(projection: WireUpdate): ToReceiver {
 }
 
 /** The open sessions of one kind of receiver. */
-export class Sessions<Session extends { end(error: AnantaError): void }> {
+export class OpenSessions<Session extends { end(error: AnantaError): void }> {
   readonly #open = new Set<Session>();
   #epoch = 0;
 

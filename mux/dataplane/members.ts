@@ -17,7 +17,7 @@ import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
-import type { DipTable } from "./dip-table.js";
+import type { DipLocators } from "./dip-locators.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 /** State of a member that has left its pool while flows may still refer to it. */
@@ -82,7 +82,7 @@ export class MemberTable {
    * Stores the current members of a pool. The caller has checked that there is room, and has called `takePool` for all
    * pools of the change.
    */
-  putPool(pool: MuxPoolItem, dips: DipTable): void {
+  putPool(pool: MuxPoolItem, dips: DipLocators): void {
     for (const { dipId, state } of pool.members) this.#put(pool, dipId, state ?? MEMBER_UP, dips);
     const down = pool.members.filter(({ state }) => state === MEMBER_DOWN);
     const serving = new Set(down.length === 0 ? [] : servingMembers(pool));
@@ -132,7 +132,7 @@ export class MemberTable {
     }
   }
 
-  #put(pool: MuxPoolItem, dipId: number, state: MemberState, dips: DipTable): void {
+  #put(pool: MuxPoolItem, dipId: number, state: MemberState, dips: DipLocators): void {
     let slot = this.#slots.find(pool.poolId, dipId);
     if (slot === NOT_FOUND) {
       if (this.#slots.size === this.capacity) this.#freeGone();

@@ -45,7 +45,7 @@ import {
   type KernelRoutes,
   type KernelTotals,
 } from "./kernel-tables.js";
-import { KnownFlows } from "./known-flows.js";
+import { FlowInstaller } from "./flow-installer.js";
 import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";
 import { MuxPipeline } from "./pipeline.js";
@@ -123,7 +123,7 @@ export interface MuxDataplane extends PacketProcessor {
   /** True if the VIP is in the tables, whether announced or not. */
   hasVip(vip: IpAddress): boolean;
   /** Flows to add to the kernel's table. Null: without `kernel`. */
-  readonly known: KnownFlows | null;
+  readonly known: FlowInstaller | null;
   /** Returns what the kernel's program has forwarded and dropped by itself. All other counters include it. */
   forwardedByKernel(): KernelTotals;
 }
@@ -149,7 +149,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   );
   const { secondChance = true } = options;
   const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel, secondChance);
-  const known = kernel === null ? null : new KnownFlows(kernel);
+  const known = kernel === null ? null : new FlowInstaller(kernel);
   const flowTable = new FlowTable(layout, { ...MUX_TIMEOUTS, ...options.timeouts }, kernel);
   const tables = new MuxTables(layout, flowTable, { hasIpv6Locators: addressIpv6 !== null }, kernel);
   const events = new EventRing(layout.events);

@@ -42,13 +42,13 @@ import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
 import { type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import { Handshakes } from "./handshakes.js";
-import type { KnownFlows } from "./known-flows.js";
+import type { FlowInstaller } from "./flow-installer.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";
 import { PinnedFlows } from "./pinned-flows.js";
 import { Relay } from "./relay.js";
 import type { MuxTables } from "./tables.js";
-import { TunnelErrors } from "./tunnel-errors.js";
+import { MuxTunnelErrors } from "./mux-tunnel-errors.js";
 
 // Indexes into `#counts`.
 const RECEIVED_PACKETS = 0;
@@ -60,7 +60,7 @@ export interface MuxPipelineOptions extends EncapsulatorOptions {
   /** Maximum length of a packet in bytes, with its outer header. */
   readonly fabricMtuBytes: number;
   /** Flows that the kernel forwards by itself. Null: it forwards none. */
-  readonly known: KnownFlows | null;
+  readonly known: FlowInstaller | null;
 }
 
 export class MuxPipeline {
@@ -78,10 +78,10 @@ export class MuxPipeline {
   readonly #flows: FlowTable;
   readonly #samples: PacketSamples;
   readonly #encapsulator: Encapsulator;
-  readonly #tunnelErrors: TunnelErrors;
+  readonly #tunnelErrors: MuxTunnelErrors;
   readonly #selector: DipSelector;
   readonly #header = createPacketHeader();
-  readonly #known: KnownFlows | null;
+  readonly #known: FlowInstaller | null;
   readonly #fairDrops: RandomDrops;
   #hasherGeneration = 0;
   /** True if the kernel could forward the current packet by itself. */
@@ -99,7 +99,7 @@ export class MuxPipeline {
     this.#samples = samples;
     this.paths = new PathMtus(layout.pathMtus, options.fabricMtuBytes);
     this.#encapsulator = new Encapsulator(options, this.paths);
-    this.#tunnelErrors = new TunnelErrors(tables, this.paths);
+    this.#tunnelErrors = new MuxTunnelErrors(tables, this.paths);
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
     this.handshakes = new Handshakes(flows, tables.members);
     this.#pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);

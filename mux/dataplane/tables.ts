@@ -20,7 +20,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
 import { type Avoided, AvoidedMembers } from "./avoided-members.js";
 import { DipByPort } from "./dip-by-port.js";
-import { DipTable } from "./dip-table.js";
+import { DipLocators } from "./dip-locators.js";
 import type { FlowTable } from "./flow-table.js";
 import { KernelBalancer } from "./kernel-balancer.js";
 import type { KernelTables } from "./kernel-tables.js";
@@ -34,7 +34,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly vips: VipTable;
   readonly rules: RuleTable;
   readonly pools = new PoolTable();
-  readonly dips: DipTable;
+  readonly dips: DipLocators;
   /** Port ranges that DIPs own for SNAT. */
   readonly snat: DipByPort;
   /** Ports of inbound NAT. */
@@ -81,7 +81,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.#flows = flows;
     this.vips = new VipTable(layout.vips, kernel);
     this.rules = new RuleTable(layout.rules);
-    this.dips = new DipTable(layout.dips, kernel);
+    this.dips = new DipLocators(layout.dips, kernel);
     this.snat = new DipByPort(layout.snatRanges, RANGE_SHIFT);
     this.nats = new DipByPort(layout.nats);
     this.members = new MemberTable(layout.members, kernel);

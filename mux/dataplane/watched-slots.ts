@@ -4,17 +4,17 @@
  */
 import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { KnownFlows } from "./known-flows.js";
+import type { FlowInstaller } from "./flow-installer.js";
 import type { MuxTables } from "./tables.js";
 
 export class WatchedSlots {
   readonly #tables: MuxTables;
-  readonly #known: KnownFlows | null;
+  readonly #known: FlowInstaller | null;
   #scopes: readonly CaptureScope[] = [];
   /** Generation of the tables in which the slots were looked up. */
   #generation = 0;
 
-  constructor(tables: MuxTables, known: KnownFlows | null) {
+  constructor(tables: MuxTables, known: FlowInstaller | null) {
     this.#tables = tables;
     this.#known = known;
   }

@@ -1,6 +1,6 @@
 /** Faults that only an agent or a MUX knows, on their way to `ananta status` and `ananta scope`. */
 import { expect, it } from "vitest";
-import { PortReports as AgentReports } from "../../agent/control/port-reports.js";
+import { PortReporter } from "../../agent/control/port-reporter.js";
 import { clusterView } from "../../cli/status/cluster-view.js";
 import { finding, verdict, withSiteFaults } from "../../cli/scope/verdict.js";
 import type { HostId } from "../../lib/core/brands.js";
@@ -23,7 +23,7 @@ function problemsOf(more: ananta.v1.ClusterStatusResponse.$Properties): readonly
 it("an agent reports at once when it cannot forward and when it can again, and nothing in between", () => {
   const { clock } = virtualTime();
   const manager = new PortReports(clock);
-  const agent = new AgentReports(
+  const agent = new PortReporter(
     { clock, certificateExpiresAtMs: () => 0, certificateLifetimeMs: () => 0 },
     { portsInUse: () => [], withoutPorts: () => [], otherRegionBytes: () => [] },
   );

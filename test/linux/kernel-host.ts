@@ -23,7 +23,7 @@ import {
   SHARED_MAPS,
 } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
-import { KnownFlows } from "../../agent/kernel/flow-maps.js";
+import { FlowMaps } from "../../agent/kernel/flow-maps.js";
 import { FROM_SERVER, NewConnections } from "../../agent/kernel/new-connections.js";
 import { PortTables } from "../../agent/kernel/port-tables.js";
 import { seenNow } from "../../agent/kernel/seen-clock.js";
@@ -60,7 +60,7 @@ const ENDPOINTS = 16;
 
 /** Maps and programs of the host. */
 export class HostKernel {
-  readonly flows: KnownFlows;
+  readonly flows: FlowMaps;
   /** A table that the pipeline has renewed stays in use, however slowly a test runs. */
   readonly ports: KernelPorts = {
     open: (index, destination) => this.#tables.open(index, destination),
@@ -98,7 +98,7 @@ export class HostKernel {
     const maps = this.#maps;
     const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
-    this.flows = new KnownFlows({ maps, tookOver: false }, this.#connections);
+    this.flows = new FlowMaps({ maps, tookOver: false }, this.#connections);
     this.#tables = new PortTables(maps, this.flows);
     const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
     for (const { dipId, address, locator } of [...Object.values(MACHINES), ...more]) {

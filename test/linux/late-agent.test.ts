@@ -15,7 +15,7 @@ import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
-import { KnownFlows } from "../../agent/kernel/flow-maps.js";
+import { FlowMaps } from "../../agent/kernel/flow-maps.js";
 import { NewConnections } from "../../agent/kernel/new-connections.js";
 import { seenNow } from "../../agent/kernel/seen-clock.js";
 import { addressWords } from "../../lib/packet/address-words.js";
@@ -42,7 +42,7 @@ function message(kind: HostProbeMessage["kind"], from: string, to: string, forma
 
 describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
   let object: BpfObject;
-  let flows: KnownFlows;
+  let flows: FlowMaps;
   let connections: NewConnections;
   const fromWire = (packet: Uint8Array): TcResult => runTc(object.program("ananta_wire"), packet);
   const fromTap = (packet: Uint8Array): TcResult => runTc(object.program("ananta_sending"), packet);
@@ -64,7 +64,7 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
     routes.setTap(LOOPBACK);
     for (const { host } of [IPV4, IPV6]) object.map("addresses").set(addressKey(words(host)), Uint32Array.of(LOCATOR));
     connections = new NewConnections(maps);
-    flows = new KnownFlows({ maps, tookOver: false }, connections);
+    flows = new FlowMaps({ maps, tookOver: false }, connections);
     flows.setMuxes([words(IPV4.mux), words(IPV6.mux)]);
   });
   afterEach(() => object.close());

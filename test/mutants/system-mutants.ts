@@ -201,7 +201,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "mux-acknowledges-what-it-has-heard-of",
-    file: "mux/control/manager-client.ts",
+    file: "mux/control/mux-manager-client.ts",
     find: "return { ack: { clusterEpoch, index, renewal: this.#lease.renew(nowMs) } };",
     replace:
       "return { ack: { clusterEpoch, index: Math.max(index, this.#appliedSomewhere), renewal: this.#lease.renew(nowMs) } };",

@@ -55,3 +55,13 @@ describe.each(RULES)("$title", ({ forbidden, bad, good }) => {
     for (const text of good) expect(text).not.toMatch(forbidden);
   });
 });
+
+test("no two classes of the product have the same name", () => {
+  const classes = sources
+    .filter(({ path }) => !path.startsWith("test"))
+    .flatMap(({ path, text }) =>
+      [...text.matchAll(/^\s*(?:export )?(?:abstract )?class (\w+)/gm)].map(([, name]) => ({ name, path })),
+    );
+  expect(classes.length).toBeGreaterThan(300);
+  expect(classes.filter((one) => classes.some((other) => other !== one && other.name === one.name))).toEqual([]);
+});

@@ -13,7 +13,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
 import { type HostCounters, NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";
-import type { KnownFlows } from "./known-flows.js";
+import type { FlowOffload } from "./flow-offload.js";
 import { NatFlow } from "./nat-flow.js";
 import { ESTABLISHED, INBOUND, type NatState, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
@@ -33,7 +33,7 @@ export interface InheritedParts {
   readonly counters: HostCounters;
   readonly ports: SnatPorts;
   readonly mappings: EndpointMappings;
-  readonly known: KnownFlows;
+  readonly known: FlowOffload;
   readonly copy: FlowCopy;
 }
 

@@ -7,7 +7,7 @@
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { type HostCounters, NO_COUNTER, OF_SNAT } from "../counters.js";
-import type { KnownFlows } from "../flows/known-flows.js";
+import type { FlowOffload } from "../flows/flow-offload.js";
 import { HALF_OPEN, type NatState } from "../flows/nat-state.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
@@ -47,7 +47,7 @@ interface TrafficParts {
   readonly tables: HostTables;
   readonly addresses: Addresses;
   readonly counters: HostCounters;
-  readonly known: KnownFlows;
+  readonly known: FlowOffload;
 }
 
 export class VipTraffic {

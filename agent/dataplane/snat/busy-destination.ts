@@ -21,7 +21,7 @@ import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { DirectFlows } from "../flows/direct-flows.js";
-import type { KnownFlows } from "../flows/known-flows.js";
+import type { FlowOffload } from "../flows/flow-offload.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { HOLD_REMOTE, type NatState } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
@@ -36,7 +36,7 @@ export interface DestinationParts {
   readonly nat: NatState;
   readonly ports: SnatPorts;
   readonly direct: DirectFlows;
-  readonly known: KnownFlows;
+  readonly known: FlowOffload;
 }
 
 /** Set of ports that allocates nothing. */

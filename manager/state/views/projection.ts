@@ -19,7 +19,7 @@ import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import { EndpointCounts } from "./endpoint-counts.js";
 import { hostDipItems } from "./host-dip-items.js";
-import { HostTables } from "./host-tables.js";
+import { PoolRows } from "./pool-rows.js";
 import {
   dipItems,
   hostMuxItems,
@@ -70,7 +70,7 @@ export class Projection {
   readonly #shownAddresses = new Map<VipId, IpAddress>();
   /** Hosts whose views contain the DIPs. */
   readonly #shownHosts = new Map<DipId, HostId>();
-  readonly #tables = new HostTables();
+  readonly #tables = new PoolRows();
   readonly #memberRows = new MemberRows();
   readonly endpoints = new EndpointCounts();
 

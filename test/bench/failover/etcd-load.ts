@@ -2,7 +2,7 @@
  * The same load for etcd: the same number of requesters at the same times, spread over all members, each with one open
  * write. A refused write goes to the next member at once, and one without an answer after 150 ms.
  */
-import { Turns } from "../../../sandbox/turns.js";
+import { FixedSchedule } from "../../../sandbox/fixed-schedule.js";
 import type { EtcdClient } from "../etcd/etcd-client.js";
 import { keyOf, valueOf } from "../replica/payload.js";
 import { pause } from "./gaps.js";
@@ -26,7 +26,7 @@ export class EtcdLoad {
     const { requesters, periodMs } = options;
     const nowMs = performance.now();
     this.#running = Array.from({ length: requesters }, (_, id) =>
-      this.#request(id, new Turns(nowMs + (periodMs * id) / requesters, periodMs)),
+      this.#request(id, new FixedSchedule(nowMs + (periodMs * id) / requesters, periodMs)),
     );
   }
 
@@ -35,7 +35,7 @@ export class EtcdLoad {
     await Promise.all(this.#running);
   }
 
-  async #request(id: number, turns: Turns): Promise<void> {
+  async #request(id: number, turns: FixedSchedule): Promise<void> {
     await pause(turns.untilNextMs(performance.now()));
     let member = id % this.#members;
     for (let round = 0; !this.#stopping; round++) {

@@ -12,7 +12,7 @@ import { MINIMAL_OBJECT } from "./minimal.js";
 import { bareHop, WAY } from "../../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { KernelTables, NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
-import { KnownFlows } from "../../../mux/dataplane/known-flows.js";
+import { FlowInstaller } from "../../../mux/dataplane/flow-installer.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { buildTcpPacket } from "../../../lib/packet/build.js";
 import { createPacketHeader } from "../../../lib/packet/header.js";
@@ -77,7 +77,7 @@ function muxProgram(packet: Uint8Array, format: TunnelFormat): BpfObject {
   const kernel = new KernelTables(program);
   kernel.followPaths(new PathMtus(8, 1_500));
   kernel.putDip(1, LOCATOR, false, format);
-  const known = new KnownFlows(kernel);
+  const known = new FlowInstaller(kernel);
   const batch = new PacketBatch();
   batch.append(packet);
   const header = createPacketHeader();

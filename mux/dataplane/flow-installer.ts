@@ -45,7 +45,7 @@ export class FlowNotes {
   }
 }
 
-export class KnownFlows {
+export class FlowInstaller {
   readonly ipv4 = new FlowNotes(KEY.sizeof);
   readonly ipv6 = new FlowNotes(KEY_IPV6.sizeof);
   /** Upper half of the flow's hash, and its number of packets, per index. */

@@ -6,7 +6,7 @@ import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { HOST_OBJECT, loadHostObject, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
-import { KnownFlows, type MachineInterfaces } from "../../agent/kernel/flow-maps.js";
+import { FlowMaps, type MachineInterfaces } from "../../agent/kernel/flow-maps.js";
 import { NewConnections } from "../../agent/kernel/new-connections.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
@@ -33,9 +33,9 @@ afterAll(() => {
   if (isRoot) host.close();
 });
 
-const processOf = (tookOver: boolean, object = host): KnownFlows => {
+const processOf = (tookOver: boolean, object = host): FlowMaps => {
   const maps = new Map(["flows", "records", "muxes"].map((name) => [name, object.map(name).fd]));
-  return new KnownFlows({ maps, tookOver });
+  return new FlowMaps({ maps, tookOver });
 };
 
 /** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
@@ -98,7 +98,7 @@ it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which c
 it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)", () => {
   const maps = mapsOf(host, SHARED_MAPS);
   const connections = new NewConnections(maps);
-  const flows = new KnownFlows({ maps, tookOver: false }, connections);
+  const flows = new FlowMaps({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
   const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN, choice: null, machine: 1 };
   flows.setEndpoints(dipIds.map((dipId) => ({ ...endpoint, dipId, vipPort: FLOW.vipPort + dipId })));

@@ -14,13 +14,13 @@ import { type Digest, EMPTY_DIGEST, xorDigests } from "../../../lib/dataplane/di
 import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { View } from "./view.js";
 
-interface PoolRows {
+interface RowsOfPool {
   readonly view: View<HostItem>;
   readonly hosts: ReadonlySet<HostId>;
 }
 
-export class HostTables {
-  readonly #pools = new Map<PoolId, PoolRows>();
+export class PoolRows {
+  readonly #pools = new Map<PoolId, RowsOfPool>();
   readonly #poolsByHost = new Map<HostId, Set<PoolId>>();
   /** Changes not yet taken, by host. Hosts share the lists. */
   readonly #changes = new Map<HostId, (readonly HostChange[])[]>();

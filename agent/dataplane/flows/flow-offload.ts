@@ -63,7 +63,7 @@ export interface KnownParts {
   fabricMtuBytes: number;
 }
 
-export class KnownFlows {
+export class FlowOffload {
   /** Flows of the previous process that are still in use, longest idle first. */
   readonly inherited: readonly InheritedFlow[];
   readonly tallies: KernelTallies;

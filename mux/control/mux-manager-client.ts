@@ -113,7 +113,7 @@ export interface ManagerClientStatus extends FollowerStatus {
   readonly pool: readonly string[];
 }
 
-export class ManagerClient {
+export class MuxManagerClient {
   readonly #options: ManagerClientOptions;
   readonly #log: Log;
   readonly #follower: Follower<ToManager, FromManager, MuxItem>;

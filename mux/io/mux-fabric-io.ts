@@ -5,7 +5,7 @@ import type { Clock, DatagramNetwork, DatagramSocket, Timer } from "../../lib/ru
 import type { FabricIoConfig } from "../config.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 
-export class FabricIo implements PacketIo {
+export class MuxFabricIo implements PacketIo {
   readonly #clock: Clock;
   readonly #datagrams: DatagramNetwork;
   readonly #config: FabricIoConfig;

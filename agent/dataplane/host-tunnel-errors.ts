@@ -15,7 +15,7 @@ import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { CONTINUE, type Verdict } from "./verdict.js";
 
-export class TunnelErrors {
+export class HostTunnelErrors {
   readonly #parts: HostParts;
   readonly #quoted = createPacketHeader();
 

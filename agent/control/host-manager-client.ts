@@ -37,7 +37,7 @@ import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js
 import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
 import type { Machines } from "./machines.js";
-import { PortReports } from "./port-reports.js";
+import { PortReporter } from "./port-reporter.js";
 import { PortRequests } from "./port-requests.js";
 import type { ServedTables } from "./served-tables.js";
 import { TrafficAnswers } from "./traffic-answers.js";
@@ -99,14 +99,14 @@ export interface ManagerClientStatus extends FollowerStatus {
   readonly refusals: number;
 }
 
-export class ManagerClient {
+export class HostManagerClient {
   readonly #options: ManagerClientOptions;
   readonly #log: Log;
   readonly #follower: Follower<ToManager, FromManager, HostItem>;
   readonly #inForce: InForce;
   readonly #requests: PortRequests;
   readonly #dipLists: DipLists;
-  readonly #portReports: PortReports;
+  readonly #portReports: PortReporter;
   readonly #trafficReports: TrafficReports;
   readonly #trafficAnswers: TrafficAnswers;
   #hostId = 0;
@@ -117,7 +117,7 @@ export class ManagerClient {
     const { env, config, dataplane, held } = options;
     const { timings } = config;
     this.#log = env.log;
-    this.#portReports = new PortReports(env, dataplane);
+    this.#portReports = new PortReporter(env, dataplane);
     this.#trafficReports = new TrafficReports(env, options.traffic);
     this.#trafficAnswers = new TrafficAnswers(env.clock, options.vipTraffic);
     this.#inForce = new InForce({

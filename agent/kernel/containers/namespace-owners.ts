@@ -16,7 +16,7 @@ export interface Witness extends Owner {
   readonly pid: number;
 }
 
-export class Processes {
+export class NamespaceOwners {
   readonly #namespaceOf: (pid: number) => number | null;
   /** Pods and containers around this process, as on a node that is a container. They are no machines of the node. */
   readonly #enclosing = new Set(ownersIn(read("self", "cgroup")).map(({ identity }) => identity));

@@ -9,7 +9,7 @@ import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { TunnelPlan } from "../hosts/tunnel-plan.js";
 import type { KernelTables } from "./kernel-tables.js";
 
-export class DipTable {
+export class DipLocators {
   readonly #slots: RecordTable;
   /** Locator of each slot, four words. */
   readonly locators: Int32Array;

@@ -29,7 +29,7 @@ export interface ReportedPorts {
   otherRegionBytes(): readonly { readonly vipId: VipId; readonly bytes: number }[];
 }
 
-export class PortReports {
+export class PortReporter {
   readonly #env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">;
   readonly #dataplane: ReportedPorts;
   readonly #sentAtMs = new WeakMap<Stream, number>();

@@ -9,7 +9,7 @@ import type { Clock, DatagramNetwork, DatagramSocket, Timer } from "../../lib/ru
 import type { DipConfig, FabricIoConfig } from "../config.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 
-export class FabricIo implements PacketIo {
+export class HostFabricIo implements PacketIo {
   readonly kernel = null;
   cutsSegments = true;
   readonly #clock: Clock;

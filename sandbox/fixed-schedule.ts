@@ -1,5 +1,5 @@
 /** Schedule of one requester: fixed times, a period apart, independent of how long the answers take. */
-export class Turns {
+export class FixedSchedule {
   readonly #firstMs: number;
   readonly #periodMs: number;
 

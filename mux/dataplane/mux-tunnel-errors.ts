@@ -15,7 +15,7 @@ import type { MuxTables } from "./tables.js";
 
 const FLOW_LABEL_MASK = 0xf_ffff;
 
-export class TunnelErrors {
+export class MuxTunnelErrors {
   readonly #tables: MuxTables;
   readonly #paths: PathMtus;
   readonly #quoted = createPacketHeader();

@@ -1,6 +1,6 @@
 /** Packets of the built-in network find their machines. */
 import { expect, test } from "vitest";
-import { FabricIo } from "../../../agent/io/fabric-io.js";
+import { HostFabricIo } from "../../../agent/io/host-fabric-io.js";
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
@@ -8,7 +8,12 @@ import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 test("machines that exchange their ids, as after a restore, get the packets of their new ones", async () => {
   const world = new VirtualWorld({ seed: testSeed("fabric io") });
   const { clock, datagrams } = world.env("host");
-  const io = new FabricIo(clock, datagrams, { kind: "fabric", listen: "host:1", router: "host:2", vmListen: "host:3" });
+  const io = new HostFabricIo(clock, datagrams, {
+    kind: "fabric",
+    listen: "host:1",
+    router: "host:2",
+    vmListen: "host:3",
+  });
   await world.run(io.start(() => undefined));
   const nics = ["host:4", "host:5"];
   const reached: string[] = [];

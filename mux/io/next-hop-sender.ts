@@ -33,7 +33,7 @@ export interface PacketSenderOptions {
   readonly isVip: (address: IpAddress) => boolean;
 }
 
-export class PacketSender {
+export class NextHopSender {
   /** Packets that had no next hop, and packets that were due while the interface was gone. */
   unrouted = 0;
   readonly #options: PacketSenderOptions;
