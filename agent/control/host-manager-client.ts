@@ -26,7 +26,8 @@ import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.
 import type { AgentConfig } from "../config.js";
 import type { MemberHealth } from "../health/monitor.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
-import type { PortUse, RangeRef } from "../dataplane/snat/snat-ports.js";
+import type { PortUse } from "../dataplane/snat/port-summaries.js";
+import type { RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
 import type { VipTraffic } from "../dataplane/records/vip-traffic.js";

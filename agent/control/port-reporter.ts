@@ -9,7 +9,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
-import type { PortUse } from "../dataplane/snat/snat-ports.js";
+import type { PortUse } from "../dataplane/snat/port-summaries.js";
 
 type Stream = ReplicaStream<ananta.v1.AgentToManager.$Properties>;
 

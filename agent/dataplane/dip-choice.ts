@@ -144,7 +144,7 @@ export class DipChoice {
       const isCopy = !nat.isClosed(entry) && rule !== NOT_FOUND && tables.owners.serves(rule, dipId);
       return isCopy ? NOT_FOUND : this.#byPort();
     }
-    const mayBeHere = this.#life.hasUnknownFlows(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
+    const mayBeHere = this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
     return mayBeHere && rule !== NOT_FOUND ? this.#olderOwner(rule, dipId) : NOT_FOUND;
   }
 

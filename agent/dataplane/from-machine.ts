@@ -219,7 +219,7 @@ export class FromMachine {
     const { inner, dipId } = packet;
     const isOfEndpoint = this.#parts.tables.endpoints.leadsTo(dipId, PROTOCOL_TCP, inner.sourcePort);
     const { life } = this.#stages;
-    const mayBeOpen = life.hasUnknownFlows(PROTOCOL_TCP, nowMs) || life.hasQuietConnections(nowMs);
+    const mayBeOpen = life.unknown.hasInbound(PROTOCOL_TCP, nowMs) || life.unknown.hasQuietConnections(nowMs);
     if (!isOfEndpoint || !mayBeOpen) answerUnreachable(packet, dipId, out);
     return DROP.no_flow;
   }
@@ -241,7 +241,7 @@ export class FromMachine {
 
   /** True if the segment may belong to a connection from before a restart, which the groups have let in. */
   #mayAnswerClient({ inner, destination, slot }: HostPacket, groups: readonly string[], nowMs: number): boolean {
-    if (!mayAnswerClient(inner) || !this.#stages.life.hasQuietConnections(nowMs)) return false;
+    if (!mayAnswerClient(inner) || !this.#stages.life.unknown.hasQuietConnections(nowMs)) return false;
     const request = { slot, source: destination, isHairpin: false, inner };
     return isAllowedIn(this.#parts.tables, groups, request, inner.sourcePort, []);
   }
@@ -276,10 +276,10 @@ export class FromMachine {
   #mayBeReply({ inner }: HostPacket, isOwnAddress: boolean, isInternal: boolean, nowMs: number): boolean {
     const { life } = this.#stages;
     const { protocol } = inner;
-    const hasUnknownFlows = life.hasUnknownFlows(protocol, nowMs);
+    const hasUnknownFlows = life.unknown.hasInbound(protocol, nowMs);
     if (protocol === PROTOCOL_TCP) {
       const mayBeDirect = isInternal && isOwnAddress;
-      return !startsTcpFlow(inner) && (!mayBeDirect || hasUnknownFlows || life.hasQuietConnections(nowMs));
+      return !startsTcpFlow(inner) && (!mayBeDirect || hasUnknownFlows || life.unknown.hasQuietConnections(nowMs));
     }
     if (!hasUnknownFlows || isIcmp(inner)) return false;
     return !isOwnAddress || !hasPorts(protocol) || inner.destinationPort > WELL_KNOWN_PORT_MAX;

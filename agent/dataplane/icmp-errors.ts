@@ -152,7 +152,7 @@ export class IcmpErrors {
     const { slot, dipId } = packet;
     const { inner, source: vip, destination: client } = this.#quoted;
     const { protocol, sourcePort: vipPort } = inner;
-    if (!hasPorts(protocol) || !this.#life.hasUnknownFlows(protocol, nowMs)) return DROP.icmp_unmatched;
+    if (!hasPorts(protocol) || !this.#life.unknown.hasInbound(protocol, nowMs)) return DROP.icmp_unmatched;
     const endpoint = endpoints.find(vip, protocol, vipPort, dipId);
     const own = tables.address[slot]!; // a slot in use
     if (endpoint === NOT_FOUND || isIpv6Number(vip) !== isIpv6Number(own)) return DROP.icmp_unmatched;

@@ -216,14 +216,14 @@ export class HostPipeline {
   }
 
   #circumstances(nowMs: number): Circumstances {
-    const hasUnknownFlows = this.#life.hasUnknownFlows(PROTOCOL_UDP, nowMs);
+    const hasUnknownFlows = this.#life.unknown.hasInbound(PROTOCOL_UDP, nowMs);
     const { fabricMtuBytes } = this.#parts;
     return { fabricMtuBytes, unknownFromPort: hasUnknownFlows ? WELL_KNOWN_PORT_MAX + 1 : Infinity };
   }
 
   /** See `FlowLife.restarted`. */
   restarted(tookOver: boolean): void {
-    this.#life.restarted(tookOver);
+    this.#life.unknown.restarted(tookOver);
   }
 
   /** Creates entries for flows in the copy of the former process, as soon as the tables have their DIPs. */

@@ -13,7 +13,8 @@
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
-import { KERNEL_LAYOUT, type KernelTables } from "./kernel-tables.js";
+import { KERNEL_LAYOUT } from "./kernel-memory.js";
+import type { KernelTables } from "./kernel-tables.js";
 
 /**
  * Number of packets before a flow is listed. A connection with one request and one answer has about five packets

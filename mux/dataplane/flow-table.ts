@@ -20,10 +20,6 @@
  *                          v
  *              words   [ 16 words | 16 words | ... ]      one record is one cache line and has all that a packet needs
  *
- * Queues by age: 0 is untrusted. Each idle time has a queue of trusted flows and one of lingering ones, so that the
- * oldest entry of a queue expires first. A busy flow is moved to the front of its queue only when its time is older
- * than `TOUCH_MS`.
- *
  * The kernel's program reads the table, and stores the time of each flow's last packet beside it. The table reads that
  * time for every entry periodically, and before the entry expires, because the pipeline does not see these packets.
  *
@@ -31,20 +27,16 @@
  * none is allocated on the heap.
  */
 import { TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
-import { IDLE_CLASSES_MAX, IdleClasses } from "../../lib/dataplane/idle-classes.js";
+import { IdleClasses } from "../../lib/dataplane/idle-classes.js";
 import type { MuxLayout, MuxTimeouts } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { FlowQueues, isTrusted, LINGERING, NIL, QUEUES, TRUSTED, UNTRUSTED } from "./flow-queues.js";
 import { CLASS_BITS, CLASS_SHIFT, GENERATION, HASH, MEMBER, MEMBER_BITS, NEXT, PACKETS, PORTS } from "./flow-record.js";
-import { flowMemory, PREVIOUS, PROTOCOL, QUEUE, RECORD_SHIFT, REDIRECTED, SEEN, VIP } from "./flow-record.js";
+import { flowMemory, PROTOCOL, QUEUE, RECORD_SHIFT, REDIRECTED, SEEN, VIP } from "./flow-record.js";
 import { SOURCE0, SOURCE1, SOURCE2, SOURCE3 } from "./flow-record.js";
 import type { KernelTables } from "./kernel-tables.js";
-
-export const UNTRUSTED = 0;
-export const TRUSTED = 1;
-/** Distance from a queue of trusted flows to that of lingering flows with the same idle time. */
-const LINGERING = IDLE_CLASSES_MAX;
 
 // Marks of a TCP flow, see `handshakes.ts`.
 /** The client has sent a FIN or a RST. */
@@ -66,9 +58,7 @@ const EXPIRE_MAX = 8_192;
  */
 const REFRESH_CALLS = 50;
 
-const NIL = -1;
 const FREE = -1;
-const QUEUES = 1 + 2 * IDLE_CLASSES_MAX;
 
 export class FlowTable {
   readonly capacity: number;
@@ -85,9 +75,7 @@ export class FlowTable {
   readonly #quotas: readonly [number, number];
   readonly #lifetimesMs: Int32Array;
   readonly #classes = new IdleClasses();
-  readonly #newest = new Int32Array(QUEUES).fill(NIL);
-  readonly #oldest = new Int32Array(QUEUES).fill(NIL);
-  #trustedSize = 0;
+  readonly #queues: FlowQueues;
   #freeHead = NIL;
   /** Records from this one on have never been used, and their memory has not been touched. */
   #fresh = 0;
@@ -105,6 +93,7 @@ export class FlowTable {
     this.#quotas = [layout.untrustedFlows, layout.trustedFlows];
     const { flowRecords, flowBuckets } = kernel?.memory ?? flowMemory(this.capacity);
     this.#words = new Int32Array(flowRecords, 0, this.capacity << RECORD_SHIFT);
+    this.#queues = new FlowQueues(this.#words);
     this.#buckets = new Int32Array(flowBuckets);
     this.#mask = this.#buckets.length - 1;
     this.#openings = new Int32Array(this.capacity);
@@ -115,7 +104,7 @@ export class FlowTable {
 
   /** Returns the number of untrusted entries for `UNTRUSTED`, and of all trusted ones for `TRUSTED`. */
   sizeOf(queue: number): number {
-    return queue === UNTRUSTED ? this.size - this.#trustedSize : this.#trustedSize;
+    return queue === UNTRUSTED ? this.size - this.#queues.trustedSize : this.#queues.trustedSize;
   }
 
   /** Returns the class of an idle time, for `insert`; 0 ms is the default idle time. Not for the packet path. */
@@ -204,7 +193,7 @@ export class FlowTable {
     while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & mask;
     this.#buckets[bucket] = entry + 1;
     this.size++;
-    this.#link(entry, UNTRUSTED, nowMs);
+    this.#queues.link(entry, UNTRUSTED, nowMs);
     return entry;
   }
 
@@ -281,7 +270,7 @@ export class FlowTable {
     const at = entry << RECORD_SHIFT;
     const words = this.#words;
     const queue = words[at + QUEUE]!;
-    if (!isTrusted(queue) && this.#hasTrustedRoom(nowMs)) this.#move(entry, this.#classOf(entry), nowMs);
+    if (!isTrusted(queue) && this.#hasTrustedRoom(nowMs)) this.#queues.move(entry, this.#classOf(entry), nowMs);
     else if (((nowMs - words[at + SEEN]!) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
   }
 
@@ -297,7 +286,7 @@ export class FlowTable {
     this.#words[at + GENERATION] = generation;
     this.#words[at + PACKETS] = 0;
     this.#words[at + REDIRECTED] = 0;
-    this.#move(entry, UNTRUSTED, nowMs);
+    this.#queues.move(entry, UNTRUSTED, nowMs);
   }
 
   /** Removes the entry of a flow that goes on, so that its next packet selects a member again. */
@@ -327,7 +316,7 @@ export class FlowTable {
       }
     }
     buckets[hole] = 0;
-    this.#unlink(entry);
+    this.#queues.unlink(entry);
     const at = entry << RECORD_SHIFT;
     words[at + QUEUE] = FREE;
     words[at + NEXT] = this.#freeHead;
@@ -338,9 +327,7 @@ export class FlowTable {
   clear(): void {
     if (this.#kernel !== null) for (let entry = 0; entry < this.#fresh; entry++) this.#kernel.forgetEntry(entry);
     this.#buckets.fill(0);
-    this.#newest.fill(NIL);
-    this.#oldest.fill(NIL);
-    this.#trustedSize = 0;
+    this.#queues.clear();
     this.#freeHead = NIL;
     this.#fresh = 0;
     this.size = 0;
@@ -401,7 +388,7 @@ export class FlowTable {
     if (this.sizeOf(UNTRUSTED) >= quota) this.#expireOldest(UNTRUSTED, nowMs);
     if (this.sizeOf(UNTRUSTED) < quota) return true;
     for (let idleClass = 0; idleClass < this.#classes.count; idleClass++) {
-      const entry = this.#oldest[TRUSTED + LINGERING + idleClass]!;
+      const entry = this.#queues.oldest(TRUSTED + LINGERING + idleClass);
       if (entry === NIL) continue;
       this.remove(entry);
       return true;
@@ -411,7 +398,7 @@ export class FlowTable {
 
   /** Returns true if the quota has room. Removes an entry that has expired for that. */
   #hasTrustedRoom(nowMs: number): boolean {
-    if (this.#trustedSize < this.#quotas[TRUSTED]) return true;
+    if (this.#queues.trustedSize < this.#quotas[TRUSTED]) return true;
     for (let idleClass = 0; idleClass < this.#classes.count; idleClass++)
       if (this.#expireOldest(TRUSTED + idleClass, nowMs)) return true;
     return false;
@@ -419,7 +406,7 @@ export class FlowTable {
 
   /** Returns true if the oldest entry has left the queue. */
   #expireOldest(queue: number, nowMs: number): boolean {
-    const entry = this.#oldest[queue]!;
+    const entry = this.#queues.oldest(queue);
     if (entry === NIL) return false;
     const lifetimeMs = this.#lifetimesMs[queue]!;
     const seenMs = this.#words[(entry << RECORD_SHIFT) + SEEN]!;
@@ -429,7 +416,7 @@ export class FlowTable {
       return false; // the next call examines another entry
     }
     const lingers = queue === UNTRUSTED && this.protocol(entry) !== PROTOCOL_TCP;
-    if (lingers) this.#move(entry, this.#classOf(entry) + LINGERING, seenMs);
+    if (lingers) this.#queues.move(entry, this.#classOf(entry) + LINGERING, seenMs);
     else this.remove(entry);
     return true;
   }
@@ -454,40 +441,6 @@ export class FlowTable {
   }
 
   #touch(entry: number, nowMs: number): void {
-    this.#move(entry, this.isTrusted(entry) ? this.#classOf(entry) : UNTRUSTED, nowMs);
-  }
-
-  #move(entry: number, queue: number, seenMs: number): void {
-    this.#unlink(entry);
-    this.#link(entry, queue, seenMs);
-  }
-
-  #link(entry: number, queue: number, nowMs: number): void {
-    const words = this.#words;
-    const at = entry << RECORD_SHIFT;
-    const newest = this.#newest[queue]!;
-    words[at + SEEN] = nowMs;
-    words[at + QUEUE] = queue;
-    words[at + PREVIOUS] = NIL;
-    words[at + NEXT] = newest;
-    if (newest === NIL) this.#oldest[queue] = entry;
-    else words[(newest << RECORD_SHIFT) + PREVIOUS] = entry;
-    this.#newest[queue] = entry;
-    if (isTrusted(queue)) this.#trustedSize++;
-  }
-
-  #unlink(entry: number): void {
-    const words = this.#words;
-    const at = entry << RECORD_SHIFT;
-    const queue = words[at + QUEUE]!;
-    const next = words[at + NEXT]!;
-    const previous = words[at + PREVIOUS]!;
-    if (previous === NIL) this.#newest[queue] = next;
-    else words[(previous << RECORD_SHIFT) + NEXT] = next;
-    if (next === NIL) this.#oldest[queue] = previous;
-    else words[(next << RECORD_SHIFT) + PREVIOUS] = previous;
-    if (isTrusted(queue)) this.#trustedSize--;
+    this.#queues.move(entry, this.isTrusted(entry) ? this.#classOf(entry) : UNTRUSTED, nowMs);
   }
 }
-
-const isTrusted = (queue: number): boolean => queue >= TRUSTED && queue < TRUSTED + LINGERING;

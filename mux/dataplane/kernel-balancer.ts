@@ -17,7 +17,7 @@ import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/m
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { KernelPorts } from "./kernel-ports.js";
-import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-tables.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 import type { Pool } from "./pool-table.js";
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;

@@ -12,7 +12,7 @@ import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { KernelMemory } from "./kernel-tables.js";
+import type { KernelMemory } from "./kernel-memory.js";
 
 const BUCKET = inWords(MUX_BPF.structs.port_bucket);
 const PORT = inWords(MUX_BPF.structs.port);

@@ -18,41 +18,17 @@
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
-import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
+import { WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
 import { RECORD_SHIFT } from "./flow-record.js";
-
-/** The shared arrays, and how many records they hold. */
-export interface KernelMemory {
-  readonly queueCount: number;
-  readonly vipCount: number;
-  readonly dipCount: number;
-  /** Number of entries in the flow table, plus one for flows without an entry. */
-  readonly entryCount: number;
-  readonly shared: ArrayBuffer;
-  readonly vips: ArrayBuffer;
-  readonly dips: ArrayBuffer;
-  readonly dipTraffic: ArrayBuffer;
-  readonly entries: ArrayBuffer;
-  readonly newFlows: ArrayBuffer;
-  readonly flowRecords: ArrayBuffer;
-  /** Hash tables whose number of buckets is a power of two. */
-  readonly vipBuckets: ArrayBuffer;
-  readonly portBuckets: ArrayBuffer;
-  readonly flowBuckets: ArrayBuffer;
-  readonly pools: ArrayBuffer;
-  readonly maglev: ArrayBuffer;
-  readonly members: ArrayBuffer;
-  readonly generations: ArrayBuffer;
-  /** Young flows by `struct flow_id`. Each access is a system call. */
-  readonly youngFlows: { get(id: Int32Array, young: Int32Array): boolean; delete(id: Int32Array): void };
-  /** Accesses that no processor moves past the others. */
-  readonly ordered: {
-    load(words: Int32Array, at: number): number;
-    store(words: Int32Array, at: number, value: number): number;
-  };
-}
+import {
+  KERNEL_LAYOUT,
+  type KernelMemory,
+  NEW_FLOW_KINDS,
+  NEW_FLOWS_PER_QUEUE,
+  SAMPLES_PER_QUEUE,
+} from "./kernel-memory.js";
 
 /** Route of DIPs whose next hops are not known. The program leaves their packets to the pipeline. */
 export const NO_ROUTE = 0;
@@ -66,34 +42,7 @@ export interface KernelRoutes {
   onChange: ((a: number, b: number, c: number, d: number, route: number) => void) | null;
 }
 
-const { structs, lengths, maps } = MUX_BPF;
-
-/** Offsets of fields and sizes of records, in words. */
-export const KERNEL_LAYOUT = {
-  vip: inWords(structs.vip),
-  dip: inWords(structs.dip),
-  dip_traffic: inWords(structs.dip_traffic),
-  entry: inWords(structs.entry),
-  queue: inWords(structs.queue),
-  sample: inWords(structs.sample),
-  shared: inWords(structs.shared),
-  new_flow: inWords(structs.new_flow),
-  vip_address: inWords(structs.vip_address),
-  flow_id: inWords(structs.flow_id),
-  binding: inWords(structs.binding),
-  young: inWords(structs.young),
-  pool: inWords(structs.pool),
-  flow: inWords(structs.flow),
-} as const;
-/** Kinds of records about new flows: after the SYN, and after the next packet. */
-export const NEW_FLOW_BEGUN = 0;
-export const NEW_FLOW_CONFIRMED = 1;
-const NEW_FLOW_KINDS = lengths.queue.new_flows;
-/** Number of records that can wait per queue and kind. Further ones replace them. */
-export const NEW_FLOWS_PER_QUEUE = maps.new_flows.entries / NEW_FLOW_KINDS;
-/** Number of samples that can wait per queue. Further samples are lost. */
-export const SAMPLES_PER_QUEUE = lengths.shared.samples / lengths.shared.queues;
-
+const { lengths } = MUX_BPF;
 const {
   vip: VIP,
   dip: DIP,

@@ -17,7 +17,8 @@ import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
 import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
-import { KERNEL_LAYOUT, type KernelTables, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-tables.js";
+import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-memory.js";
+import type { KernelTables } from "./kernel-tables.js";
 import type { MuxTables } from "./tables.js";
 
 const { new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;

@@ -5,7 +5,8 @@ import { MEMBER_ENDED, type MuxPoolMember } from "../../lib/dataplane/mux-items.
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
 import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
 import { flowsFor } from "../../mux/kernel/mux-program.js";
-import { KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { KERNEL_LAYOUT } from "../../mux/dataplane/kernel-memory.js";
+import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import {
   dipItem,
   equalMembers,

@@ -17,7 +17,6 @@
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
-import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -57,6 +56,7 @@ import {
   trackTcp,
 } from "./tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "../verdict.js";
+import { UnknownFlows } from "./unknown-flows.js";
 import { WaitingResets } from "./waiting-resets.js";
 
 /**
@@ -64,17 +64,6 @@ import { WaitingResets } from "./waiting-resets.js";
  * REQ-5), and so does a DNS flow with more queries than answers.
  */
 const DNS_PORT = 53;
-
-/**
- * Time in ms after a restart in which machines may have flows without an entry. MUXes forget flows that are silent for
- * longer.
- */
-const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
-/** The same if the former process saved its flows. Only flows of its last second are missing then. */
-const YOUNG_FLOWS_MS = 15_000;
-
-/** The same for TCP connections without the saved flows. They may be quiet for much longer. */
-const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 
 /** Time in ms after which a machine that knows a connection has answered a segment. */
 const ANSWER_MS = 1_000;
@@ -91,22 +80,13 @@ const PORT_FIRST = 1_024;
 const PORTS = 65_536 - PORT_FIRST;
 
 export class FlowLife {
+  readonly unknown = new UnknownFlows();
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
   /** Maximum number of half-open inbound flows: half of the table. Further ones are served without an entry. */
   readonly #halfOpenMax: number;
   /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
   readonly #unansweredMax: number;
-  /** Time in ms at which a TCP flow last got no entry for lack of room. */
-  #refusedAtMs = -Infinity;
-  /** The same for UDP. */
-  #refusedUdpAtMs = -Infinity;
-  /** Time in ms after a restart in which machines may have flows that this process does not know. */
-  #unknownForMs = 0;
-  /** The same for quiet TCP connections. */
-  #quietForMs = 0;
-  /** Time in ms of the first tick. */
-  #startedMs = Infinity;
 
   constructor(parts: HostParts) {
     this.#parts = parts;
@@ -114,20 +94,8 @@ export class FlowLife {
     this.#unansweredMax = parts.nat.capacity >>> 2;
   }
 
-  /**
-   * Call this before the first tick if the host had an agent before: its machines may have flows that this one does not
-   * know. `tookOver`: the former process saved its flows, except the newest.
-   */
-  restarted(tookOver: boolean): void {
-    this.#unknownForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_FLOWS_MS;
-    this.#quietForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
-  }
-
   tick(nowMs: number, out: PacketBatch): void {
-    if (this.#startedMs === Infinity) this.#startedMs = nowMs;
-    const { tallies } = this.#parts.known;
-    this.#refusedAtMs = Math.max(this.#refusedAtMs, tallies.untrackedTcpAtMs);
-    this.#refusedUdpAtMs = Math.max(this.#refusedUdpAtMs, tallies.untrackedUdpAtMs);
+    this.unknown.tick(nowMs, this.#parts.known.tallies);
     this.#resets.send(out);
   }
 
@@ -155,7 +123,7 @@ export class FlowLife {
     const { nat } = this.#parts;
     if (isForeign(nat, entry)) return true;
     const isSilent =
-      this.isAfterRestart(nowMs) && this.isUnanswered(entry) && nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
+      this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry) && nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
     if (isSilent) markForeign(nat, entry, true);
     return isSilent;
   }
@@ -174,27 +142,6 @@ export class FlowLife {
       !hasSeenMachine(nat, entry) &&
       nat.history.packets(entry, MACHINE) === 0
     );
-  }
-
-  /** Machines may have flows from before a restart of the agent. */
-  isAfterRestart(nowMs: number): boolean {
-    return Math.max(0, nowMs - this.#startedMs) < this.#unknownForMs;
-  }
-
-  /** Machines may have TCP connections from before a restart that have been quiet since. */
-  hasQuietConnections(nowMs: number): boolean {
-    return Math.max(0, nowMs - this.#startedMs) < this.#quietForMs;
-  }
-
-  /** A TCP flow recently got no entry for lack of room, so machines have flows that this host does not know. */
-  hasRefused(nowMs: number): boolean {
-    return nowMs - this.#refusedAtMs < UNKNOWN_FLOWS_MS;
-  }
-
-  /** Machines may have inbound flows without an entry. */
-  hasUnknownFlows(protocol: number, nowMs: number): boolean {
-    const refusedAtMs = protocol === PROTOCOL_TCP ? this.#refusedAtMs : this.#refusedUdpAtMs;
-    return this.isAfterRestart(nowMs) || nowMs - refusedAtMs < UNKNOWN_FLOWS_MS;
   }
 
   /**
@@ -219,17 +166,16 @@ export class FlowLife {
     if (protocol === PROTOCOL_TCP) {
       if ((tcpFlags & TCP_RST) !== 0) return CONTINUE;
       if (nat.queues.sizes[HALF_OPEN]! >= this.#halfOpenMax) {
-        this.#refusedAtMs = nowMs;
+        this.unknown.refused(protocol, nowMs);
         return CONTINUE;
       }
     } else if (udpQueue === UDP_UNANSWERED && nat.queues.sizes[UDP_UNANSWERED]! >= this.#unansweredMax) {
-      this.#refusedUdpAtMs = nowMs;
+      this.unknown.refused(protocol, nowMs);
       return CONTINUE;
     }
     const entry = nat.create(flow, INBOUND, protocol === PROTOCOL_TCP ? HALF_OPEN : udpQueue, nowMs);
     if (entry !== NOT_FOUND) nat.counter[entry] = counter;
-    else if (protocol === PROTOCOL_TCP) this.#refusedAtMs = nowMs;
-    else this.#refusedUdpAtMs = nowMs;
+    else this.unknown.refused(protocol, nowMs);
     if (entry !== NOT_FOUND && protocol !== PROTOCOL_TCP && !packet.isFromMachine) traffic.count(entry, BEGUN);
     packet.entry = entry;
     return CONTINUE;
@@ -421,7 +367,7 @@ export class FlowLife {
   abort(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
-    const mayBeForeign = isForeign(nat, entry) || (this.isAfterRestart(nowMs) && this.isUnanswered(entry));
+    const mayBeForeign = isForeign(nat, entry) || (this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry));
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     known.takeBack(entry);

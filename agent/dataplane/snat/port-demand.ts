@@ -11,7 +11,8 @@ import type { Addresses } from "../tables/addresses.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
 import type { HostTables } from "../tables/tables.js";
 import type { HeldPackets } from "./held-packets.js";
-import type { PortDemand, RangeRef, SnatPorts } from "./snat-ports.js";
+import type { PortDemand } from "./port-summaries.js";
+import type { RangeRef, SnatPorts } from "./snat-ports.js";
 
 const PROTOCOLS: readonly PortProtocol[] = [PROTOCOL_TCP, PROTOCOL_UDP];
 
@@ -61,7 +62,7 @@ export function snatDemand({ tables, ports, held }: DemandParts, nowMs: number):
       }),
     );
   });
-  return ports.demand(queries, nowMs).map((demand, index) => {
+  return ports.summaries.demand(queries, nowMs).map((demand, index) => {
     const { slot, dipId, protocol, group } = queries[index]!; // one demand per query
     const waiting = held.waiting(slot, protocol).filter((remote) => tables.outboundVipsTo(dipId, remote) === group);
     const others = tables.outboundVips(dipId).filter((vip) => !group.includes(vip));

@@ -5,7 +5,7 @@
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { HostParts } from "../host-parts.js";
 import { isOver } from "./reuse-terms.js";
-import type { PortUse } from "./snat-ports.js";
+import type { PortUse } from "./port-summaries.js";
 
 export function portsInUse({
   nat,
@@ -23,5 +23,5 @@ export function portsInUse({
     const bits = nat.isClosed(entry) ? closed : live;
     bits[nat.range[entry]!]! |= 1 << (nat.vipPort(entry) & (RANGE_PORTS - 1));
   }
-  return ports.tally(live, closed, open);
+  return ports.summaries.tally(live, closed, open);
 }

@@ -27,30 +27,12 @@ import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
+import type { Addresses } from "../tables/addresses.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { NewFlowRate } from "./new-flow-rate.js";
 import { NO_PORT, PortSearch, type TakenPorts } from "./port-search.js";
 import type { PortSet } from "./port-set.js";
-
-/** Demand for ports of a DIP and protocol. */
-export interface PortDemand {
-  readonly dipId: DipId;
-  readonly protocol: PortProtocol;
-  /** Ports that new flows may use. Ports of stopped ranges do not count. */
-  portsOwned: number;
-  /** Lower bound of the ports that are free for the busiest destination. Flows on recalled ranges count as well. */
-  portsFree: number;
-  /** Rate of new flows on free ports, smoothed over about a second. A burst counts at once. */
-  newFlowsPerSecond: number;
-}
-
-/** DIP and protocol whose demand is queried, and the VIPs that its new flows leave by. */
-export interface DemandQuery {
-  readonly dipId: DipId;
-  readonly protocol: PortProtocol;
-  readonly vips: readonly number[];
-}
+import { PortSummaries } from "./port-summaries.js";
 
 export interface RangeRef {
   readonly vipId: VipId;
@@ -58,19 +40,6 @@ export interface RangeRef {
   readonly protocol: PortProtocol;
   readonly range: number;
   readonly dipId: DipId;
-}
-
-/** Ports of a DIP at a VIP and protocol: number of those with a live flow, and of those with closed flows only. */
-export interface PortUse {
-  readonly dipId: DipId;
-  readonly vip: IpAddress;
-  readonly protocol: PortProtocol;
-  readonly inUse: number;
-  readonly onHold: number;
-  /** Destination with the most flows that are not over, and their number; see `PortUse` in agent.proto. */
-  readonly busiestAddress: string;
-  readonly busiestPort: number;
-  readonly busiestInUse: number;
 }
 
 /**
@@ -84,6 +53,7 @@ const RECLAIM_TRIES_FULL = 8;
 const FULL_MS = 100;
 
 export class SnatPorts {
+  readonly summaries: PortSummaries;
   /** Number of flows on each range (S1), by range record. */
   readonly flowsOf: Uint32Array;
   /** Records of the range and the use of the port that `allocate` returned last. */
@@ -132,6 +102,14 @@ export class SnatPorts {
     this.#fullAt = new Float64Array(flowCapacity);
     this.#fullUntilMs = new Float64Array(flowCapacity);
     this.#search = new PortSearch(this.#ranges, random);
+    this.summaries = new PortSummaries({
+      sets: this.#sets,
+      ranges: this.#ranges,
+      setOf: this.#setOf,
+      uses: this.#uses,
+      useCount: this.#useCount,
+      addresses,
+    });
   }
 
   get rangeCount(): number {
@@ -140,39 +118,6 @@ export class SnatPorts {
 
   get rangeCapacity(): number {
     return this.#ranges.capacity;
-  }
-
-  /**
-   * Counts ports for each DIP, VIP and protocol. `live` and `closed` have a byte per range record, with one bit per
-   * port. `open`: number of flows that are not over, by use.
-   */
-  tally(live: Uint8Array, closed: Uint8Array, open: Uint32Array): readonly PortUse[] {
-    const busiest = new Int32Array(this.#sets.length).fill(NOT_FOUND);
-    this.#uses.visit((use) => {
-      const set = this.#uses.keyWord(use, 0);
-      if (open[use]! > (open[busiest[set]!] ?? 0)) busiest[set] = use;
-    });
-    const inUse = new Uint32Array(this.#sets.length);
-    const onHold = new Uint32Array(this.#sets.length);
-    this.#ranges.visit((record) => {
-      inUse[this.#setOf[record]!]! += bitsOf(live[record]!); // one bit per port
-      onHold[this.#setOf[record]!]! += bitsOf(closed[record]! & ~live[record]!);
-    });
-    return this.#sets.flatMap((set, at) => {
-      if (set === undefined) return [];
-      const use = busiest[at]!;
-      const remote = use === NOT_FOUND ? NO_ADDRESS : this.#uses.keyWord(use, 1);
-      return {
-        dipId: set.dipId,
-        vip: this.#addresses.format(set.vip),
-        protocol: set.protocol,
-        inUse: inUse[at]!,
-        onHold: onHold[at]!,
-        busiestInUse: Math.min(open[use] ?? 0, inUse[at]!),
-        busiestAddress: remote === NO_ADDRESS ? "" : this.#addresses.format(remote),
-        busiestPort: remote === NO_ADDRESS || set.protocol === PROTOCOL_UDP ? 0 : this.#uses.keyWord(use, 2),
-      };
-    });
   }
 
   /** Record of a range, or `NOT_FOUND`. */
@@ -397,34 +342,6 @@ export class SnatPorts {
     return found;
   }
 
-  /**
-   * Demand of each (DIP, protocol) over the VIPs that new flows leave by. Ports of other VIPs serve no new flow. Walks
-   * all destinations in use, and then all port sets.
-   */
-  demand(queries: readonly DemandQuery[], nowMs: number): PortDemand[] {
-    const busiest = new Uint32Array(this.#sets.length);
-    this.#uses.visit((use) => {
-      const set = this.#uses.keyWord(use, 0);
-      busiest[set] = Math.max(busiest[set]!, this.#useCount[use]!);
-    });
-    const demands = queries.map(({ dipId, protocol }): PortDemand => {
-      return { dipId, protocol, portsOwned: 0, portsFree: 0, newFlowsPerSecond: 0 };
-    });
-    const indexes = new Map<string, number>();
-    for (const [index, { dipId, protocol, vips }] of queries.entries())
-      for (const vip of vips) indexes.set(`${dipId}/${protocol}/${vip}`, index);
-    this.#sets.forEach((set, setRecord) => {
-      const index = set === undefined ? undefined : indexes.get(`${set.dipId}/${set.protocol}/${set.vip}`);
-      if (set === undefined || index === undefined) return;
-      const demand = demands[index]!; // one per query
-      const ports = set.usable.length * RANGE_PORTS;
-      demand.portsOwned += ports;
-      demand.portsFree += Math.max(0, ports - busiest[setRecord]!);
-      demand.newFlowsPerSecond += set.rate.sample(nowMs);
-    });
-    return demands;
-  }
-
   #portSet(range: RangeRef, vip: number, nowMs: number): number {
     const found = this.#setTable.find(range.dipId, vip, range.protocol);
     if (found !== NOT_FOUND) return found;
@@ -483,12 +400,5 @@ export class SnatPorts {
 
 /** Second part of the key of a use, after the remote address: the remote port, or 0 for UDP. */
 const sharedBy = ({ protocol, remotePort }: NatFlow): number => (protocol === PROTOCOL_UDP ? 0 : remotePort);
-
-/** Number of bits that are set in a byte. */
-function bitsOf(byte: number): number {
-  let count = 0;
-  for (let left = byte; left !== 0; left &= left - 1) count++;
-  return count;
-}
 
 const placeName = (vip: number, protocol: number, range: number): string => `${vip}/${protocol}/${range}`;

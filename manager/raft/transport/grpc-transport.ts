@@ -26,6 +26,7 @@ import { bidi, type Env, type Log, type MessageStream, type Server, type Timer }
 import type { SendNow } from "../core/ready.js";
 import { encodeMessage, messageFromWire } from "./codec.js";
 import { METHODS, type RaftFrame, type WireWelcome } from "./methods.js";
+import { LANES, Peer } from "./peer.js";
 import { isRefusal, PeerLane } from "./peer-lane.js";
 import {
   expectsAnswer,
@@ -39,7 +40,6 @@ import {
 } from "./transport.js";
 
 const PROTOCOL_VERSION = 1;
-const LANES: readonly Lane[] = ["control", "bulk"];
 
 /**
  * (P2) Time in ms without an answer after which a connection is replaced: long compared with any election timeout,
@@ -73,33 +73,6 @@ export interface GrpcTransportOptions {
   readonly redialMaxMs: number;
   /** Highest feature level that this build supports. Tests override it. */
   readonly featureLevel?: number;
-}
-
-interface Peer {
-  readonly id: NodeId;
-  readonly address: string;
-  /** False for a visitor. */
-  member: boolean;
-  readonly lanes: Record<Lane, PeerLane>;
-  /** Streams that the peer opened, with the boot id of its process. */
-  readonly incoming: Map<MessageStream<WireWelcome, RaftFrame>, string>;
-  bootId: string | null;
-  /** Highest feature level that its build supports; null: not yet reported. */
-  featureLevel: number | null;
-  /** Boot id of the process that last accepted each lane. */
-  readonly laneBootIds: Record<Lane, string | null>;
-  /** True when it refused a connection and no process has answered there since. */
-  refused: boolean;
-  /** Reason why the peer refuses this replica; null: it accepts it, or nothing is known. */
-  refusal: string | null;
-  /** Number of streams opened from or to it. */
-  contacts: number;
-  /** True while a plain connection attempt is in progress. */
-  probing: boolean;
-  /** True when `gone` was reported and no stream opened since. */
-  goneReported: boolean;
-  /** Time in ms since which messages were sent without an answer; null: none are unanswered. */
-  unansweredSinceMs: number | null;
 }
 
 export class GrpcTransport implements RaftTransport {
@@ -144,8 +117,7 @@ export class GrpcTransport implements RaftTransport {
   }
 
   featureLevels(): ReadonlyMap<NodeId, number> {
-    const isConnected = (peer: Peer): boolean => peer.incoming.size > 0 || LANES.some((lane) => peer.lanes[lane].open);
-    const connected = [...this.#peers.values()].filter(isConnected);
+    const connected = [...this.#peers.values()].filter((peer) => peer.isConnected);
     return new Map(connected.map(({ id, featureLevel }) => [id, featureLevel ?? FEATURE_LEVEL_FIRST]));
   }
 
@@ -185,11 +157,7 @@ export class GrpcTransport implements RaftTransport {
   async stop(): Promise<void> {
     this.#listener = null;
     this.#watch?.cancel();
-    for (const peer of this.#peers.values()) {
-      for (const lane of LANES) peer.lanes[lane].stop();
-      for (const stream of peer.incoming.keys()) stream.end();
-      peer.incoming.clear();
-    }
+    for (const peer of this.#peers.values()) peer.stop();
     this.#peers.clear();
     await this.#server?.stop(0);
     this.#server = null;
@@ -222,9 +190,7 @@ export class GrpcTransport implements RaftTransport {
 
   #forget(peer: Peer): void {
     this.#peers.delete(peer.id);
-    for (const lane of LANES) peer.lanes[lane].stop();
-    for (const stream of peer.incoming.keys()) stream.end();
-    peer.incoming.clear();
+    peer.stop();
   }
 
   #send(to: NodeId, message: PeerMessage): void {
@@ -270,22 +236,7 @@ export class GrpcTransport implements RaftTransport {
         dropped: () => this.#listener?.dropped(id),
       });
     };
-    const peer: Peer = {
-      id,
-      address,
-      member,
-      lanes: { control: create("control"), bulk: create("bulk") },
-      incoming: new Map(),
-      bootId: null,
-      featureLevel: null,
-      laneBootIds: { control: null, bulk: null },
-      refused: false,
-      refusal: null,
-      contacts: 0,
-      probing: false,
-      goneReported: false,
-      unansweredSinceMs: null,
-    };
+    const peer: Peer = new Peer(id, address, member, { control: create("control"), bulk: create("bulk") });
     return peer;
   }
 
@@ -308,10 +259,8 @@ export class GrpcTransport implements RaftTransport {
       return;
     }
     this.#options.log.debug("raft stream open", { peer: peer.id, lane });
-    peer.refused = false;
+    peer.contacted();
     peer.refusal = null;
-    peer.contacts++;
-    peer.goneReported = false;
     peer.unansweredSinceMs = null;
     const bootId = hex(welcome.bootId ?? new Uint8Array(0));
     peer.laneBootIds[lane] = bootId;
@@ -348,7 +297,7 @@ export class GrpcTransport implements RaftTransport {
       if (reach !== "refused" || this.#peers.get(peer.id) !== peer) return;
       if (peer.contacts !== contacts) {
         // The result may be older than a stream that was opened meanwhile. If that stream has closed too, probe again.
-        if (peer.incoming.size === 0 && !LANES.some((lane) => peer.lanes[lane].open)) this.#probe(peer);
+        if (!peer.isConnected) this.#probe(peer);
         return;
       }
       peer.refused = true;
@@ -357,8 +306,7 @@ export class GrpcTransport implements RaftTransport {
   }
 
   #considerGone(peer: Peer): void {
-    if (peer.goneReported || !peer.refused || peer.incoming.size > 0 || LANES.some((lane) => peer.lanes[lane].open))
-      return;
+    if (peer.goneReported || !peer.refused || peer.isConnected) return;
     peer.goneReported = true;
     this.#listener?.gone(peer.id);
   }
@@ -469,9 +417,7 @@ export class GrpcTransport implements RaftTransport {
     const bootId = hex(hello.bootId);
     this.#learnBootId(peer, bootId);
     peer.featureLevel = featureLevel;
-    peer.refused = false;
-    peer.contacts++;
-    peer.goneReported = false;
+    peer.contacted();
     peer.incoming.set(stream, bootId);
     for (const lane of LANES) peer.lanes[lane].dialNow();
     stream.send({

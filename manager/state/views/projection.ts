@@ -3,14 +3,10 @@
  * per entry, `flushing` recomputes only the marked parts and finds the differences. Port ranges, which change most
  * often, are reported one by one. Applying the changes of an entry to the previous view gives exactly the next one. The
  * projection only reads the state.
- *
- * A range is in the MUX view while the VIP with its address is: from the VIP's first activation until its deletion is
- * activated. It is in a host's view when it is in the MUX view and the host runs the DIP. Ownership does not depend on
- * either: if a VIP returns with the same address, its ranges return to the views.
  */
 import { fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { assert } from "../../../lib/core/assert.js";
-import type { DipId, HostId, IpAddress, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { DipId, HostId, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
 import { type Digest, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../lib/dataplane/digest.js";
 import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
@@ -36,9 +32,9 @@ import { type DipItems, MemberRows } from "./member-rows.js";
 import { mirrorPartners } from "./mirror-items.js";
 import type { MuxPool } from "../mux-pool.js";
 import { byNumber } from "../order.js";
-import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import type { AppliedBatch } from "../commands/results.js";
-import { rangeItems, rangesOfDip } from "./range-items.js";
+import { rangeItems } from "./range-items.js";
+import { ShownRanges } from "./shown-ranges.js";
 import { tableItems } from "./table-items.js";
 import type { TableReadings } from "../table-history.js";
 import { View } from "./view.js";
@@ -65,9 +61,7 @@ export class Projection {
   /** Hosts with changes that were not yet taken, and hosts that are new since then. */
   readonly #touchedHosts = new Set<HostId>();
   readonly #newHosts = new Set<HostId>();
-  /** VIPs that are in the MUX view. */
-  readonly #shownVips = new Map<IpAddress, VipId>();
-  readonly #shownAddresses = new Map<VipId, IpAddress>();
+  readonly #ranges: ShownRanges;
   /** Hosts whose views contain the DIPs. */
   readonly #shownHosts = new Map<DipId, HostId>();
   readonly #tables = new PoolRows();
@@ -89,6 +83,7 @@ export class Projection {
 
   constructor(sources: ProjectionSources) {
     this.#sources = sources;
+    this.#ranges = new ShownRanges(sources);
   }
 
   setSite({ hashKey, muxKey }: SiteKeys): void {
@@ -129,7 +124,7 @@ export class Projection {
   }
 
   rangesGranted({ vip, protocol, range, count }: RangeBlock, { dipId }: DipRecord): void {
-    const vipId = this.#shownVips.get(vip);
+    const vipId = this.#ranges.vipAt(vip);
     if (vipId === undefined) return;
     const host = this.#viewOfDip(dipId);
     for (let at = range; at < range + count; at++) {
@@ -139,7 +134,7 @@ export class Projection {
   }
 
   rangesReleased({ vip, protocol, range, count }: RangeBlock, { dipId }: DipRecord): void {
-    const vipId = this.#shownVips.get(vip);
+    const vipId = this.#ranges.vipAt(vip);
     if (vipId === undefined) return;
     const host = this.#viewOfDip(dipId);
     for (let at = range; at < range + count; at++) {
@@ -205,11 +200,11 @@ export class Projection {
   }
 
   muxItems(): Iterable<MuxItem> {
-    return this.#mux.walk(this.#muxRanges());
+    return this.#mux.walk(this.#ranges.ofMuxes());
   }
 
   muxDigest(): string {
-    return formatDigest(this.#mux.digest(() => this.#muxRanges()));
+    return formatDigest(this.#mux.digest(() => this.#ranges.ofMuxes()));
   }
 
   /** Returns null when computing the digest needs a pass over the view, for example with `captureMux`. */
@@ -223,12 +218,7 @@ export class Projection {
     const counted = this.#mux.captureDigest();
     const groups = this.#mux.captureGroups();
     const reading = images.begin();
-    const spaces = [...this.#shownAddresses].flatMap(([vipId, vip]) =>
-      SNAT_PROTOCOLS.flatMap((protocol) => {
-        const space = this.#sources.snat.space(vip, protocol);
-        return space === null ? [] : [{ vipId, space }];
-      }),
-    );
+    const spaces = this.#ranges.spaces();
     function* all(): Generator<Iterable<MuxItem>, void> {
       yield* groups;
       for (const { vipId, space } of spaces) yield rangeItems(vipId, reading.of(space));
@@ -258,7 +248,7 @@ export class Projection {
     const view = this.#hosts.get(id);
     if (view === undefined) return;
     yield* this.#common.walk([]);
-    yield* view.walk(this.#hostRanges(id));
+    yield* view.walk(this.#ranges.ofHost(id));
     yield* this.#tables.walk(id);
   }
 
@@ -268,7 +258,7 @@ export class Projection {
     return formatDigest(
       xorDigests(
         this.#sharedDigest(id),
-        view.digest(() => this.#hostRanges(id)),
+        view.digest(() => this.#ranges.ofHost(id)),
       ),
     );
   }
@@ -344,18 +334,16 @@ export class Projection {
   #flushVip(id: VipId): void {
     const vip = this.#sources.objects.vipById(id);
     const address = vip?.active?.address;
-    const shown = this.#shownAddresses.get(id);
+    const shown = this.#ranges.addressOf(id);
     assert(address === undefined || shown === undefined || address === shown, "the address of a VIP never changes");
     if (shown !== undefined && address === undefined) {
-      this.#visitRanges(shown, (block, dip) => this.rangesReleased(block, dip));
-      this.#shownVips.delete(shown);
-      this.#shownAddresses.delete(id);
+      this.#ranges.visit(shown, (block, dip) => this.rangesReleased(block, dip));
+      this.#ranges.hide(id, shown);
     }
     this.#mux.replaceGroup(`vip/${id}`, vip === null ? [] : vipItems(this.#sources, vip));
     if (shown === undefined && address !== undefined) {
-      this.#shownVips.set(address, id);
-      this.#shownAddresses.set(id, address);
-      this.#visitRanges(address, (block, dip) => this.rangesGranted(block, dip));
+      this.#ranges.show(id, address);
+      this.#ranges.visit(address, (block, dip) => this.rangesGranted(block, dip));
     }
   }
 
@@ -373,12 +361,12 @@ export class Projection {
       this.endpoints.set(shown, id, 0);
       this.#view(shown).replaceGroup(`dip/${id}`, []);
       this.#dirtyShared.add(shown);
-      for (const item of this.#dipRanges(id)) this.#view(shown).rangeRemoved(item);
+      for (const item of this.#ranges.ofDip(id)) this.#view(shown).rangeRemoved(item);
     }
     if (dip.hostId === null) this.#shownHosts.delete(id);
     else {
       this.#shownHosts.set(id, dip.hostId);
-      for (const item of this.#dipRanges(id)) this.#view(dip.hostId).rangePut(item);
+      for (const item of this.#ranges.ofDip(id)) this.#view(dip.hostId).rangePut(item);
     }
   }
 
@@ -448,33 +436,6 @@ export class Projection {
 
   #commonItems(): readonly HostChange[] {
     return [...this.#common.walkInOrder()].map((item) => ({ op: "upsert", item }));
-  }
-
-  #visitRanges(vip: IpAddress, visit: (block: RangeBlock, dip: DipRecord) => void): void {
-    for (const protocol of SNAT_PROTOCOLS) {
-      this.#sources.snat.space(vip, protocol)?.visitAllOwned((range, count, dip) => {
-        visit({ vip, protocol, range, count }, this.#sources.dips.must(dip));
-      });
-    }
-  }
-
-  *#muxRanges(): Iterable<MuxItem> {
-    for (const [vipId, vip] of this.#shownAddresses)
-      for (const protocol of SNAT_PROTOCOLS) {
-        const space = this.#sources.snat.space(vip, protocol);
-        if (space !== null) yield* rangeItems(vipId, space);
-      }
-  }
-
-  *#hostRanges(id: HostId): Iterable<HostItem> {
-    for (const dip of this.#sources.hosts.must(id).dips) yield* this.#dipRanges(dip);
-  }
-
-  #dipRanges(dipId: DipId): readonly HostItem[] {
-    return this.#sources.snat.spacesOf(dipId).flatMap((space) => {
-      const vipId = this.#shownVips.get(space.vip);
-      return vipId === undefined ? [] : rangesOfDip(vipId, space, dipId);
-    });
   }
 }
 

@@ -8,12 +8,8 @@ import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { flowMemory } from "../../../mux/dataplane/flow-record.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
-import {
-  KERNEL_LAYOUT,
-  KernelTables,
-  type KernelMemory,
-  NEW_FLOWS_PER_QUEUE,
-} from "../../../mux/dataplane/kernel-tables.js";
+import { KERNEL_LAYOUT, type KernelMemory, NEW_FLOWS_PER_QUEUE } from "../../../mux/dataplane/kernel-memory.js";
+import { KernelTables } from "../../../mux/dataplane/kernel-tables.js";
 import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP } from "../../../lib/packet/tunnel.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { tcp } from "../../packet/packet-kit.js";

@@ -1,0 +1,70 @@
+/** Says when machines may have flows without a NAT entry: after a restart of the agent, and after a lack of room. */
+import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import type { KernelTallies } from "./kernel-tallies.js";
+
+/**
+ * Time in ms after a restart in which machines may have flows without an entry. MUXes forget flows that are silent for
+ * longer.
+ */
+const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
+/** The same if the former process saved its flows. Only flows of its last second are missing then. */
+const YOUNG_FLOWS_MS = 15_000;
+
+/** The same for TCP connections without the saved flows. They may be quiet for much longer. */
+const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
+
+export class UnknownFlows {
+  /** Time in ms at which a TCP flow last got no entry for lack of room. */
+  #refusedAtMs = -Infinity;
+  /** The same for UDP. */
+  #refusedUdpAtMs = -Infinity;
+  /** Time in ms after a restart in which machines may have flows that this process does not know. */
+  #unknownForMs = 0;
+  /** The same for quiet TCP connections. */
+  #quietForMs = 0;
+  /** Time in ms of the first tick. */
+  #startedMs = Infinity;
+
+  /**
+   * Call this before the first tick if the host had an agent before: its machines may have flows that this one does not
+   * know. `tookOver`: the former process saved its flows, except the newest.
+   */
+  restarted(tookOver: boolean): void {
+    this.#unknownForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_FLOWS_MS;
+    this.#quietForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
+  }
+
+  tick(nowMs: number, kernel: KernelTallies): void {
+    if (this.#startedMs === Infinity) this.#startedMs = nowMs;
+    this.#refusedAtMs = Math.max(this.#refusedAtMs, kernel.untrackedTcpAtMs);
+    this.#refusedUdpAtMs = Math.max(this.#refusedUdpAtMs, kernel.untrackedUdpAtMs);
+  }
+
+  /** Notes that a flow got no entry. */
+  refused(protocol: number, nowMs: number): void {
+    if (protocol === PROTOCOL_TCP) this.#refusedAtMs = nowMs;
+    else this.#refusedUdpAtMs = nowMs;
+  }
+
+  /** Machines may have flows from before a restart of the agent. */
+  isAfterRestart(nowMs: number): boolean {
+    return Math.max(0, nowMs - this.#startedMs) < this.#unknownForMs;
+  }
+
+  /** Machines may have TCP connections from before a restart that have been quiet since. */
+  hasQuietConnections(nowMs: number): boolean {
+    return Math.max(0, nowMs - this.#startedMs) < this.#quietForMs;
+  }
+
+  /** A TCP flow recently got no entry for lack of room, so machines have flows that this host does not know. */
+  hasRefused(nowMs: number): boolean {
+    return nowMs - this.#refusedAtMs < UNKNOWN_FLOWS_MS;
+  }
+
+  /** Machines may have inbound flows without an entry. */
+  hasInbound(protocol: number, nowMs: number): boolean {
+    const refusedAtMs = protocol === PROTOCOL_TCP ? this.#refusedAtMs : this.#refusedUdpAtMs;
+    return this.isAfterRestart(nowMs) || nowMs - refusedAtMs < UNKNOWN_FLOWS_MS;
+  }
+}
