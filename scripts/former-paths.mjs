@@ -22,7 +22,8 @@ export const readMoves = (root) => parseMoves(readFileSync(join(root, "scripts",
 /** Says whether the build makes this file of dist/ from a source. dist/ itself keeps the files of deleted sources. */
 export const hasSource = (root, path) => existsSync(join(root, path.replace(/\.js$/, ".ts")));
 
-function modulesUnder(root, folder) {
+/** Returns the paths in dist/ of the modules whose sources are in a folder. */
+export function modulesUnder(root, folder) {
   if (!existsSync(join(root, folder))) return [];
   return readdirSync(join(root, folder), { recursive: true })
     .filter((name) => /(?<!\.test|\.d)\.ts$/.test(name))

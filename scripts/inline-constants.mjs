@@ -1,10 +1,11 @@
 // A step of the build: writes the values of constants into the compiled packet path, `8 /* IPV4_TTL */` for
 // `IPV4_TTL`. V8 loads an imported or exported constant at each use, and checks each time that it is initialized. With
 // some seventy constants per packet, that is a fifth of a MUX's time.
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import ts from "typescript";
+import { modulesUnder } from "./former-paths.mjs";
 
 /** Folders whose modules can be loaded without side effects. */
 const FOLDERS = ["lib/packet", "lib/dataplane", "mux/dataplane", "mux/fairness", "agent/dataplane"];
@@ -47,10 +48,9 @@ async function constantsOf(url, text) {
   return constants;
 }
 
-async function inlineAll(dist) {
-  const paths = FOLDERS.flatMap((folder) =>
-    readdirSync(join(dist, folder), { recursive: true }).map((name) => join(dist, folder, name)),
-  ).filter((path) => path.endsWith(".js"));
+async function inlineAll(root) {
+  // dist/ keeps the modules of deleted sources, which may not load any more.
+  const paths = FOLDERS.flatMap((folder) => modulesUnder(root, `${folder}/`)).map((path) => join(root, "dist", path));
   // The compiler writes only changed files, so the others may contain old values.
   for (const path of paths) writeFileSync(path, restore(readFileSync(path, "utf8")));
   for (const path of paths) {
@@ -60,4 +60,4 @@ async function inlineAll(dist) {
 }
 
 if (process.argv[1] !== undefined && import.meta.url === pathToFileURL(resolve(process.argv[1])).href)
-  await inlineAll(join(import.meta.dirname, "..", "dist"));
+  await inlineAll(join(import.meta.dirname, ".."));
