@@ -38,6 +38,8 @@ import { flowMemory, PROTOCOL, QUEUE, RECORD_SHIFT, REDIRECTED, SEEN, VIP } from
 import { SOURCE0, SOURCE1, SOURCE2, SOURCE3 } from "./flow-record.js";
 import type { KernelTables } from "./kernel-tables.js";
 
+export { TRUSTED, UNTRUSTED };
+
 // Marks of a TCP flow, see `handshakes.ts`.
 /** The client has sent a FIN or a RST. */
 export const CLOSED = 1 << 28;

@@ -30,6 +30,8 @@ import {
   SAMPLES_PER_QUEUE,
 } from "./kernel-memory.js";
 
+export * from "./kernel-memory.js";
+
 /** Route of DIPs whose next hops are not known. The program leaves their packets to the pipeline. */
 export const NO_ROUTE = 0;
 

@@ -36,10 +36,15 @@ import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import { Fairness, type Load } from "../fairness/fairness.js";
 import { HeavyHitters } from "../fairness/heavy-hitters.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
-import { TRUSTED, UNTRUSTED } from "./flow-queues.js";
-import { FlowTable } from "./flow-table.js";
-import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
-import { KERNEL_DROPS, KernelTables, type KernelRoutes, type KernelTotals } from "./kernel-tables.js";
+import { FlowTable, TRUSTED, UNTRUSTED } from "./flow-table.js";
+import {
+  KERNEL_DROPS,
+  KERNEL_LAYOUT,
+  KernelTables,
+  type KernelMemory,
+  type KernelRoutes,
+  type KernelTotals,
+} from "./kernel-tables.js";
 import { FlowInstaller } from "./flow-installer.js";
 import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";

@@ -21,8 +21,7 @@ import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunn
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parsePacket, startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { TRUSTED } from "./flow-queues.js";
-import type { FlowTable } from "./flow-table.js";
+import { type FlowTable, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { MuxTables } from "./tables.js";
 

@@ -34,6 +34,8 @@ import { NO_PORT, PortSearch, type TakenPorts } from "./port-search.js";
 import type { PortSet } from "./port-set.js";
 import { PortSummaries } from "./port-summaries.js";
 
+export type { DemandQuery, PortDemand, PortUse } from "./port-summaries.js";
+
 export interface RangeRef {
   readonly vipId: VipId;
   readonly vip: IpAddress;
