@@ -4,33 +4,12 @@ import { agentConfig, type AgentTimings } from "../../../agent/config.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { AnantaError } from "../../../lib/core/errors.js";
 import type { Env } from "../../../lib/runtime/env.js";
-import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
-import { CLUSTER_ID, FakeCluster, FakeReplica } from "./fake-managers.js";
+import { CLUSTER_ID } from "../../kit/fake-managers.js";
+import { AgentCluster } from "./agent-cluster.js";
 
-export interface AgentWorld {
-  readonly world: VirtualWorld;
-  readonly cluster: FakeCluster;
-  readonly replicas: readonly FakeReplica[];
-  readonly agent: Agent;
-  readonly failures: readonly AnantaError[];
-  active(): FakeReplica;
-  standby(): FakeReplica;
-}
+export type AgentWorld = Awaited<ReturnType<typeof startAgent>>;
 
-export async function managers(
-  title: string,
-  count = 3,
-): Promise<{ world: VirtualWorld; cluster: FakeCluster; replicas: readonly FakeReplica[] }> {
-  const world = new VirtualWorld({ seed: testSeed(title) });
-  const cluster = new FakeCluster();
-  const replicas: FakeReplica[] = [];
-  for (let n = 1; n <= count; n++) {
-    const replica = new FakeReplica(world.env(`manager-${n}`), `manager-${n}:7000`, cluster);
-    await world.run(replica.start());
-    replicas.push(replica);
-  }
-  return { world, cluster, replicas };
-}
+export const managers = (title: string) => new AgentCluster().start(title, 3);
 
 export interface MakeAgent {
   readonly name?: string;
@@ -57,24 +36,11 @@ export function makeAgent(
   return { agent: createAgent(env, config, { failed: (error) => failures.push(error), layout }), failures };
 }
 
-export async function startAgent(title: string, options: MakeAgent = {}): Promise<AgentWorld> {
+export async function startAgent(title: string, options: MakeAgent = {}) {
   const { world, cluster, replicas } = await managers(title);
   const { agent, failures } = makeAgent(world.env("host-1"), "host-1", options);
   await world.run(agent.start());
-  const at = (address: string | null): FakeReplica => {
-    const found = replicas.find((replica) => replica.address === address);
-    if (found === undefined) throw new Error(`no replica at ${String(address)}`);
-    return found;
-  };
-  return {
-    world,
-    cluster,
-    replicas,
-    agent,
-    failures,
-    active: () => at(agent.status().activeReplica),
-    standby: () => at(agent.status().standbyReplica),
-  };
+  return { world, cluster, replicas, agent, failures, ...cluster.streamsOf(agent) };
 }
 
 /** Waits until the initial reserve of TCP and UDP ports is in force. */

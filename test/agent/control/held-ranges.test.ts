@@ -5,7 +5,7 @@ import type { HeldRange } from "../../../agent/control/held-range.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 import { hasReserve, makeAgent, managers, startAgent } from "./agent-world.js";
-import { VIP } from "./fake-managers.js";
+import { VIP } from "./agent-cluster.js";
 
 const FOLDER = "/data/held-ranges";
 const range = (at: number, dip = "10.1.1.1", protocol: 6 | 17 = 6): HeldRange => ({
@@ -85,7 +85,12 @@ describe("an agent and its durable record", () => {
     expect(failures.map(({ code }) => code)).toEqual(["STORAGE_FAILED"]);
     expect(agent.status().rangesInForce).toBe(0);
     expect(agent.status().inForce.index).toBe(index);
-    expect(setup.active().acks.every((ack) => (ack.index ?? 0) <= index)).toBe(true);
+    expect(
+      setup
+        .active()
+        .acks()
+        .every((ack) => (ack.index ?? 0) <= index),
+    ).toBe(true);
   });
 
   it("declares in its first hello after a crash all ranges that it may have used", async () => {

@@ -7,7 +7,7 @@ import { createRandom } from "../../../lib/core/random.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
-import { VIP } from "./fake-managers.js";
+import { VIP } from "./agent-cluster.js";
 
 const dip = (dipId: number): HostItem => ({
   kind: "dip",

@@ -1,13 +1,12 @@
 import { describe, expect, it } from "vitest";
 import { hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { hasReserve, startAgent, type AgentWorld } from "./agent-world.js";
-import { FakeReplica } from "./fake-managers.js";
 
 /** Heartbeats come every 3 s, and the move follows within 5 s. */
 const MOVED_MS = 8_500;
 
 /** An agent with a reserve and without a stream to the leader. */
-async function startAwayFromLeader(title: string): Promise<AgentWorld & { readonly leader: FakeReplica }> {
+async function startAwayFromLeader(title: string) {
   const setup = await startAgent(title);
   await hasReserve(setup);
   const inUse = [setup.active(), setup.standby()];
@@ -15,7 +14,7 @@ async function startAwayFromLeader(title: string): Promise<AgentWorld & { readon
   return { ...setup, leader };
 }
 
-async function startAtLeader(title: string): Promise<AgentWorld & { readonly leader: FakeReplica }> {
+async function startAtLeader(title: string) {
   const setup = await startAwayFromLeader(title);
   setup.cluster.leader = { address: setup.leader.address, term: 7 };
   await setup.world.runUntil(
@@ -88,7 +87,10 @@ describe("an agent and the leader", () => {
     const other = setup.replicas.find(({ address }) => !inUse().includes(address))!; // there are three replicas
     cluster.leader = { address: other.address, term: 2 };
     await world.advance(3_500);
-    for (const replica of setup.replicas) replica.releaseViews();
+    for (const replica of setup.replicas) {
+      replica.keepsViews = false;
+      replica.pump();
+    }
     await world.runUntil(() => inUse().includes(other.address), MOVED_MS, "a stream to the leader");
     await world.advance(1_000);
     expect(agent.status().inForce.clusterEpoch).toBe(2);
@@ -97,8 +99,7 @@ describe("an agent and the leader", () => {
   it("connects to a leader whose address was unknown at first, once it gets the address", async () => {
     const setup = await startAwayFromLeader("unknown leader");
     const { world, cluster, agent } = setup;
-    const fourth = new FakeReplica(world.env("manager-4"), "manager-4:7000", cluster);
-    await world.run(fourth.start());
+    const fourth = await cluster.addReplica(world);
     cluster.leader = { address: fourth.address, term: 7 };
     await world.advance(20_000);
     expect(agent.status().standbyReplica).not.toBe(fourth.address);

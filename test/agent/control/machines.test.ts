@@ -4,7 +4,7 @@ import { agentConfig } from "../../../agent/config.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { tcp } from "../../packet/packet-kit.js";
-import { CLUSTER_ID } from "./fake-managers.js";
+import { CLUSTER_ID } from "../../kit/fake-managers.js";
 import { hasReserve, startAgent } from "./agent-world.js";
 
 const dips = (...addresses: readonly string[]) =>

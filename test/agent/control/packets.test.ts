@@ -7,7 +7,7 @@ import { buildTcpPacket } from "../../../lib/packet/build.js";
 import { TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { VirtualWorld } from "../../kit/virtual-world.js";
 import { hasReserve, makeAgent, managers, startAgent } from "./agent-world.js";
-import { VIP } from "./fake-managers.js";
+import { VIP } from "./agent-cluster.js";
 
 const at = (text: string): Ipv4 => parseIpv4(text)!;
 

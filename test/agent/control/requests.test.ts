@@ -207,7 +207,7 @@ describe("an agent's requests", () => {
     const { index } = agent.status().inForce;
     const wrong = { clusterEpoch: 1, snapshot: false, last: true, hostItems: [] };
     cluster.index = index + 3; // entries that are not in the test's log
-    const digest = cluster.digest(cluster.host("host-1"));
+    const digest = cluster.host("host-1").digest();
     setup.active().say({ projection: { ...wrong, index: index + 1, removedKeys: ["mux/1"], digest } });
     await world.runUntil(() => agent.status().resyncs === 1, 100);
     setup.active().say({ projection: { ...wrong, index: index + 2 } });

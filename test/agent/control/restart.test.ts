@@ -6,7 +6,7 @@ import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.j
 import { encapsulate, read, tcp } from "../../packet/packet-kit.js";
 import type { VirtualWorld } from "../../kit/virtual-world.js";
 import { hasReserve, makeAgent, startAgent, type AgentWorld } from "./agent-world.js";
-import { VIP } from "./fake-managers.js";
+import { VIP } from "./agent-cluster.js";
 
 const DIP = "10.1.1.1";
 const CLIENT = "198.51.100.7:40000";

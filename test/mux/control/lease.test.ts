@@ -108,12 +108,12 @@ describe("a MUX whose lease expires", () => {
     const setup = await startMux("lagging");
     const { world, cluster, mux, replicas } = setup;
     await announces(setup);
-    for (const replica of replicas) replica.holdsBack = true;
+    for (const replica of replicas) replica.projectsTo = cluster.index;
     cluster.commit({ op: "upsert", item: SITE[2]! });
     await world.advance(3_500);
     expect(mux.status().lease, "a lag shorter than a lease does not count").toBe("held");
     await world.runUntil(() => mux.status().lease === "lost", 800, "the loss");
-    for (const replica of replicas) replica.holdsBack = false;
+    for (const replica of replicas) replica.projectsTo = Infinity;
     for (const replica of replicas) replica.pump();
     await world.runUntil(() => mux.status().lease === "held", 1_000, "the lease");
   });

@@ -4,8 +4,9 @@ import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { muxConfig, type MuxTimings } from "../../../mux/config.js";
 import { createMux, type Mux } from "../../../mux/mux.js";
 import { RecordingAnnouncer } from "../../kit/recording-announcer.js";
-import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
-import { CLUSTER_ID, FakeCluster, FakeReplica } from "./fake-managers.js";
+import type { VirtualWorld } from "../../kit/virtual-world.js";
+import { CLUSTER_ID } from "../../kit/fake-managers.js";
+import { MuxCluster } from "./mux-cluster.js";
 
 export const ip = (text: string): IpAddress => text as IpAddress;
 export const VIP = ip("203.0.113.10");
@@ -36,31 +37,12 @@ export const SITE: readonly MuxItem[] = [
   { kind: "rule", vipId: 1 as VipId, protocol: 6, port: 80, poolId: 1 as PoolId },
 ];
 
-export interface MuxWorld {
-  readonly world: VirtualWorld;
-  readonly cluster: FakeCluster;
-  readonly replicas: readonly FakeReplica[];
-  readonly routes: RecordingAnnouncer;
-  readonly mux: Mux;
-  /** The replica with the active stream. */
-  active(): FakeReplica;
-  standby(): FakeReplica;
-}
+export type MuxWorld = Awaited<ReturnType<typeof startMux>>;
 
-export async function managers(
-  title: string,
-  count = 3,
-): Promise<{ world: VirtualWorld; cluster: FakeCluster; replicas: readonly FakeReplica[] }> {
-  const world = new VirtualWorld({ seed: testSeed(title) });
-  const cluster = new FakeCluster();
-  const replicas: FakeReplica[] = [];
-  for (let n = 1; n <= count; n++) {
-    const replica = new FakeReplica(world.env(`manager-${n}`), `manager-${n}:7000`, cluster);
-    await world.run(replica.start());
-    replicas.push(replica);
-  }
-  cluster.commit(...SITE.map((item) => ({ op: "upsert", item }) as const));
-  return { world, cluster, replicas };
+export async function managers(title: string, count = 3) {
+  const started = await new MuxCluster().start(title, count);
+  started.cluster.commit(...SITE.map((item) => ({ op: "upsert", item }) as const));
+  return started;
 }
 
 interface MuxOptions {
@@ -88,28 +70,11 @@ export function makeMux(
   return { mux: createMux(env, config, { announcer: routes, layout }), routes };
 }
 
-export async function startMux(
-  title: string,
-  timings: Partial<MuxTimings> = {},
-  options: MuxOptions = {},
-): Promise<MuxWorld> {
+export async function startMux(title: string, timings: Partial<MuxTimings> = {}, options: MuxOptions = {}) {
   const { world, cluster, replicas } = await managers(title);
   const { mux, routes } = makeMux(world, "mux-1", { timings, ...options });
   await world.run(mux.start());
-  const at = (address: string | null): FakeReplica => {
-    const found = replicas.find((replica) => replica.address === address);
-    if (found === undefined) throw new Error(`no replica at ${String(address)}`);
-    return found;
-  };
-  return {
-    world,
-    cluster,
-    replicas,
-    mux,
-    routes,
-    active: () => at(mux.status().activeReplica),
-    standby: () => at(mux.status().standbyReplica),
-  };
+  return { world, cluster, replicas, mux, routes, ...cluster.streamsOf(mux) };
 }
 
 /** Waits until the MUX announces its VIP under a lease. */

@@ -218,7 +218,7 @@ describe("a MUX and its two replicas", () => {
         snapshot: false,
         last: true,
         removedKeys: ["rule/1/6/80"],
-        digest: replica.cluster.digest(),
+        digest: setup.cluster.log.digest(),
       },
     });
     replica.isSilent = true; // the requested view does not arrive
@@ -240,7 +240,9 @@ describe("a MUX and its two replicas", () => {
     const { index } = mux.status().inForce;
     const wrong = { clusterEpoch: 1, snapshot: false, last: true, muxItems: [] };
     cluster.index = index + 3; // entries that are not in the test's log
-    replica.say({ projection: { ...wrong, index: index + 1, removedKeys: ["rule/1/6/80"], digest: cluster.digest() } });
+    replica.say({
+      projection: { ...wrong, index: index + 1, removedKeys: ["rule/1/6/80"], digest: cluster.log.digest() },
+    });
     await world.runUntil(() => mux.status().resyncs === 1, 100);
     replica.say({ projection: { ...wrong, index: index + 2 } });
     await world.runUntil(() => mux.status().inForce.index === index + 3, 100, "the view");
