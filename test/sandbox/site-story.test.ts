@@ -33,7 +33,7 @@ import { origins } from "../manager/edge.js";
 import { udp } from "../packet/packet-kit.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { CLUSTER_ID, VirtualManagers } from "../site/virtual-managers.js";
-import { AGENT_LAYOUT, MUX_LAYOUT } from "../site/whole-site.js";
+import { AGENT_LAYOUT, MUX_LAYOUT } from "../site/virtual-site.js";
 
 const DIPS = ["10.9.0.1", "10.9.0.2", "10.9.0.3", "10.9.0.4"];
 /** Number of flows per direction. */

@@ -12,7 +12,8 @@ import {
   CLUSTER_TRANSFER_LEADERSHIP,
 } from "../../manager/api/methods.js";
 import type { Env, Method } from "../../lib/runtime/env.js";
-import { addressesOf, type ManagerProcess, type SimSite } from "./site.js";
+import { addressesOf } from "../site/virtual-managers.js";
+import type { ManagerProcess, SimSite } from "./site.js";
 
 const CALL_MS = 1_000;
 const PAUSE_MS = 150;

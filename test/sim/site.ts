@@ -3,24 +3,22 @@
  * machines. All of them run the product's own code. Each process has a supervisor that starts it again, as in `npm
  * start`.
  */
-import { createAgent, type Agent } from "../../agent/agent.js";
-import { agentConfig } from "../../agent/config.js";
+import type { Agent } from "../../agent/agent.js";
 import { InvariantError } from "../../lib/core/assert.js";
 import { type IpAddress, nodeId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
-import { Fabric } from "../../sandbox/fabric.js";
-import { planSite, type SitePlan } from "../../sandbox/site.js";
-import { managerConfig, type ReplicaAddresses } from "../../manager/config.js";
-import { createManager, type Manager } from "../../manager/manager.js";
-import { muxConfig } from "../../mux/config.js";
-import { createMux, type Mux } from "../../mux/mux.js";
+import type { Fabric } from "../../sandbox/fabric.js";
+import type { ReplicaAddresses } from "../../manager/config.js";
+import type { Manager } from "../../manager/manager.js";
+import type { Mux } from "../../mux/mux.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { CrashOptions, VirtualWorld } from "../kit/virtual-world.js";
+import { addressesOf, createReplica, replicaName } from "../site/virtual-managers.js";
+import { hostPlan, VirtualSite } from "../site/virtual-site.js";
 import { Violation } from "./violation.js";
 import type { WorldPlan } from "./world-plan.js";
 
-export const CLUSTER_ID = "c1".padEnd(32, "0");
 /** Reason of damage for a replica whose disk was erased. */
 export const WIPED = "wiped";
 /** Reason of damage for a replica whose folder was replaced by an older copy. It recovers by itself. */
@@ -92,7 +90,8 @@ export interface SiteObserver {
 export class SimSite {
   readonly world: VirtualWorld;
   readonly plan: WorldPlan;
-  readonly layout: SitePlan;
+  readonly layout: VirtualSite["plan"];
+  readonly apiAddresses: readonly string[];
   readonly managers: ManagerProcess[] = [];
   readonly muxes: Process<Mux>[];
   readonly agents: Process<Agent>[];
@@ -106,6 +105,7 @@ export class SimSite {
   /** Time in ms before which no Manager starts again. */
   managersAwayUntilMs = 0;
   #clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
+  readonly #site: VirtualSite;
   readonly #observer: SiteObserver;
   #nextNode: number;
 
@@ -113,9 +113,14 @@ export class SimSite {
     this.world = world;
     this.plan = plan;
     this.#observer = observer;
-    const all = planSite(7_400);
-    const hosts = all.hosts.slice(0, plan.hosts).map((host) => (plan.sharesLocators === true ? sharing(host) : host));
-    this.layout = { ...all, muxes: sized(all.muxes, plan.muxes, muxLike), hosts };
+    const hosts = Array.from({ length: plan.hosts }, (_, at) => {
+      const dips = [`10.1.${at + 1}.1`, `10.1.${at + 1}.2`] as const;
+      // Pods are reached at the address of their node.
+      return dips.map((dip) => ({ dip, locator: plan.sharesLocators === true ? dips[0] : dip }));
+    });
+    this.#site = new VirtualSite({ hosts, muxes: plan.muxes, managers: plan.managers });
+    this.layout = this.#site.plan;
+    this.apiAddresses = this.#site.apiAddresses;
     for (let id = 1; id <= plan.managers; id++) this.managers.push(managerProcess(id, false));
     this.#nextNode = plan.managers + 1;
     this.muxes = this.layout.muxes.map(({ name }) => process(name));
@@ -125,10 +130,6 @@ export class SimSite {
 
   get founders(): readonly ReplicaAddresses[] {
     return this.managers.filter(({ joined }) => !joined).map(({ id }) => addressesOf(id));
-  }
-
-  get apiAddresses(): readonly string[] {
-    return this.founders.map(({ apiAddress }) => apiAddress);
   }
 
   get runningManagers(): readonly (ManagerProcess & { readonly unit: Manager })[] {
@@ -152,31 +153,20 @@ export class SimSite {
   // ---- start ----
 
   async startNetwork(): Promise<void> {
-    const env = this.world.env("fabric");
-    this.fabric = await this.world.run(Fabric.start(env, this.layout, { ecmp: "plain" }));
+    this.fabric = await this.#site.startFabric(this.world);
   }
 
   startManager(one: ManagerProcess, mode: "bootstrap" | "join" | "again"): void {
     const env = this.#watched(one.name);
     const start = this.#begin(one);
-    const outside = {
-      version: "simulated",
-      pid: one.id,
-      failed: (error: Error): void => this.#endedByItself(one, start, error),
+    const settings = {
+      nodeId: nodeId(one.id),
+      bootstrap: mode === "bootstrap",
+      join: one.joined,
+      replicas: one.joined ? [...this.founders, addressesOf(one.id)] : this.founders,
+      raft: this.plan.raft,
     };
-    const manager = createManager(
-      env,
-      managerConfig({
-        nodeId: nodeId(one.id),
-        clusterId: CLUSTER_ID,
-        dataFolder: `/data/${one.name}`,
-        bootstrap: mode === "bootstrap",
-        join: one.joined,
-        replicas: one.joined ? [...this.founders, addressesOf(one.id)] : this.founders,
-        raft: this.plan.raft,
-      }),
-      outside,
-    );
+    const manager = createReplica(env, settings, (error) => this.#endedByItself(one, start, error));
     one.unit = manager;
     this.#observer.managerStarted(one, manager);
     this.#follow(one, start, manager.start());
@@ -186,19 +176,12 @@ export class SimSite {
     const planned = this.layout.muxes.find(({ name }) => name === one.name);
     if (planned === undefined) return;
     const start = this.#begin(one);
-    const mux = createMux(
-      this.#watched(one.name),
-      muxConfig({
-        name: one.name,
-        clusterId: CLUSTER_ID,
-        managers: this.apiAddresses,
-        dataFolder: `/data/${one.name}`,
-        address: planned.address,
-        io: { kind: "fabric", listen: planned.wire, router: this.layout.router },
-        capacity: { rules: 1_000, snatRanges: 20_000 },
-      }),
-      { layout: SMALL_MUX },
-    );
+    const settings = {
+      dataFolder: `/data/${one.name}`,
+      addressIpv6: null,
+      capacity: { rules: 1_000, snatRanges: 20_000 },
+    };
+    const mux = this.#site.createMux(this.#watched(one.name), planned, settings, { layout: SMALL_MUX });
     one.unit = mux;
     this.#observer.muxStarted(one, mux);
     this.#follow(one, start, mux.start());
@@ -209,18 +192,11 @@ export class SimSite {
     if (planned === undefined) return;
     const start = this.#begin(one);
     const env = this.#watched(one.name);
-    const agent = createAgent(
+    const agent = this.#site.createAgent(
       { ...env, datagrams: this.#tapped(one.name, env) },
-      agentConfig({
-        name: one.name,
-        clusterId: CLUSTER_ID,
-        managers: this.apiAddresses,
-        dataFolder: `/data/${one.name}`,
-        dips: planned.machines.map(({ dip, locator = dip, nic }) => ({ address: dip, locator, nic })),
-        io: { kind: "fabric", listen: planned.wire, router: this.layout.router, vmListen: planned.vmListen },
-        timings: { reserveAheadMs: RESERVE_AHEAD_MS },
-      }),
+      planned,
       { failed: (error) => this.#endedByItself(one, start, error), layout: SMALL_HOST },
+      { timings: { reserveAheadMs: RESERVE_AHEAD_MS } },
     );
     one.unit = agent;
     this.#observer.agentStarted(one, agent);
@@ -230,16 +206,10 @@ export class SimSite {
   /** Runs a second agent with the name of this one, and a machine of its own. Returns false while another one runs. */
   cloneHost(original: Process<Agent>, forMs: number): boolean {
     if (this.#clone !== null) return false;
-    const config = agentConfig({
-      name: original.name,
-      clusterId: CLUSTER_ID,
-      managers: this.apiAddresses,
-      dataFolder: "/data",
-      dips: [{ address: CLONE_DIP, nic: "clone:8002" }],
-      io: { kind: "fabric", listen: "clone:8000", router: this.layout.router, vmListen: "clone:8001" },
-    });
     if (!this.world.names.includes("clone")) this.world.env("clone");
-    const agent = createAgent(this.world.restart("clone"), config, { failed: () => undefined, layout: SMALL_HOST });
+    const planned = { ...hostPlan(0, [CLONE_DIP]), name: original.name };
+    const outside = { failed: () => undefined, layout: SMALL_HOST };
+    const agent = this.#site.createAgent(this.world.restart("clone"), planned, outside, { dataFolder: "/data" });
     this.#clone = { original, agent };
     void agent.start();
     this.world.clock.schedule(forMs, () => this.#clone?.agent === agent && this.endClone());
@@ -369,39 +339,10 @@ export class SimSite {
 
 const isManager = (one: Process<unknown>): one is ManagerProcess => "retired" in one;
 
-export function addressesOf(id: number): ReplicaAddresses {
-  return { nodeId: nodeId(id), raftAddress: `manager-${id}:7100`, apiAddress: `manager-${id}:7400` };
-}
-
 function process<Unit>(name: string): Process<Unit> {
   return { name, unit: null, ready: false, starts: 0, restartPending: false };
 }
 
 function managerProcess(id: number, joined: boolean): ManagerProcess {
-  return { ...process<Manager>(`manager-${id}`), id, joined, damaged: null, retired: false };
-}
-
-type HostPlan = SitePlan["hosts"][number];
-
-/** All machines are reached at the address of the first, as pods are at their node's. */
-function sharing(host: HostPlan): HostPlan {
-  const locator = host.machines[0]!.dip; // a host has machines
-  return { ...host, machines: host.machines.map((machine) => ({ ...machine, locator })) };
-}
-
-type MuxPlan = SitePlan["muxes"][number];
-
-/** The plan of the embedded site has two MUXes; a third one listens next to them. */
-function muxLike(first: MuxPlan, n: number): MuxPlan {
-  return {
-    name: `mux-${n}`,
-    address: first.address.replace(/\d+$/, String(n)) as IpAddress,
-    addressIpv6: `2001:db8:255::${n}` as IpAddress,
-    wire: `127.0.0.1:${7_430 + n}`,
-    ops: `127.0.0.1:${7_440 + n}`,
-  };
-}
-
-function sized<T>(items: readonly T[], count: number, more: (first: T, n: number) => T): readonly T[] {
-  return Array.from({ length: count }, (_, at) => items[at] ?? more(items[0]!, at + 1)); // a site has at least one MUX
+  return { ...process<Manager>(replicaName(id)), id, joined, damaged: null, retired: false };
 }

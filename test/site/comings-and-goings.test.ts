@@ -1,11 +1,8 @@
 /** Machines that leave a site, and clones that enter it, at the feature level of a new site. */
 import { afterEach, describe, expect, it } from "vitest";
-import { type Agent, createAgent } from "../../agent/agent.js";
-import { agentConfig } from "../../agent/config.js";
-import { muxConfig } from "../../mux/config.js";
-import { createMux } from "../../mux/mux.js";
-import { CLUSTER_ID } from "./virtual-managers.js";
-import { address, AGENT_LAYOUT, MUX_LAYOUT, WholeSite } from "./whole-site.js";
+import { type Agent } from "../../agent/agent.js";
+import { hostPlan, muxPlan } from "./virtual-site.js";
+import { address, WholeSite } from "./whole-site.js";
 
 const [STAYS, LEAVES] = ["10.0.1.1", "10.0.1.2"];
 const pool = (...dips: string[]) => ({
@@ -58,8 +55,6 @@ describe("the ports of a machine return by themselves", () => {
 });
 
 describe("a clone gets the name only when the original is gone", () => {
-  const common = () => ({ clusterId: CLUSTER_ID, managers: site.managers.apiAddresses });
-
   /** The original keeps its name, also under another leader, and the leader names the conflict. */
   async function expectRefused(keepsName: () => boolean, conflict: RegExp): Promise<void> {
     await site.advance(5_000);
@@ -72,14 +67,8 @@ describe("a clone gets the name only when the original is gone", () => {
   }
 
   async function cloneHost(): Promise<Agent> {
-    const config = agentConfig({
-      ...common(),
-      name: "host-1",
-      dataFolder: "/data",
-      dips: [{ address: address("10.0.9.1"), nic: "clone:8002" }],
-      io: { kind: "fabric", listen: "clone:8000", router: site.plan.router, vmListen: "clone:8001" },
-    });
-    const clone = createAgent(site.world.env("clone"), config, { failed: () => undefined, layout: AGENT_LAYOUT });
+    const planned = { ...hostPlan(0, ["10.0.9.1"]), name: "host-1" };
+    const clone = site.createAgent(site.world.env("clone"), planned, { failed: () => undefined });
     await site.world.run(clone.start());
     return clone;
   }
@@ -116,9 +105,7 @@ describe("a clone gets the name only when the original is gone", () => {
 
   it("of a MUX", async () => {
     await start("cloned MUX");
-    const io = { kind: "fabric", listen: "clone:8000", router: site.plan.router } as const;
-    const config = muxConfig({ ...common(), name: "mux-1", address: address("10.255.0.9"), io });
-    const clone = createMux(site.world.env("clone"), config, { layout: MUX_LAYOUT });
+    const clone = site.createMux(site.world.env("clone"), muxPlan(9), { name: "mux-1" });
     await site.world.run(clone.start());
     const announces = (): boolean => site.muxes[0]!.status().membership === "announcing";
     await expectRefused(announces, /^MUX mux-1 runs, and a second process at 10.255.0.9 claims/);

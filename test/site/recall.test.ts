@@ -4,21 +4,18 @@
  * the rule is in force 120 s after the last connection on the range has closed.
  */
 import { expect, it } from "vitest";
-import { createAgent } from "../../agent/agent.js";
-import { agentConfig } from "../../agent/config.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { line, LineReader, parseAnswer } from "../../sandbox/endpoints/identity-server.js";
-import { Fabric } from "../../sandbox/fabric.js";
-import { DEMO_VIP, planSite, SERVER_PORT } from "../../sandbox/site.js";
+import { DEMO_VIP, SERVER_PORT } from "../../sandbox/site.js";
 import { OPERATOR_GET, SNAT_LIST } from "../../manager/api/methods.js";
-import { muxConfig } from "../../mux/config.js";
-import { createMux } from "../../mux/mux.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";
+import { VirtualManagers } from "./virtual-managers.js";
+import { VirtualSite } from "./virtual-site.js";
 
-const plan = planSite(53_000);
+const site = new VirtualSite({ hosts: [["10.1.1.1", "10.1.1.2"]], muxes: 2 });
+const { plan } = site;
 const host = plan.hosts[0]!;
 const VIP = DEMO_VIP;
 
@@ -38,33 +35,13 @@ it(
     const world = new VirtualWorld({ seed: testSeed("recall"), logLevel: "info" });
     const managers = new VirtualManagers(world, { count: 3 });
     const api = new ManagerApi(world.env("client"), managers.apiAddresses);
-    const fabric = await world.run(Fabric.start(world.env("fabric"), plan, { ecmp: "plain" }));
+    const fabric = await site.startFabric(world);
     await managers.startAll();
-    const muxes = plan.muxes.map(({ name, address, wire }) =>
-      createMux(
-        world.env(name),
-        muxConfig({
-          name,
-          clusterId: CLUSTER_ID,
-          managers: managers.apiAddresses,
-          address: address,
-          io: { kind: "fabric", listen: wire, router: plan.router },
-        }),
-      ),
-    );
+    const muxes = plan.muxes.map((planned) => site.createMux(world.env(planned.name), planned));
     for (const mux of muxes) await world.run(mux.start());
-    const agent = createAgent(
-      world.env(host.name),
-      agentConfig({
-        name: host.name,
-        clusterId: CLUSTER_ID,
-        managers: managers.apiAddresses,
-        dataFolder: `/data/${host.name}`,
-        dips: host.machines.map((machine) => ({ address: machine.dip, nic: machine.nic })),
-        io: { kind: "fabric", listen: host.wire, router: plan.router, vmListen: host.vmListen },
-      }),
-      { failed: (error) => managers.failures.push(error.message) },
-    );
+    const agent = site.createAgent(world.env(host.name), host, {
+      failed: (error) => managers.failures.push(error.message),
+    });
     await world.run(agent.start());
     await world.runUntil(
       () => muxes.every((mux) => mux.status().membership === "announcing"),

@@ -11,31 +11,18 @@ import {
   CLUSTER_TRANSFER_LEADERSHIP,
   OPERATOR_APPLY,
 } from "../../manager/api/methods.js";
-import { muxConfig } from "../../mux/config.js";
-import { createMux } from "../../mux/mux.js";
-import { planSite } from "../../sandbox/site.js";
-import { Fabric } from "../../sandbox/fabric.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";
+import { VirtualManagers } from "./virtual-managers.js";
+import { muxPlan, VirtualSite } from "./virtual-site.js";
 
 it("all five replicas are replaced, one after another, and MUXes follow the new ones", async () => {
   const world = new VirtualWorld({ seed: testSeed("replacement"), logLevel: "info" });
   const managers = new VirtualManagers(world);
-  const plan = planSite(7_400);
-  const fabric = await world.run(Fabric.start(world.env("fabric"), plan, { ecmp: "plain" }));
+  const site = new VirtualSite({ hosts: [], muxes: 1, managers: 5 });
+  const fabric = await site.startFabric(world);
   await managers.startAll();
-  const { name, wire, address } = plan.muxes[0]!;
-  const mux = createMux(
-    world.env(name),
-    muxConfig({
-      name,
-      clusterId: CLUSTER_ID,
-      managers: managers.apiAddresses,
-      address: address,
-      io: { kind: "fabric", listen: wire, router: plan.router },
-    }),
-  );
+  const mux = site.createMux(world.env("mux-1"), muxPlan(1));
   await world.run(mux.start());
   await world.runUntil(() => mux.status().membership === "announcing", 5_000, "the MUX has joined");
 

@@ -3,7 +3,7 @@ import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { managerConfig, type ManagerOptions, type ReplicaAddresses } from "../../manager/config.js";
 import { createManager, type Manager } from "../../manager/manager.js";
-import type { Method } from "../../lib/runtime/env.js";
+import type { Env, Method } from "../../lib/runtime/env.js";
 import type { VirtualWorld } from "../kit/virtual-world.js";
 
 export const CLUSTER_ID = "c1".padEnd(32, "0");
@@ -49,22 +49,10 @@ export class VirtualManagers {
   }
 
   async start(id: number, settings: Partial<ManagerOptions> = {}): Promise<void> {
-    const env = this.world.env(replicaName(id));
-    const manager = createManager(
-      env,
-      managerConfig({
-        nodeId: nodeId(id),
-        clusterId: CLUSTER_ID,
-        dataFolder: `/data/${replicaName(id)}`,
-        replicas: this.replicas,
-        ...this.#overrides,
-        ...settings,
-      }),
-      {
-        version: "test",
-        pid: id,
-        failed: (error) => this.failures.push(`${replicaName(id)}: ${error.stack ?? error.message}`),
-      },
+    const manager = createReplica(
+      this.world.env(replicaName(id)),
+      { nodeId: nodeId(id), replicas: this.replicas, ...this.#overrides, ...settings },
+      (error) => this.failures.push(`${replicaName(id)}: ${error.stack ?? error.message}`),
     );
     this.#managers.set(id, manager);
     await this.world.run(manager.start());
@@ -133,7 +121,18 @@ export class VirtualManagers {
   }
 }
 
-const addressesOf = (id: number): ReplicaAddresses => ({
+/** Creates one replica. `failed` is called with the error that ends it. */
+export function createReplica(
+  env: Env,
+  options: Partial<ManagerOptions> & Pick<ManagerOptions, "nodeId" | "replicas">,
+  failed: (error: Error) => void,
+): Manager {
+  const dataFolder = `/data/${replicaName(options.nodeId)}`;
+  const config = managerConfig({ clusterId: CLUSTER_ID, dataFolder, ...options });
+  return createManager(env, config, { version: "test", pid: options.nodeId, failed });
+}
+
+export const addressesOf = (id: number): ReplicaAddresses => ({
   nodeId: nodeId(id),
   raftAddress: `${replicaName(id)}:7100`,
   apiAddress: `${replicaName(id)}:7400`,

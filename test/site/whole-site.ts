@@ -5,10 +5,8 @@
  *     client -> router -> one of eight MUXes -> router -> host -> machine, and from there straight back
  */
 import { expect } from "vitest";
-import { createAgent, type Agent } from "../../agent/agent.js";
-import { agentConfig } from "../../agent/config.js";
-import { formatIpv4, parseIpAddress } from "../../lib/core/address.js";
-import type { IpAddress, Ipv4, Port } from "../../lib/core/brands.js";
+import type { Agent } from "../../agent/agent.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import { given } from "../../lib/core/present.js";
 import type { CounterSnapshot } from "../../lib/dataplane/contract.js";
@@ -16,51 +14,29 @@ import { PacketFramer } from "../../lib/dataplane/fabric-frame.js";
 import { hostProbeAt } from "../../lib/dataplane/host-probe.js";
 import { type ApiObject, ManagerApi } from "../../sandbox/control/manager-api.js";
 import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
-import { Fabric } from "../../sandbox/fabric.js";
+import type { Fabric } from "../../sandbox/fabric.js";
 import { FlowGenerator, type FlowPlan } from "../../sandbox/flow-generator.js";
 import type { RouterEvent, RouterPort } from "../../sandbox/router-model.js";
-import { planSite, type SitePlan } from "../../sandbox/site.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_DELETE } from "../../manager/api/methods.js";
-import { muxConfig, type MuxConfig } from "../../mux/config.js";
-import { createMux, type Mux } from "../../mux/mux.js";
+import type { MuxConfig } from "../../mux/config.js";
+import type { Mux } from "../../mux/mux.js";
 import type { DatagramSocket } from "../../lib/runtime/env.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { withOldBootId } from "./old-boot-id.js";
-import { CLUSTER_ID, replicaName, VirtualManagers } from "./virtual-managers.js";
+import { replicaName, VirtualManagers } from "./virtual-managers.js";
+import { address, AGENT_LAYOUT, MUX_LAYOUT, type SiteShape, VirtualSite } from "./virtual-site.js";
 
 export { poolObject, ruleObject, vipObject } from "./site-objects.js";
+export { address, type MachinePlan, MUXES } from "./virtual-site.js";
 
-/** Typical number of MUXes in a pool (Ananta §3.3). */
-export const MUXES = 8;
-
-export interface MachinePlan {
-  readonly dip: string;
-  /** Default: "default". */
-  readonly tenant?: string;
-  /** Default: the DIP. */
-  readonly locator?: string;
-  /** Default: none. */
-  readonly identity?: string;
-}
-
-export interface WholeSiteOptions {
+export interface WholeSiteOptions extends SiteShape {
   /** Name of the scenario, from which the seed is computed. */
   readonly name: string;
-  /** Machines of each host. A text is a DIP of the default tenant. Hosts are named "host-1" and so on. */
-  readonly hosts: readonly (readonly (MachinePlan | string)[])[];
-  /** Number of IPv4 clients, from 198.51.100.10 on. Default 20. */
-  readonly clients?: number;
-  /** Number of IPv6 clients, from 2001:db8:51::1 on. Default 6. */
-  readonly clientsIpv6?: number;
   /** Numbers of the MUXes that forward only IPv4, from 1. */
   readonly ipv4Muxes?: readonly number[];
-  /** Number of MUXes. Default `MUXES`. */
-  readonly muxes?: number;
   /** True gives the MUXes data folders. */
   readonly keepsMuxViews?: boolean;
-  /** Number of Manager replicas. Default 3. */
-  readonly managers?: number;
   /** Feature level that the site has before its MUXes and hosts start. Default: that of a new site. */
   readonly featureLevel?: number;
   /** Number of hosts that are started at once. Default: all. */
@@ -81,80 +57,9 @@ export interface WholeSiteOptions {
 /** Called with a packet that the router forwards, other than a host probe, and its output port. Copy what you keep. */
 export type Tap = (packet: Uint8Array, port: RouterPort) => void;
 
-/** Tables for some hundred machines. Those of the product take half a second to create for each process. */
-export const MUX_LAYOUT = {
-  vips: 64,
-  pools: 64,
-  dips: 256,
-  members: 1_024,
-  nats: 256,
-  trustedFlows: 16_384,
-  untrustedFlows: 16_384,
-  fragments: 64,
-  heldFragments: 16,
-};
-export const AGENT_LAYOUT = {
-  dips: 16,
-  counters: 320,
-  endpoints: 256,
-  outbounds: 64,
-  ranges: 16_384,
-  rules: 256,
-  owners: 512,
-  flows: 16_384,
-  endedFlows: 16_384,
-  fragments: 64,
-  heldFragments: 16,
-  held: 1_024,
-  heldPerDip: 512,
-};
-
-/** 198.51.100.10 and following addresses: clients are numbered through one /16 after the other. */
-const clientAddress = (n: number): IpAddress => formatIpv4((0xc633_640a + n) as Ipv4);
-
-export function address(text: string): IpAddress {
-  const parsed = parseIpAddress(text);
-  if (parsed === null) throw new Error(`${text} is no IP address`);
-  return parsed;
-}
-
-function sitePlan({ hosts, clients = 20, clientsIpv6 = 6, muxes = MUXES }: WholeSiteOptions): SitePlan {
-  const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
-  return {
-    ...planSite(7_400),
-    router: "router:8000",
-    muxes: upTo(muxes).map((n) => ({
-      name: `mux-${n}`,
-      address: address(`10.255.0.${n}`),
-      addressIpv6: address(`2001:db8:255::${n}`),
-      wire: `mux-${n}:8000`,
-      ops: "",
-    })),
-    hosts: hosts.map((machines, at) => ({
-      name: `host-${at + 1}`,
-      wire: `host-${at + 1}:8000`,
-      vmListen: `host-${at + 1}:8001`,
-      ops: "",
-      machines: machines.map(planOf).map(({ dip, tenant, locator }, n) => ({
-        dip: address(dip),
-        locator: locator as IpAddress,
-        nic: `machine-${at + 1}-${n + 1}-${tenant}:8002`,
-      })),
-    })),
-    clients: upTo(clients).map((n) => clientAddress(n - 1)),
-    clientsIpv6: upTo(clientsIpv6).map((n) => address(`2001:db8:51::${n.toString(16)}`)),
-  };
-}
-
-const planOf = (machine: MachinePlan | string): MachinePlan & { readonly tenant: string; readonly locator: string } => {
-  const plan = typeof machine === "string" ? { dip: machine } : machine;
-  return { tenant: "default", locator: plan.dip, ...plan };
-};
-
-export class WholeSite {
+export class WholeSite extends VirtualSite {
   readonly world: VirtualWorld;
   readonly managers: VirtualManagers;
-  readonly plan: SitePlan;
   readonly muxes: Mux[] = [];
   readonly #options: WholeSiteOptions;
   readonly #api: ManagerApi;
@@ -167,11 +72,11 @@ export class WholeSite {
   #fabric!: Fabric;
 
   private constructor(options: WholeSiteOptions) {
+    super(options);
     this.#options = options;
-    this.plan = sitePlan(options);
     this.world = new VirtualWorld({ seed: testSeed(options.name), logLevel: "info" });
     this.managers = new VirtualManagers(this.world, {
-      count: options.managers ?? 3,
+      count: this.apiAddresses.length,
       overrides: { builtInNetwork: options.isBuiltIn === true ? 7_400 : null },
     });
     if (options.hasIdentities === true) this.#identify();
@@ -182,7 +87,7 @@ export class WholeSite {
   static async start(options: WholeSiteOptions, ...objects: readonly ApiObject[]): Promise<WholeSite> {
     const site = new WholeSite(options);
     const { world, plan } = site;
-    site.#fabric = await world.run(Fabric.start(world.env("fabric"), plan, { ecmp: "plain" }));
+    site.#fabric = await site.startFabric(world);
     site.#tapRouter();
     await site.managers.startAll();
     for (let featureLevel = 2; featureLevel <= (options.featureLevel ?? 1); featureLevel++) {
@@ -289,27 +194,17 @@ export class WholeSite {
 
   /** Starts host n of the plan, counted from 1, with the first `machineCount` of its machines; default all. */
   async startHost(n: number, machineCount?: number): Promise<void> {
-    const { name, wire, vmListen, machines: planned } = this.plan.hosts[n - 1]!;
-    const machines = this.#options.hosts[n - 1]!.map(planOf).slice(0, machineCount);
-    const config = agentConfig({
-      name,
-      clusterId: CLUSTER_ID,
-      managers: this.managers.apiAddresses,
-      dataFolder: `/data/${name}`,
-      dips: machines.map(({ dip, tenant, locator, identity }, at) => ({
-        ...given({ identity }),
-        tenant,
-        address: dip as IpAddress,
-        locator: locator as IpAddress,
-        nic: planned[at]!.nic,
-      })),
-      io: { kind: "fabric", listen: wire, router: this.plan.router, vmListen },
-    });
+    const planned = this.plan.hosts[n - 1]!;
+    const { name, machines } = planned;
     const env = this.world.env(name);
-    const agent = createAgent(this.#withoutProbes.has(name) ? withOldBootId(env) : env, config, {
-      failed: (error) => this.managers.failures.push(`${name}: ${error.message}`),
-      layout: { ...AGENT_LAYOUT, ...this.#options.agentLayout },
-    });
+    const agent = this.createAgent(
+      this.#withoutProbes.has(name) ? withOldBootId(env) : env,
+      { ...planned, machines: machines.slice(0, machineCount) },
+      {
+        failed: (error) => this.managers.failures.push(`${name}: ${error.message}`),
+        layout: { ...AGENT_LAYOUT, ...this.#options.agentLayout },
+      },
+    );
     this.#agents.set(n, agent);
     await this.world.run(agent.start());
   }
@@ -476,19 +371,16 @@ export class WholeSite {
   }
 
   async #startMux(n: number): Promise<void> {
-    const { name, address: own, addressIpv6, wire } = this.plan.muxes[n]!;
-    const config = muxConfig({
-      dataFolder: this.#options.keepsMuxViews === true ? `/data/${name}` : null,
-      name,
-      clusterId: CLUSTER_ID,
-      managers: this.managers.apiAddresses,
-      address: own,
-      ...given({ addressIpv6, tunnel: this.#options.tunnel?.() }),
-      ipv6: this.#options.ipv4Muxes?.includes(n + 1) !== true,
-      capacity: { rules: 256, snatRanges: 16_384 },
-      io: { kind: "fabric", listen: wire, router: this.plan.router },
+    const planned = this.plan.muxes[n]!;
+    const { keepsMuxViews, tunnel, ipv4Muxes, muxLayout } = this.#options;
+    const settings = {
+      dataFolder: keepsMuxViews === true ? `/data/${planned.name}` : null,
+      ipv6: ipv4Muxes?.includes(n + 1) !== true,
+      ...given({ tunnel: tunnel?.() }),
+    };
+    const mux = this.createMux(this.world.env(planned.name), planned, settings, {
+      layout: { ...MUX_LAYOUT, ...muxLayout },
     });
-    const mux = createMux(this.world.env(name), config, { layout: { ...MUX_LAYOUT, ...this.#options.muxLayout } });
     this.muxes.push(mux);
     await this.world.run(mux.start());
   }

@@ -11,7 +11,7 @@ import { proofOf } from "../../../lib/runtime/key-proof.js";
 import { muxConfig } from "../../../mux/config.js";
 import { createMux } from "../../../mux/mux.js";
 import { CLUSTER_ID } from "../../site/virtual-managers.js";
-import { AGENT_LAYOUT, MUX_LAYOUT } from "../../site/whole-site.js";
+import { AGENT_LAYOUT, MUX_LAYOUT } from "../../site/virtual-site.js";
 import { JoinedSite, newKey, PIN } from "./joined-site.js";
 
 /** Starts MUX and agent of a server, which know only the first Manager. Returns the lists that the MUX remembers. */

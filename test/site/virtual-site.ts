@@ -1,0 +1,158 @@
+/**
+ * The plan of a site on virtual time, and its MUXes and Host Agents. Each process has a machine with its name.
+ * `WholeSite` starts them for scenarios, and `SimSite` keeps them running under the simulator's faults.
+ */
+import { type Agent, type AgentOutside, createAgent } from "../../agent/agent.js";
+import { agentConfig, type AgentOptions } from "../../agent/config.js";
+import { Fabric } from "../../sandbox/fabric.js";
+import { planSite, type SitePlan } from "../../sandbox/site.js";
+import { formatIpv4, parseIpAddress } from "../../lib/core/address.js";
+import type { IpAddress, Ipv4 } from "../../lib/core/brands.js";
+import { given } from "../../lib/core/present.js";
+import type { Env } from "../../lib/runtime/env.js";
+import { muxConfig, type MuxOptions } from "../../mux/config.js";
+import { createMux, type Mux, type MuxParts } from "../../mux/mux.js";
+import type { VirtualWorld } from "../kit/virtual-world.js";
+import { addressesOf, CLUSTER_ID } from "./virtual-managers.js";
+
+export interface MachinePlan {
+  readonly dip: string;
+  /** Default: "default". */
+  readonly tenant?: string;
+  /** Default: the DIP. */
+  readonly locator?: string;
+  /** Default: none. */
+  readonly identity?: string;
+}
+
+export interface SiteShape {
+  /** Machines of each host. A text is a DIP of the default tenant. Hosts are named "host-1" and so on. */
+  readonly hosts: readonly (readonly (MachinePlan | string)[])[];
+  /** Number of MUXes. Default `MUXES`. */
+  readonly muxes?: number;
+  /** Number of Manager replicas. Default 3. */
+  readonly managers?: number;
+  /** Number of IPv4 clients, from 198.51.100.10 on. Default 20. */
+  readonly clients?: number;
+  /** Number of IPv6 clients, from 2001:db8:51::1 on. Default 6. */
+  readonly clientsIpv6?: number;
+}
+
+/** Typical number of MUXes in a pool (Ananta §3.3). */
+export const MUXES = 8;
+
+/** Tables for some hundred machines. Those of the product take half a second to create for each process. */
+export const MUX_LAYOUT = {
+  vips: 64,
+  pools: 64,
+  dips: 256,
+  members: 1_024,
+  nats: 256,
+  trustedFlows: 16_384,
+  untrustedFlows: 16_384,
+  fragments: 64,
+  heldFragments: 16,
+};
+export const AGENT_LAYOUT = {
+  dips: 16,
+  counters: 320,
+  endpoints: 256,
+  outbounds: 64,
+  ranges: 16_384,
+  rules: 256,
+  owners: 512,
+  flows: 16_384,
+  endedFlows: 16_384,
+  fragments: 64,
+  heldFragments: 16,
+  held: 1_024,
+  heldPerDip: 512,
+};
+
+export function address(text: string): IpAddress {
+  const parsed = parseIpAddress(text);
+  if (parsed === null) throw new Error(`${text} is no IP address`);
+  return parsed;
+}
+
+export const muxPlan = (n: number) => ({
+  name: `mux-${n}`,
+  address: address(`10.255.0.${n}`),
+  addressIpv6: address(`2001:db8:255::${n}`),
+  wire: `mux-${n}:8000`,
+  ops: "",
+});
+
+export const hostPlan = (n: number, machines: readonly (MachinePlan | string)[]) => ({
+  name: `host-${n}`,
+  wire: `host-${n}:8000`,
+  vmListen: `host-${n}:8001`,
+  ops: "",
+  machines: machines.map((machine, at) => {
+    const {
+      dip,
+      tenant = "default",
+      locator = dip,
+      identity,
+    } = typeof machine === "string" ? { dip: machine } : machine;
+    const nic = `machine-${n}-${at + 1}-${tenant}:8002`;
+    return { dip: address(dip), tenant, locator: locator as IpAddress, nic, ...given({ identity }) };
+  }),
+});
+
+type MuxPlan = ReturnType<typeof muxPlan>;
+type HostPlan = ReturnType<typeof hostPlan>;
+
+export class VirtualSite {
+  readonly plan: Omit<SitePlan, "muxes" | "hosts"> &
+    Readonly<{ muxes: readonly MuxPlan[]; hosts: readonly HostPlan[] }>;
+  /** API addresses of the replicas that found the cluster. */
+  readonly apiAddresses: readonly string[];
+
+  constructor({ hosts, muxes = MUXES, managers = 3, clients = 20, clientsIpv6 = 6 }: SiteShape) {
+    const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
+    this.apiAddresses = upTo(managers).map((id) => addressesOf(id).apiAddress);
+    this.plan = {
+      ...planSite(7_400),
+      router: "router:8000",
+      muxes: upTo(muxes).map(muxPlan),
+      hosts: hosts.map((machines, at) => hostPlan(at + 1, machines)),
+      clients: upTo(clients).map((n) => formatIpv4((0xc633_6409 + n) as Ipv4)), // one /16 after the other
+      clientsIpv6: upTo(clientsIpv6).map((n) => address(`2001:db8:51::${n.toString(16)}`)),
+    };
+  }
+
+  /** Starts the router with its clients, servers and machines. */
+  startFabric(world: VirtualWorld): Promise<Fabric> {
+    return world.run(Fabric.start(world.env("fabric"), this.plan, { ecmp: "plain" }));
+  }
+
+  /** `options` replace the settings that follow from the plan. */
+  createMux(env: Env, planned: MuxPlan, options: Partial<MuxOptions> = {}, parts: MuxParts = {}): Mux {
+    const config = muxConfig({
+      name: planned.name,
+      clusterId: CLUSTER_ID,
+      managers: this.apiAddresses,
+      address: planned.address,
+      addressIpv6: planned.addressIpv6,
+      capacity: { rules: 256, snatRanges: 16_384 },
+      io: { kind: "fabric", listen: planned.wire, router: this.plan.router },
+      ...options,
+    });
+    return createMux(env, config, { layout: MUX_LAYOUT, ...parts });
+  }
+
+  /** `options` replace the settings that follow from the plan. */
+  createAgent(env: Env, planned: HostPlan, outside: AgentOutside, options: Partial<AgentOptions> = {}): Agent {
+    const config = agentConfig({
+      name: planned.name,
+      clusterId: CLUSTER_ID,
+      managers: this.apiAddresses,
+      dataFolder: `/data/${planned.name}`,
+      dips: planned.machines.map(({ dip, ...machine }) => ({ ...machine, address: dip })),
+      io: { kind: "fabric", listen: planned.wire, router: this.plan.router, vmListen: planned.vmListen },
+      ...options,
+    });
+    return createAgent(env, config, { layout: AGENT_LAYOUT, ...outside });
+  }
+}
