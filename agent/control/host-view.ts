@@ -24,6 +24,7 @@ import {
   type HostChange,
   type HostDipItem,
   type HostItem,
+  type HostOutboundItem,
   type HostRangeItem,
 } from "../../lib/dataplane/host-items.js";
 import { comparePositions, type Position, type ReceivedDelta } from "../../lib/dataplane/projection-receiver.js";
@@ -35,7 +36,8 @@ export class HostView {
   readonly #dips = new Map<DipId, HostDipItem>();
   /** Keys of the items of live MUXes. */
   readonly #muxes = new Set<string>();
-  readonly #vipIds = new Map<IpAddress, VipId>();
+  /** By item key. */
+  readonly #outbounds = new Map<string, HostOutboundItem>();
   /** Ranges in the tables, by item key. */
   readonly #ranges = new Map<string, HostRangeItem>();
   /** Item keys by address, protocol and range, since ids mean nothing outside the view. */
@@ -61,7 +63,8 @@ export class HostView {
 
   /** Null while the view shows no outbound rule with this VIP. */
   vipId(vip: IpAddress): VipId | null {
-    return this.#vipIds.get(vip) ?? null;
+    for (const item of this.#outbounds.values()) if (item.vip === vip) return item.vipId;
+    return null;
   }
 
   /** True if the range is in the tables. */
@@ -99,7 +102,7 @@ export class HostView {
     if (applied.kind === "snapshot") {
       this.#dips.clear();
       this.#muxes.clear();
-      this.#vipIds.clear();
+      this.#outbounds.clear();
       this.#ranges.clear();
       this.#keys.clear();
       for (const item of applied.items) this.#put(item);
@@ -141,7 +144,7 @@ export class HostView {
   #put(item: HostItem): void {
     if (item.kind === "dip") this.#dips.set(item.dipId, item);
     else if (item.kind === "mux") this.#muxes.add(hostItemKey(item));
-    else if (item.kind === "outbound") this.#vipIds.set(item.vip, item.vipId);
+    else if (item.kind === "outbound") this.#outbounds.set(hostItemKey(item), item);
     else if (item.kind === "range") {
       const key = hostItemKey(item);
       this.#ranges.set(key, item);
@@ -156,8 +159,8 @@ export class HostView {
       this.#keys.delete(rangeName(range));
     }
     this.#muxes.delete(key);
+    this.#outbounds.delete(key);
     if (key.startsWith("dip/")) this.#dips.delete(Number(key.slice("dip/".length)) as DipId);
-    // The id of a VIP stays known: the address keeps it for ever, and only grants use it.
   }
 }
 
