@@ -53,5 +53,5 @@ export const withHostNames: typeof childPlans = (plan, site) => {
   return JSON.parse(JSON.stringify(childPlans(plan, site), named)) as ReturnType<typeof childPlans>;
 };
 
-/** File with the child's `process.memoryUsage()` after its latest garbage collection, in a soak run. */
+/** File with the child's `Memory` after its latest garbage collection, in a soak run. */
 export const memoryFile = (name: string): string => inFlags(`${name}.memory`);

@@ -9,9 +9,10 @@ import fsPromises from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { Socket } from "node:net";
 import { basename } from "node:path";
-import { setFlagsFromString } from "node:v8";
+import { getHeapCodeStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { installDelays } from "./slow-calls.js";
+import type { Memory } from "./soak/growth.js";
 
 /** For each child by name: the proxy's port by the Manager's port. */
 export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
@@ -64,7 +65,12 @@ function reportMemory(path: string): void {
   const collect = runInNewContext("gc") as () => void;
   const report = (): void => {
     collect();
-    fs.writeFileSync(`${path}.new`, JSON.stringify(process.memoryUsage()));
+    collect(); // the first one frees dead buffers in the background, and the second one waits for that
+    const { heapUsed, external, rss } = process.memoryUsage();
+    const code = getHeapCodeStatistics();
+    const codeBytes = code.code_and_metadata_size + code.bytecode_and_metadata_size;
+    const memory: Memory = { heapBytes: heapUsed + external - codeBytes, codeBytes, residentBytes: rss };
+    fs.writeFileSync(`${path}.new`, JSON.stringify(memory));
     fs.renameSync(`${path}.new`, path);
   };
   report();

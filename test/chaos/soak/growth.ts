@@ -2,7 +2,7 @@
 const MIB = 2 ** 20;
 
 /**
- * Growth of each measure that counts as flat, from the mean of the third quarter to that of the last. A leak of 20
+ * Growth of each measure that counts as flat, from its level in the third quarter to that in the last. A leak of 20
  * bytes per request exceeds the heap's margin in a run of an hour. Each of a Manager's three LevelDB stores fills a
  * write buffer of 4 MiB before it compacts, and the two histories need about a quarter of an hour for that.
  */
@@ -10,24 +10,40 @@ export const MARGINS = { heapBytes: MIB, openFiles: 4, dataBytes: 6 * MIB, metri
 
 export type Measure = keyof typeof MARGINS;
 
-/** Measures of one process at one time. Resident memory is not judged: allocators return it when they like. */
-export interface Sample extends Readonly<Record<Measure, number>> {
+/** Memory of a process after a full collection. */
+export interface Memory {
+  /** Live objects and buffers, without code. */
+  readonly heapBytes: number;
+  /** Not judged: V8 compiles a function once it has run often enough, which takes an hour for rare ones. */
+  readonly codeBytes: number;
+  /** Not judged: allocators return memory when they like. */
+  readonly residentBytes: number;
+}
+
+/** Measures of one process at one time. */
+export interface Sample extends Memory, Readonly<Record<Measure, number>> {
   readonly second: number;
   readonly process: string;
-  readonly residentBytes: number;
 }
 
 export interface Trend {
   readonly process: string;
   readonly measure: Measure;
-  /** Mean of the third quarter. */
+  /** Level in the third quarter. */
   readonly from: number;
-  /** Mean of the last quarter. */
+  /** Level in the last quarter. */
   readonly to: number;
   readonly isFlat: boolean;
 }
 
 const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
+
+/**
+ * The level of the heap is its lowest sample. The log since the last snapshot, a snapshot that is being written and
+ * open requests only add to it for a while, but a leak raises every sample.
+ */
+const levelOf = (measure: Measure, values: readonly number[]): number =>
+  measure === "heapBytes" ? Math.min(...values) : mean(values);
 
 /** `samples`: in order of time, at least two of each process. */
 export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
@@ -36,7 +52,10 @@ export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
     const quarter = Math.ceil(own.length / 4);
     return (Object.keys(MARGINS) as Measure[]).map((measure) => {
       const values = own.map((sample) => sample[measure]);
-      const [from, to] = [mean(values.slice(-2 * quarter, -quarter)), mean(values.slice(-quarter))];
+      const [from, to] = [
+        levelOf(measure, values.slice(-2 * quarter, -quarter)),
+        levelOf(measure, values.slice(-quarter)),
+      ];
       return { process: name, measure, from, to, isFlat: to - from <= MARGINS[measure] };
     });
   });

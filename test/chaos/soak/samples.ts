@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
 import { memoryFile } from "../links.js";
-import type { Sample } from "./growth.js";
+import type { Memory, Sample } from "./growth.js";
 
 const PAGE_MS = 20_000;
 
@@ -13,12 +13,10 @@ export function sampleProcesses({ plan, supervisor, folder }: EmbeddedSite, seco
     [...plan.managers, ...plan.muxes, ...plan.hosts].map(async ({ name, ops }): Promise<Sample> => {
       const pid = supervisor.list().find((child) => child.name === name)?.pid ?? null;
       if (pid === null) throw new Error(`${name} has ended`);
-      const { heapUsed, external, rss } = JSON.parse(readFileSync(memoryFile(name), "utf8")) as NodeJS.MemoryUsage;
       return {
         second,
         process: name,
-        heapBytes: heapUsed + external,
-        residentBytes: rss,
+        ...(JSON.parse(readFileSync(memoryFile(name), "utf8")) as Memory),
         openFiles: readdirSync(`/proc/${pid}/fd`).length,
         dataBytes: bytesIn(join(folder.path, name)),
         metricSeries: await seriesAt(ops),

@@ -119,5 +119,11 @@ function table(trends: readonly Trend[]): readonly string[] {
   const rows = [...new Set(trends.map(({ process }) => process))].map((name) =>
     row(name, trends.filter(({ process }) => process === name).map(trendText)),
   );
-  return ["", "means of the third quarter > of the last quarter", row("", MEASURES), ...rows, ""];
+  return [
+    "",
+    "third quarter > last quarter: the lowest heap, and the means of the others",
+    row("", MEASURES),
+    ...rows,
+    "",
+  ];
 }
