@@ -4,17 +4,21 @@
  */
 import { randomInt } from "node:crypto";
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { createRandom } from "../../lib/core/random.js";
+import { shuffled } from "../chaos/faults/fault.js";
 import { separateChecks, siteChecks } from "./checks/all.js";
-import { runEndings, times, type Check } from "./checks/check.js";
+import { times, type Check } from "./checks/check.js";
 import { results } from "./checks/results.js";
 import { parseOptions, type Options } from "./options.js";
 import { missingPackages, whyNot } from "./requirements.js";
-import { runChecks, type Outcome } from "./runner.js";
+import { runChecks, type Outcome, type SharedSite } from "./runner.js";
 import { CommandError } from "./site/commands.js";
 import { FOLDER, inFolder, SITE } from "./site/plan.js";
 import { connectionOfOperator } from "./site/site-file.js";
 import { down, downIfInterrupted, up } from "./site/site.js";
-import { muxCount } from "./site/size.js";
+import { muxCount, siteSize, type Size } from "./site/size.js";
+import { EMPTY_STATE, LAB_STATE } from "./site/state.js";
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
@@ -26,12 +30,12 @@ const CHANGES = { usual: 40, all: 200 };
 const KEPT_LOGS = `${FOLDER}-logs`;
 
 /** Returns the checks that the options choose, and names those that would need `--all`. */
-function chosenOf(checks: readonly Check[], { words, all }: Options): readonly Check[] {
+function chosenOf(checks: readonly Check[], { words, all, shuffle }: Options): readonly Check[] {
   const asked = checks.filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   const chosen = asked.filter(({ onlyWithAll }) => all || onlyWithAll === undefined);
   for (const { title, onlyWithAll } of asked.filter((known) => !chosen.includes(known)))
     print(`--    ${title}: ${onlyWithAll ?? ""}, runs with --all`);
-  return chosen;
+  return shuffle === null ? chosen : shuffled(createRandom(shuffle), chosen);
 }
 
 function chosenSeparate(options: Options): readonly Check[] {
@@ -40,11 +44,32 @@ function chosenSeparate(options: Options): readonly Check[] {
   return chosenOf(separateChecks(plan), options);
 }
 
-async function check(checks: readonly Check[], { verb, minutes }: Options): Promise<Outcome> {
-  const outcome = await runChecks(checks, { untilMs: minutes * 60_000 });
-  if (verb !== null) await runEndings();
-  return outcome;
+const check = (checks: readonly Check[], site: SharedSite, { verb, minutes }: Options): Promise<Outcome> =>
+  runChecks(checks, { site, siteStays: verb !== null, untilMs: minutes * 60_000 });
+
+/** Number of sites whose logs were kept. */
+let keptCount = 0;
+
+function keepLogs(): void {
+  if (!existsSync(inFolder("logs"))) return;
+  const folder = join(KEPT_LOGS, `site${++keptCount}`);
+  cpSync(inFolder("logs"), folder, { recursive: true });
+  say(`[lab] the logs are in ${folder}`);
 }
+
+/** Returns a site that `make` creates. */
+const siteOf = (make: () => unknown, state: Omit<SharedSite, "rebuild">): SharedSite => ({
+  ...state,
+  async rebuild() {
+    keepLogs();
+    await down();
+    await make();
+  },
+});
+
+const labSite = (size: Size): SharedSite => siteOf(() => upInTime(size), LAB_STATE);
+
+const noSite = siteOf(() => mkdirSync(inFolder("logs"), { recursive: true }), EMPTY_STATE);
 
 /** Prints the results. Returns true if checks have run and none has failed. */
 function report(outcomes: readonly Outcome[]): boolean {
@@ -56,42 +81,42 @@ function report(outcomes: readonly Outcome[]): boolean {
   return failed === 0 && passed > 0;
 }
 
-/** Runs checks between `prepare` and `down`. The logs stay if something fails. */
-async function checkAndRemove(checks: readonly Check[], options: Options, prepare: () => unknown): Promise<Outcome> {
+/** Builds the site, runs the checks, and removes it. The logs stay if something fails. */
+async function checkAndRemove(checks: readonly Check[], site: SharedSite, options: Options): Promise<Outcome> {
   if (checks.length === 0) return { passed: 0, failed: 0 };
   let outcome: Outcome | null = null;
   try {
-    await prepare();
-    outcome = await check(checks, options);
+    await site.rebuild();
+    outcome = await check(checks, site, options);
     return outcome;
   } finally {
-    if (outcome?.failed !== 0 && existsSync(inFolder("logs"))) {
-      cpSync(inFolder("logs"), KEPT_LOGS, { recursive: true });
-      say(`[lab] the logs are in ${KEPT_LOGS}`);
-    }
+    if (outcome?.failed !== 0) keepLogs();
     await down();
   }
 }
 
 const clientShell = (): string => `ip netns exec ${SITE}-client env ${connectionOfOperator()} bash`;
 
-async function upInTime(options: Options): Promise<void> {
+async function upInTime(size: Size): Promise<void> {
   const startMs = performance.now();
-  await up({ muxes: options.muxes, managers: options.managers, wiring: "switch" });
+  await up(size);
   say(`[lab] the site serves, after ${((performance.now() - startMs) / 1_000).toFixed(0)} s`);
 }
 
 async function run(options: Options): Promise<boolean> {
+  const size: Size = { muxes: options.muxes, managers: options.managers, wiring: "switch" };
   switch (options.verb) {
     case "packages":
       process.stdout.write(`${missingPackages().join(" ")}\n`);
       return true;
     case "up":
-      await upInTime(options);
+      await upInTime(size);
       say(`[lab] to use it, open a shell on its client, where npx ananta, curl and others work:\n${clientShell()}`);
       return true;
-    case "check":
-      return report([await check([...chosenOf(siteChecks(muxCount()), options), ...chosenSeparate(options)], options)]);
+    case "check": {
+      const checks = [...chosenOf(siteChecks(muxCount()), options), ...chosenSeparate(options)];
+      return report([await check(checks, labSite(siteSize()), options)]);
+    }
     case "down":
       await down();
       return true;
@@ -100,8 +125,8 @@ async function run(options: Options): Promise<boolean> {
       rmSync(KEPT_LOGS, { recursive: true, force: true });
       // The site is gone before the other checks begin, so that it takes no processor time from them.
       return report([
-        await checkAndRemove(chosenOf(siteChecks(options.muxes), options), options, () => upInTime(options)),
-        await checkAndRemove(chosenSeparate(options), options, () => mkdirSync(inFolder("logs"), { recursive: true })),
+        await checkAndRemove(chosenOf(siteChecks(options.muxes), options), labSite(size), options),
+        await checkAndRemove(chosenSeparate(options), noSite, options),
       ]);
   }
 }

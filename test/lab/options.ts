@@ -14,6 +14,8 @@ export interface Options {
   readonly seed: number | null;
   /** Number of these changes; null: that of `all`, or the usual one. */
   readonly changes: number | null;
+  /** Seed of the order of the checks; null: the order of their list. */
+  readonly shuffle: number | null;
   /** Runs only checks whose title contains one of these words. */
   readonly words: readonly string[];
 }
@@ -25,6 +27,7 @@ const RANGES = new Map<string, readonly [number, number]>([
   ["--muxes", [2, MUXES_MAX]],
   ["--managers", [1, MANAGERS_MAX]],
   ["--seed", [0, 2 ** 32 - 1]],
+  ["--shuffle", [0, 2 ** 32 - 1]],
   ["--changes", [1, 500]], // more would outlast the downloads
 ]);
 
@@ -37,6 +40,7 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
     minutes: Infinity,
     seed: null,
     changes: null,
+    shuffle: null,
     words: [],
   };
   for (let at = 0; at < args.length; at++) {
@@ -65,7 +69,7 @@ export function parseOptions(args: readonly string[]): Options | { readonly prob
     };
   if (options.minutes !== Infinity && options.verb !== null)
     return { problem: `--minutes needs a lab that is removed afterwards; leave out "${options.verb}"` };
-  const ofChecks = args.find((arg) => /^--(seed|changes)/.test(arg));
+  const ofChecks = args.find((arg) => /^--(seed|changes|shuffle)/.test(arg));
   if (ofChecks !== undefined && options.verb !== null && options.verb !== "check")
     return { problem: `${options.verb} runs no checks; ${ofChecks.replace(/=.*/s, "")} belongs to check` };
   const size = args.find((arg) => /^--(muxes|managers)/.test(arg));

@@ -11,15 +11,11 @@ import { runDeferred, type Check } from "./checks/check.js";
 import { CommandError, stopPrograms } from "./site/commands.js";
 import { fallen, lastLines } from "./site/processes.js";
 
-export interface SiteState {
-  /** One line for each thing that a check could change. It has no counters, times or random names. */
-  readonly facts: readonly string[];
-  /** Reasons why no check can begin, whatever the baseline is. */
-  readonly problems: readonly string[];
-}
-
 export interface SharedSite {
-  read(): Promise<SiteState>;
+  /** Returns the reasons why no check can begin, whatever the baseline is. */
+  problems(): Promise<readonly string[]>;
+  /** Returns one line for each thing that a check could change, without counters, times or random names. */
+  facts(): Promise<readonly string[]>;
   /** Removes the site, and makes a new one. */
   rebuild(): Promise<void>;
 }
@@ -98,7 +94,9 @@ class Baseline {
   async verify(): Promise<void> {
     const facts = this.#facts ?? [];
     this.giveUp();
-    await until("the site to be as it was before the check", async () => expectSame(facts, await this.#site.read()));
+    await until("the site to be as it was before the check", async () =>
+      expectSame(facts, await factsIfHealthy(this.#site)),
+    );
     this.#facts = facts;
   }
 
@@ -115,20 +113,25 @@ class Baseline {
   }
 }
 
-/** Waits until the site has no problem and two readings in a row are equal, so that a baseline has nothing transient. */
+/** Waits until the site has no problem and two readings in a row are equal. A baseline has nothing transient. */
 async function factsAtRest(site: SharedSite): Promise<readonly string[]> {
-  let latest = (await site.read()).facts;
-  await until("the site to come to rest", async () => {
-    const [before, now] = [latest, await site.read()];
-    latest = now.facts;
-    return expectSame(before, now);
+  let latest: readonly string[] | null = null;
+  return until("the site to come to rest", async () => {
+    const before = latest;
+    latest = await factsIfHealthy(site);
+    return before !== null && expectSame(before, latest) && latest;
   });
-  return latest;
 }
 
-function expectSame(before: readonly string[], { facts, problems }: SiteState): true {
+/** Asks for problems first, because the facts cost more to read. */
+async function factsIfHealthy(site: SharedSite): Promise<readonly string[]> {
+  const problems = await site.problems();
+  if (problems.length > 0) throw new Error(problems.join("\n"));
+  return site.facts();
+}
+
+function expectSame(before: readonly string[], facts: readonly string[]): true {
   const lines = [
-    ...problems,
     ...without(before, facts).map((line) => `- ${line}`),
     ...without(facts, before).map((line) => `+ ${line}`),
   ];

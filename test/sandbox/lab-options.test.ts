@@ -13,3 +13,9 @@ test("the lab takes a seed and a number of changes only where it runs checks", (
   expect(parseOptions(["up", "--seed=7"])).toEqual({ problem: "up runs no checks; --seed belongs to check" });
   expect(parseOptions(["--changes", "0"])).toEqual({ problem: '--changes needs a whole number in 1..500, not "0"' });
 });
+
+test("the lab takes the seed of an order only where it runs checks", () => {
+  expect(parseOptions(["--shuffle", "7"])).toMatchObject({ shuffle: 7, seed: null, words: [] });
+  expect(parseOptions(["down", "--shuffle=7"])).toEqual({ problem: "down runs no checks; --shuffle belongs to check" });
+  expect(parseOptions(["--shuffle"])).toEqual({ problem: '--shuffle needs a whole number in 0..4294967295, not ""' });
+});

@@ -113,7 +113,7 @@ async function step(network: Network, change: Change, connections: NewConnection
       async () => (await network.site.problems()).length > 0,
     );
   await untilRouted(network);
-  if (wasBroken && repairs(network).length === 0) await network.site.untilHealthy(PATIENCE_SECONDS);
+  if (wasBroken && repairs(network).length === 0) await network.site.untilHealthy();
   return { text: change.text, workingMs, isOutage };
 }
 
@@ -171,7 +171,7 @@ export const randomChanges = (plan: Plan): Check => ({
       const begun = await downloads.alive();
       expect(begun === DOWNLOADS, `${begun} of ${DOWNLOADS} downloads began`);
       const steps = await walk(network, plan, connections);
-      await site.untilHealthy(PATIENCE_SECONDS);
+      await site.untilHealthy();
       const survived = await downloads.alive(DOWNLOADS_SECONDS);
       const { open } = await downloads.progress();
       const seen = `${survived} of ${open} open downloads went on; ${summary(steps)}`;

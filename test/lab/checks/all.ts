@@ -1,11 +1,11 @@
-/** All checks, in the order in which they run. */
+/** All checks. None depends on another, so they pass in any order. */
 import { randomChanges, type Plan } from "../changes/check.js";
 import { bgpPeers } from "./bgp-peers.js";
 import { captures } from "./captures.js";
 import type { Check } from "./check.js";
 import { deadHosts } from "./dead-hosts.js";
-import { encryption } from "./encryption.js";
 import { dns } from "./dns.js";
+import { encryption } from "./encryption.js";
 import { failures } from "./failures.js";
 import { fairPorts } from "./fair-ports.js";
 import { fastPathLoad } from "./fastpath-load.js";
@@ -54,7 +54,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...regions,
   ...deadHosts,
   ...overload,
-  localNetwork, // before the failures, which leave BIRD running beside the MUXes
+  localNetwork,
   ...failures,
 ];
 

@@ -1,12 +1,14 @@
 /** Packets that MUXes and hosts capture, read with tshark. */
-import { rmSync } from "node:fs";
-import { ananta, captureName } from "../site/ananta.js";
-import { on, Program, shell, sleep } from "../site/commands.js";
-import { CONTAINER, inFolder, MACHINES, VIP, vipOf } from "../site/plan.js";
+import { existsSync, rmSync } from "node:fs";
+import { until } from "../../kit/until.js";
+import { ananta } from "../site/ananta.js";
+import { on, Program, shell } from "../site/commands.js";
+import { CONTAINER, hostsOf, inFolder, MACHINES, VIP, vipOf } from "../site/plan.js";
 import { muxCount } from "../site/size.js";
-import { expect, settle, type Check } from "./check.js";
+import { defer, expect, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
-import { listening, randomFile } from "./tools.js";
+import { listening, metric, randomFile } from "./tools.js";
+import { startCapture } from "./undone.js";
 
 const MEGABYTES = 20;
 const DOWNLOADS = 10;
@@ -49,11 +51,9 @@ const datagram: Check = {
   async run() {
     const server = new Program(CONTAINER.name, "nc -4 -u -l -p 7777");
     await listening(CONTAINER.name, 7777, "udp");
-    const name = captureName("datagram");
-    await ananta(`capture start --dip ${CONTAINER.ipv4} --filter "udp port 7777" --name ${name}`);
-    await on("client", `echo -n "test message" | nc -4 -u -w 1 ${vipOf(CONTAINER).ipv4} 7000`);
-    await settle();
-    await server.stop("SIGTERM");
+    const name = await startCapture(`--dip ${CONTAINER.ipv4} --filter "udp port 7777"`);
+    await on("client", `echo -n "test message" | nc -4 -u -q 0 ${vipOf(CONTAINER).ipv4} 7000`);
+    await until("the datagram", () => server.output !== "");
     const packets = await seenBy(name);
     const counts = [countOf(packets, "host-1 received"), countOf(packets, "host-1 to-machine")];
     const texts = new Set(packets.map(({ text }) => text));
@@ -67,6 +67,14 @@ const datagram: Check = {
   },
 };
 
+/** Counts the packets that the agents have handled or read from the log. Those of known flows are neither. */
+async function packetsSeenByAgents(): Promise<number> {
+  const counts = hostsOf(MACHINES).flatMap((host) =>
+    ["processed", "tracked"].map((kind) => metric(`host${host}`, `ananta_agent_${kind}_packets_total`)),
+  );
+  return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0);
+}
+
 const knownFlows: Check = {
   title: "ananta capture: sees downloads that the kernel forwards, at every hop, and they arrive unchanged",
   async run() {
@@ -75,19 +83,22 @@ const knownFlows: Check = {
     const url = `http://${VIP.ipv4}/${MEGABYTES}M`;
     const downloads = names.map((name) => new Program("client", `curl -sS --limit-rate 200K -o ${name} ${url}`));
     const callers = new Callers(VIP.ipv4, 80, CALLERS);
+    defer(() => shell(`rm -f ${names.join(" ")}`));
+    await until("all downloads to begin", () => names.every((name) => existsSync(name)));
+    await until("the kernels to know the flows", async () => {
+      const before = await packetsSeenByAgents();
+      await callers.names();
+      return (await packetsSeenByAgents()) - before < CALLERS;
+    });
+    const name = await startCapture(`--vip ${VIP.ipv4} --filter "tcp port 80" --snaplen 64`);
     await callers.names();
-    await sleep(1_500); // the kernel has the flows now
-    const name = captureName("known");
-    await ananta(`capture start --vip ${VIP.ipv4} --filter "tcp port 80" --snaplen 64 --name ${name}`);
-    await callers.names();
-    await settle();
     const packets = await seenBy(name);
     const errors = await Promise.all(downloads.map((download) => download.stop("SIGTERM")));
-    for (const name of names) await shell(`cmp -n $(stat -c %s ${name}) ${file} ${name}; rm ${name}`);
+    for (const name of names) await shell(`cmp -n $(stat -c %s ${name}) ${file} ${name}`);
     const muxes = Array.from({ length: muxCount() }, (_, at) => `mux-${at + 1}`);
     const places = [
       ...muxes.flatMap((mux) => ["received", "sent"].map((place) => `${mux} ${place}`)),
-      ...[1, 2, 3].flatMap((host) =>
+      ...hostsOf(MACHINES).flatMap((host) =>
         ["received", "to-machine", "from-machine", "sent"].map((place) => `host-${host} ${place}`),
       ),
     ];

@@ -1,6 +1,4 @@
 /** What a check is made of. `runner.ts` runs checks. */
-import { sleep } from "../site/commands.js";
-
 export interface Check {
   /** A sentence that says what the check shows. */
   readonly title: string;
@@ -46,16 +44,4 @@ export const times: Record<string, number> = {};
 export function measured(name: `${string}Ms`, ms: number): string {
   times[name] = Math.max(times[name] ?? 0, Math.round(ms));
   return `${Math.round(ms)} ms`;
-}
-
-/** Waits until packets and counters in transit have arrived. */
-export const settle = (): Promise<void> => sleep(300);
-
-const endings: (() => Promise<unknown>)[] = [];
-
-/** Runs `action` after the last check, to restore the site as `up` created it. A site that ends then needs none. */
-export const atEnd = (action: () => Promise<unknown>): void => void endings.push(action);
-
-export async function runEndings(): Promise<void> {
-  for (const action of endings.splice(0)) await action();
 }

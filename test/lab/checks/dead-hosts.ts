@@ -1,10 +1,13 @@
 /** Disconnects a host. The MUXes get no answers from it, and send new connections to the other hosts. */
+import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
-import { on, until } from "../site/commands.js";
-import { apply, pool, vip } from "../site/objects.js";
+import { on } from "../site/commands.js";
+import { pool, vip } from "../site/objects.js";
 import { MACHINES, VIRTUAL_MACHINE } from "../site/plan.js";
+import { untilRouted } from "../site/router.js";
 import { restoreLink } from "../site/switched.js";
-import { expect, measured, type Check } from "./check.js";
+import { defer, expect, measured, type Check } from "./check.js";
+import { create } from "./undone.js";
 
 /** A separate address, so that this check does not affect other VIPs. */
 const ADDRESS = "203.0.113.44";
@@ -15,7 +18,7 @@ const HOST = VIRTUAL_MACHINE.host;
 
 /** Opens connections one after the other. Returns the machines that answered, and "" for each failed connection. */
 const connect = async (count: number): Promise<readonly string[]> =>
-  (await on("client", `for i in $(seq ${count}); do curl -s -m 2 http://${ADDRESS}/who || echo; done`, 300))
+  (await on("client", `for i in $(seq ${count}); do curl -s -m 10 http://${ADDRESS}/who || echo; done`))
     .trimEnd()
     .split("\n")
     .map((line) => line.split(" ")[1] ?? "");
@@ -24,25 +27,21 @@ const uplinkDown: Check = {
   title: "A host's uplink goes down: the MUXes notice it, and no connection that begins then fails",
   async run() {
     const dips = MACHINES.map(({ ipv4 }) => ipv4);
-    await apply([pool(NAME, dips), vip(NAME, ADDRESS, NAME)]);
-    await until("all members to be up", 30, () => ananta(`pool health ${NAME}`));
-    let answers: readonly string[] = [];
-    let outMs = 0;
-    try {
-      await on(`host${HOST}`, "ip link set eth0 down");
-      const startMs = performance.now();
-      await until("the host to be out", 15, async () =>
-        (await ananta(`pool health ${NAME} || true`)).includes("host does not answer since"),
-      );
-      outMs = performance.now() - startMs;
-      answers = await connect(CONNECTIONS);
-    } finally {
-      await restoreLink(HOST);
-    }
-    const startMs = performance.now();
-    await until("all members to be up again", 60, () => ananta(`pool health ${NAME}`));
-    const backMs = performance.now() - startMs;
-    await ananta(`delete vip/${NAME} pool/${NAME}`);
+    await create([pool(NAME, dips), vip(NAME, ADDRESS, NAME)]);
+    await untilRouted(ADDRESS);
+    await until("all members to be up", () => ananta(`pool health ${NAME}`));
+    defer(() => restoreLink(HOST));
+    await on(`host${HOST}`, "ip link set eth0 down");
+    const downMs = performance.now();
+    await until("the host to be out", async () =>
+      (await ananta(`pool health ${NAME} || true`)).includes("host does not answer since"),
+    );
+    const outMs = performance.now() - downMs;
+    const answers = await connect(CONNECTIONS);
+    await restoreLink(HOST);
+    const upMs = performance.now();
+    await until("all members to be up again", () => ananta(`pool health ${NAME}`));
+    const backMs = performance.now() - upMs;
     const failed = answers.filter((answer) => answer === "").length;
     return expect(
       failed === 0 && answers.length === CONNECTIONS,

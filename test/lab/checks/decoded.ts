@@ -3,7 +3,7 @@ import { rmSync } from "node:fs";
 import { parseIpv4 } from "../../../lib/core/address.js";
 import { shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
-import { whileCapturing, type Capture } from "./tools.js";
+import { whileCapturing, type Action, type Capture } from "./tcpdump.js";
 
 /** Port of GRE-in-UDP (RFC 8086). */
 const TUNNEL_PORT = 4_754;
@@ -60,13 +60,10 @@ async function read(file: string): Promise<readonly Packet[]> {
 }
 
 /** Returns the packets that pass each place while `action` runs. */
-export async function decoded(
-  captures: readonly Capture[],
-  action: () => Promise<unknown>,
-): Promise<readonly (readonly Packet[])[]> {
+export async function decoded(captures: readonly Capture[], action: Action): Promise<readonly (readonly Packet[])[]> {
   const file = (at: number): string => inFolder(`decoded-${at}.pcap`);
   await whileCapturing(
-    captures.map((capture, at) => ({ ...capture, filter: `-Z root -w ${file(at)} ${capture.filter}` })),
+    captures.map((capture, at) => ({ ...capture, filter: `-w ${file(at)} ${capture.filter}` })),
     action,
   );
   return Promise.all(captures.map((_, at) => read(file(at))));

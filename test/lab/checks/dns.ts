@@ -2,31 +2,35 @@
 import { writeFileSync } from "node:fs";
 import { ananta } from "../site/ananta.js";
 import { on } from "../site/commands.js";
-import { inFolder, managerAddress, VIP } from "../site/plan.js";
+import { CONTAINER, inFolder, managerAddress, VIP } from "../site/plan.js";
 import { DNS_ZONE } from "../site/site-file.js";
 import { managerNumbers } from "../site/size.js";
 import { expect, type Check } from "./check.js";
+import { withNameServers } from "./tools.js";
 
 const NAME = `web.${DNS_ZONE}`;
 
 const nameReachesVip: Check = {
   title: "curl and nc reach a VIP by its DNS name",
   async run() {
-    const file = inFolder("resolv.conf");
-    writeFileSync(
-      file,
-      managerNumbers()
-        .map((n) => `nameserver ${managerAddress(n)}\n`)
-        .join(""),
-    );
-    // The command has its own mounts, so that the file of this machine stays.
-    const seen = await on(
-      "client",
-      `mount --bind ${file} /etc/resolv.conf
-      curl -4 -sS -m 10 -w '%{remote_ip}\\n' -o /dev/null http://${NAME}/who
-      nc -4 -v -z -w 3 ${NAME} 80 2>&1`,
+    const seen = await withNameServers(
+      managerNumbers().map(managerAddress),
+      `curl -4 -sS -m 10 -w '%{remote_ip}\\n' -o /dev/null http://${NAME}/who
+      nc -4 -v -z -w 10 ${NAME} 80 2>&1`,
     );
     return expect(seen.startsWith(`${VIP.ipv4}\n`) && seen.includes("succeeded"), seen.trim().replaceAll("\n", "; "));
+  },
+};
+
+const udpByName: Check = {
+  title: "A UDP service of a VIP answers to its DNS name",
+  async run() {
+    const name = `${CONTAINER.name}.${DNS_ZONE}`;
+    const said = await withNameServers(
+      managerNumbers().map(managerAddress),
+      `nc -4 -uz -w 1 ${name} 53; dig -4 @${name} +short who.test`,
+    );
+    return expect(said.trim() === CONTAINER.ipv4, `${name}:53/udp answers ${said.trim()}`);
   },
 };
 
@@ -55,4 +59,4 @@ const zoneIsValid: Check = {
   },
 };
 
-export const dns: readonly Check[] = [nameReachesVip, everyManagerAnswers, zoneIsValid];
+export const dns: readonly Check[] = [nameReachesVip, udpByName, everyManagerAnswers, zoneIsValid];

@@ -2,11 +2,12 @@
 import { readFileSync } from "node:fs";
 import { readPcap } from "../../../lib/packet/pcap.js";
 import { ananta } from "../site/ananta.js";
-import { Program, until } from "../site/commands.js";
-import { apply, pool, vipOnly } from "../site/objects.js";
+import { pool, vipOnly } from "../site/objects.js";
 import { CONTAINER, inFolder } from "../site/plan.js";
-import { expect, settle, type Check } from "./check.js";
+import { expect, type Check } from "./check.js";
 import { readableNames } from "./readable-names.js";
+import { startTcpdump, stopTcpdump } from "./tcpdump.js";
+import { create } from "./undone.js";
 
 const TENANT = "captured-tenant";
 const POOL = "captured-pool";
@@ -17,17 +18,15 @@ export const encryption: Check = {
   title: "tcpdump at the Managers: their connections hold no readable name of a tenant, pool or VIP",
   async run() {
     const file = inFolder("managers.pcap");
-    const dump = new Program("managers", `tcpdump -Z root -U -i any -s 0 -B 16384 --immediate-mode -w ${file} tcp`);
-    await until("tcpdump", 20, () => dump.output.includes("listening on"));
-    await apply([
+    const dump = await startTcpdump({ server: "managers", card: "any", filter: `-s 0 -w ${file} tcp` });
+    await create([
       `\napiVersion: ananta/v1\nkind: Tenant\nmetadata: { name: ${TENANT} }\nspec: {}\n`,
       pool(POOL, [CONTAINER.ipv4], { tenant: TENANT }),
       vipOnly(VIP, ADDRESS, `{ name: http, protocol: tcp, port: 80, pool: ${POOL}, backendPort: 8080 }`, "", TENANT),
     ]);
     const listed = await ananta(`get vips -t ${TENANT}`);
     await ananta(`delete -t ${TENANT} vip/${VIP} pool/${POOL}`);
-    await settle();
-    await dump.stop();
+    await stopTcpdump(dump);
     const capture = readFileSync(file);
     const { packets } = readPcap(capture);
     const names = readableNames(capture, [TENANT, POOL, VIP]);

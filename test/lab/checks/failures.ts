@@ -1,79 +1,37 @@
 /** Parts of the load balancer fail, stop and restart while a hundred downloads are open. The downloads continue. */
-import { isReady, startAgent, startMux, type Routes } from "../site/ananta.js";
-import { on, sleep, until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
+import { isReady, startAgent, startMux, type MuxOptions, type Routes } from "../site/ananta.js";
+import { on } from "../site/commands.js";
 import { apply, siteObjects } from "../site/objects.js";
 import { ALL_MACHINES, hostsOf, KINDS, MACHINES, VIP, vipOf } from "../site/plan.js";
 import { pidOf, signal, stopProcess } from "../site/processes.js";
-import { nextHops, startMuxDaemon, stopMuxDaemon } from "../site/router.js";
+import { nextHops, untilRouted } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
 import { portOf, ROUTERS, useRouters } from "../site/switched.js";
-import { atEnd, expect, measured, type Check } from "./check.js";
+import { defer, expect, measured, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
-import { Downloads, NewConnections, useSmallWindows } from "./open-connections.js";
+import { NewConnections, startDownloads, type Downloads } from "./open-connections.js";
 import { results } from "./results.js";
-import { randomFile } from "./tools.js";
+import { changeMuxes, changeObjects, loseMux, restartMuxes } from "./undone.js";
 
 const DOWNLOADS = 100;
-const BACK_SECONDS = 60;
 
-let downloads: Downloads | null = null;
-
-/** All these checks use the same downloads. Those that have ended are started again. */
-async function openDownloads(): Promise<Downloads> {
-  if (downloads !== null && (await downloads.progress().catch(() => ({ open: 0 }))).open === DOWNLOADS)
-    return downloads;
-  await downloads?.stop();
-  const file = await randomFile(MACHINES, 200);
-  await useSmallWindows("client");
-  if (downloads === null) atEnd(closeDownloads);
-  downloads = new Downloads({ addresses: [VIP.ipv4], path: "/200M", file, count: DOWNLOADS });
-  const alive = await downloads.alive();
-  if (alive < DOWNLOADS) throw new Error(`only ${alive} of ${DOWNLOADS} downloads began`);
-  return downloads;
-}
-
-async function closeDownloads(): Promise<void> {
-  await downloads?.stop();
-  downloads = null;
-  await on("client", "sysctl -qw net.ipv4.tcp_rmem='4096 131072 6291456'");
-}
-
-const allBack = (): Promise<unknown> =>
-  until("the router to use all MUXes", BACK_SECONDS, async () => (await nextHops()).ipv4 === muxCount());
-
-/** Returns the time in ms until the router sends no packets to one of the MUXes. */
+/** Returns the time in ms until the routers send no packets to one of the MUXes. */
 async function routeGone(action: () => void): Promise<number> {
   const startMs = performance.now();
   action();
-  while ((await nextHops()).ipv4 === muxCount()) {
-    if (performance.now() - startMs > 30_000) throw new Error("the router still has the route after 30 s");
-    await sleep(10);
-  }
+  await until("the routers to drop a MUX", async () => (await nextHops()).ipv4 < muxCount());
   return performance.now() - startMs;
 }
 
-/** Restarts one MUX after the other, so that the VIPs stay reachable. `start` starts one again. */
-async function restartMuxes(start: (n: number) => Promise<void> | void): Promise<void> {
-  for (let n = 1; n <= muxCount(); n++) {
-    await allBack();
+/** Restarts one MUX after the other, so that the VIPs stay reachable. */
+async function rollMuxes(options: MuxOptions): Promise<void> {
+  for (const n of muxNumbers()) {
     await routeGone(() => signal(`mux${n}`, "SIGTERM"));
     await stopProcess(`mux${n}`);
-    await start(n);
+    startMux(n, options);
+    await untilRouted(VIP.ipv4);
   }
-  await allBack();
-}
-
-let routesNow: Routes = "bgp";
-
-async function useRoutes(routes: Routes): Promise<void> {
-  if (routes === routesNow) return;
-  await restartMuxes(async (n) => {
-    if (routes === "kernel") startMuxDaemon(n);
-    else await stopMuxDaemon(n);
-    startMux(n, { routes });
-  });
-  if (routes === "kernel") atEnd(() => useRoutes("bgp"));
-  routesNow = routes;
 }
 
 /** Returns the formats of the tunnels in which the packets of the downloads leave the MUXes. */
@@ -87,17 +45,17 @@ async function formatsInUse(open: Downloads): Promise<string> {
 const tunnelMoves: Check = {
   title: `The MUXes move from the UDP tunnel to IP-in-IP, to UDP and back: ${DOWNLOADS} open downloads go on`,
   async run() {
-    const open = await openDownloads();
+    const open = await startDownloads(DOWNLOADS);
     const tunnels = ["ip-in-ip", "udp", "ip-in-ip"] as const;
     const formats: string[] = [];
-    try {
-      for (const tunnel of tunnels) {
-        await restartMuxes((n) => startMux(n, { tunnel }));
-        formats.push(await formatsInUse(open));
-      }
-    } finally {
-      await restartMuxes((n) => startMux(n));
+    let isBack = false;
+    defer(() => isBack || restartMuxes());
+    for (const tunnel of tunnels) {
+      await rollMuxes({ tunnel });
+      formats.push(await formatsInUse(open));
     }
+    await rollMuxes({}); // the default is the UDP tunnel
+    isBack = true;
     const survived = await open.alive();
     results.add({ what: "MUXes restarted with other tunnels", survived, open: DOWNLOADS, routeGoneMs: null });
     return expect(
@@ -110,29 +68,27 @@ const tunnelMoves: Check = {
 const routerLosses: readonly Check[] = ROUTERS.map((lost) => ({
   title: `Of two routers, ${lost.name} is lost: ${DOWNLOADS} open downloads go on, and new connections work`,
   async run() {
-    await allBack();
-    const open = await openDownloads();
+    const open = await startDownloads(DOWNLOADS);
     const connections = new NewConnections("client", "/200M");
     const vips = [VIP, ...KINDS.map(({ machine }) => vipOf(machine))].flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6]);
-    await connections.untilWorking(vips, BACK_SECONDS);
-    try {
-      await on("switch", `ip link set ${lost.name} down`);
-      await useRouters(
-        ROUTERS.filter((router) => router !== lost),
-        hostsOf(ALL_MACHINES),
-      );
-      const workingMs = await connections.untilWorking(vips, BACK_SECONDS);
-      const survived = await open.alive();
-      results.add({ what: `${lost.name} lost`, survived, open: DOWNLOADS, routeGoneMs: null });
-      return expect(
-        survived === DOWNLOADS,
-        `${survived} went on; new connections worked after ${measured("routerLossMs", workingMs)}`,
-      );
-    } finally {
+    await connections.untilWorking(vips);
+    defer(async () => {
       await on("switch", `ip link set ${lost.name} up`);
-      await allBack();
+      await untilRouted(VIP.ipv4);
       await useRouters(ROUTERS, hostsOf(ALL_MACHINES));
-    }
+    });
+    await on("switch", `ip link set ${lost.name} down`);
+    await useRouters(
+      ROUTERS.filter((router) => router !== lost),
+      hostsOf(ALL_MACHINES),
+    );
+    const workingMs = await connections.untilWorking(vips);
+    const survived = await open.alive();
+    results.add({ what: `${lost.name} lost`, survived, open: DOWNLOADS, routeGoneMs: null });
+    return expect(
+      survived === DOWNLOADS,
+      `${survived} went on; new connections worked after ${measured("routerLossMs", workingMs)}`,
+    );
   },
 }));
 
@@ -152,13 +108,11 @@ const muxEnds = (routes: Routes): readonly Check[] =>
     title: `${what}, ${routes === "bgp" ? "BGP by the MUX" : "BGP by BIRD beside the MUX"}: ${DOWNLOADS} open downloads go on`,
     async run() {
       const n = 1 + (at % 2);
-      await useRoutes(routes);
-      await allBack();
-      const open = await openDownloads();
-      const routeGoneMs = await routeGone(() => signal(`mux${n}`, end));
+      if (routes !== "bgp") await changeMuxes({ routes });
+      await untilRouted(VIP.ipv4);
+      const open = await startDownloads(DOWNLOADS);
+      const routeGoneMs = await routeGone(() => loseMux(n, end, { routes }));
       const survived = await open.alive();
-      await stopProcess(`mux${n}`, "SIGKILL");
-      startMux(n, { routes });
       results.add({ what: `${what}, routes: ${routes}`, survived, open: DOWNLOADS, routeGoneMs });
       return expect(
         survived === DOWNLOADS,
@@ -170,14 +124,13 @@ const muxEnds = (routes: Routes): readonly Check[] =>
 const agentRestart: Check = {
   title: `A Host Agent is killed and started again: ${DOWNLOADS} open downloads go on`,
   async run() {
-    await allBack();
-    const open = await openDownloads();
-    signal("host1", "SIGKILL");
-    await until("its end", 5, () => pidOf("host1") === null);
-    const whileAway = await open.alive(5);
+    const open = await startDownloads(DOWNLOADS);
+    await stopProcess("host1", "SIGKILL");
+    defer(() => pidOf("host1") ?? startAgent(1));
+    const whileAway = await open.alive(2);
     const startMs = performance.now();
     startAgent(1);
-    await until("the agent", BACK_SECONDS, () => isReady("host1"));
+    await until("the agent", () => isReady("host1"));
     const backMs = performance.now() - startMs;
     const survived = await open.alive();
     results.add({ what: "agent killed and started again", survived, open: DOWNLOADS, routeGoneMs: null });
@@ -191,8 +144,8 @@ const agentRestart: Check = {
 const memberChanges: Check = {
   title: `A member leaves the pool and comes back: ${DOWNLOADS} open downloads go on`,
   async run() {
-    const open = await openDownloads();
-    await apply(siteObjects(MACHINES.slice(1)));
+    const open = await startDownloads(DOWNLOADS);
+    await changeObjects(siteObjects(MACHINES.slice(1)));
     const without = await open.alive();
     await apply(siteObjects());
     const survived = Math.min(without, await open.alive());
@@ -201,10 +154,6 @@ const memberChanges: Check = {
   },
 };
 
-/**
- * The pool changes before the agent's restart: for four minutes after one, a host passes no segments on to the members
- * that had their flows before (docs/data-path.md, "Second chance"), and the MUXes have lost their flow tables by then.
- */
 export const failures: readonly Check[] = [
   ...routerLosses,
   tunnelMoves,

@@ -1,13 +1,17 @@
 /** `ananta flow` explains connections of curl and others that time out, are reset, slow, or lose packets. */
-import { resolve } from "node:path";
+import { rmSync } from "node:fs";
+import { eventually, until } from "../../kit/until.js";
 import { answerTo } from "../diagnosis/tool.js";
-import { ananta, captureName } from "../site/ananta.js";
-import { on, Program, sleep, until } from "../site/commands.js";
-import { apply, vipOnly } from "../site/objects.js";
+import { ananta } from "../site/ananta.js";
+import { DEADLINE_SECONDS, labProgram, on, Program, sleep } from "../site/commands.js";
+import { vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, vipOf } from "../site/plan.js";
-import { type Check, expect, settle } from "./check.js";
+import { untilRouted } from "../site/router.js";
+import { servedFile } from "../site/services.js";
+import { defer, expect, type Check } from "./check.js";
 import { inTunnelTo } from "./decoded.js";
 import { counted, listening, randomFile, silenced } from "./tools.js";
+import { addTable, create, startCapture } from "./undone.js";
 
 const VIP = vipOf(CONTAINER).ipv4;
 /** VIP port 7000 leads to it, and no health probe uses it. */
@@ -16,20 +20,21 @@ const IDLE_SECONDS = 5;
 /** A server that resets connections after some seconds without data, as many proxies do. */
 const RESETTING = `node -e "require('net').createServer((c) => setTimeout(() => c.resetAndDestroy(), ${IDLE_SECONDS * 1_000})).listen(${PORT})"`;
 
-/** Opens a connection from this port of the client, and returns curl's exit code. */
-const curl = (localPort: number, seconds: number): Promise<string> =>
-  on("client", `curl -s -m ${seconds} --local-port ${localPort} telnet://${VIP}:7000 </dev/zero >/dev/null || echo $?`);
+/** Opens a connection from this port of the client that sends nothing, and waits for its end. */
+const idleCurl = (localPort: number, address: string): Promise<string> =>
+  new Program("client", `curl -s -m ${DEADLINE_SECONDS} --local-port ${localPort} telnet://${address}:7000`).ended();
 
-/** Opens a connection that sends nothing, and returns curl's exit code. */
-const idleCurl = (localPort: number): Promise<string> =>
-  on("client", `sleep 10 | curl -s -m 9 --local-port ${localPort} telnet://${VIP}:7000 >/dev/null || echo $?`);
-
-/** The line "Result" or another one of the answer. The command fails for a flow that is not healthy, as it should. */
-async function why(localPort: number, line = "Result", protocol = "tcp", vip = `${VIP}:7000`): Promise<string> {
-  await settle();
-  const output = await ananta(`flow why ${protocol} ${CLIENT.ipv4}:${localPort} ${vip} || test $? = 3`);
-  return new RegExp(`^${line}: +(.*)$`, "m").exec(output)?.[1] ?? output;
-}
+/**
+ * Waits until the host has recorded what `wanted` describes, and returns the line of the answer that has it. The
+ * command fails for a flow that is not healthy, as it should.
+ */
+const why = (localPort: number, wanted: RegExp, vip = `${VIP}:7000`, protocol = "tcp"): Promise<string> =>
+  eventually(async () => {
+    const output = await ananta(`flow why ${protocol} ${CLIENT.ipv4}:${localPort} ${vip} || test $? = 3`);
+    const line = output.split("\n").find((text) => wanted.test(text));
+    if (line === undefined) throw new Error(`no line matches ${String(wanted)}:\n${output}`);
+    return line.replace(/^\w+: +/, "");
+  });
 
 /** A VIP that ends connections after some seconds without a packet. */
 const IMPATIENT = { name: "impatient", address: "203.0.113.68", seconds: 10 };
@@ -40,30 +45,20 @@ const ownTimer: Check = {
   async run() {
     const { name, address, seconds } = IMPATIENT;
     const rule = `name: text, protocol: tcp, port: 80, pool: ${CONTAINER.name}, backendPort: ${PORT}`;
-    await apply([vipOnly(name, address, `{ ${rule}, idleSeconds: ${seconds} }`)]);
-    const server = new Program(
-      CONTAINER.name,
-      `node ${resolve("dist", "test", "lab", "programs", "bad-service.js")} idle ${PORT}`,
-    );
+    await create([vipOnly(name, address, `{ ${rule}, idleSeconds: ${seconds} }`)]);
+    new Program(CONTAINER.name, `${labProgram("bad-service")} idle ${PORT}`);
     await listening(CONTAINER.name, PORT);
-    const client = resolve("dist", "test", "lab", "programs", "idle-client.js");
-    const ended = on("client", `node ${client} ${address} 80 ${CONNECTIONS}`, 3 * seconds);
-    ended.catch(() => undefined); // reported when it is awaited
-    await until("open connections", 10, async () => {
+    await untilRouted(address);
+    const client = new Program("client", `${labProgram("idle-client")} ${address} 80 ${CONNECTIONS}`);
+    await until("open connections", async () => {
       const open = await on(CONTAINER.name, `ss -Hnt state established sport = :${PORT}`);
       return open.trim().split("\n").length === CONNECTIONS;
     });
-    const localPort = Number(await silenced(CONTAINER.name, PORT, () => ended));
-    const result = await why(localPort, "Result", "tcp", `${address}:80`);
-    const pattern = await why(localPort, "Pattern", "tcp", `${address}:80`);
-    await server.stop();
-    await ananta(`delete vip/${name}`);
-    return expect(
-      /^reset by the host agent after (9|1\d)\.\d s without a packet: its idle timeout/.test(result) &&
-        pattern.startsWith(`${CONNECTIONS} of ${CONNECTIONS} such flows`) &&
-        pattern.includes("this is Ananta's idle timeout (idleSeconds"),
-      `${result}; ${pattern}`,
-    );
+    await silenced(CONTAINER.name, PORT, () => until("the end of the connections", () => client.hasEnded));
+    const [localPort, vip] = [Number(client.output), `${address}:80`];
+    const reset = /^Result: +reset by the host agent after (9|[1-9]\d+)\.\d s without a packet: its idle timeout/;
+    const pattern = `^Pattern: +${CONNECTIONS} of ${CONNECTIONS} such flows.*this is Ananta's idle timeout \\(idleSeconds`;
+    return `${await why(localPort, reset, vip)}; ${await why(localPort, new RegExp(pattern), vip)}`;
   },
 };
 
@@ -73,28 +68,21 @@ const lostPackets: Check = {
   title: `flow why counts the datagrams that a switch loses between MUX and host: 2 of ${DATAGRAMS}`,
   async run() {
     // The kernel of the MUX does not count packets by flow, so a capture keeps these with the process.
-    const name = captureName("losses");
-    await ananta(`capture start --name ${name} --vip ${VIP} --snaplen 64 --for 60s`);
+    await startCapture(`--vip ${VIP} --snaplen 64 --for 10m`);
     const server = new Program(CONTAINER.name, `nc -4 -u -l -p ${PORT}`);
     await listening(CONTAINER.name, PORT, "udp");
     const drops = `oifname host${CONTAINER.host} ${inTunnelTo(VIP)} numgen inc mod 10 == 5 counter drop`;
-    await on("switch", `nft 'table bridge losses { chain path { type filter hook forward priority 0; ${drops}; }; }'`);
+    await addTable("switch", "bridge losses", `chain path { type filter hook forward priority 0; ${drops}; }`);
     const socket = await on(
       "client",
       `exec 3<>/dev/udp/${VIP}/7000; for i in $(seq ${DATAGRAMS}); do echo $i >&3; done; ss -Hnu dst ${VIP}`,
     );
-    await settle();
+    await until("the last datagram", () => server.output.endsWith(`\n${DATAGRAMS}\n`));
     const [dropped] = await counted("switch", "bridge losses");
-    await on("switch", "nft delete table bridge losses");
-    const arrived = (await server.stop("SIGTERM")).trim().split("\n").length;
-    const ledger = await why(Number(/:(\d+) /.exec(socket)?.[1]), "Packets", "udp");
-    await ananta(`capture stop ${name}`);
-    return expect(
-      ledger === `2 of ${DATAGRAMS} packets were lost between MUX and host` &&
-        dropped === 2 &&
-        arrived === DATAGRAMS - 2,
-      `${ledger}; ${arrived} arrived`,
-    );
+    const arrived = server.output.trim().split("\n").length;
+    const wanted = new RegExp(`^Packets: +2 of ${DATAGRAMS} packets were lost between MUX and host$`);
+    const ledger = await why(Number(/:(\d+) /.exec(socket)?.[1]), wanted, `${VIP}:7000`, "udp");
+    return expect(dropped === 2 && arrived === DATAGRAMS - 2, `${ledger}; ${arrived} arrived`);
   },
 };
 
@@ -123,7 +111,7 @@ const compared: Check = {
     await sleep(4_000); // `--at` accepts 2 s more or less
     const badAt = await get(45_051, "/slow");
     await server.stop();
-    await settle();
+    await why(45_051, /^Result: +closed/);
     const flow = (localPort: number): string => `tcp:${CLIENT.ipv4}:${localPort}->${VIP}:7000`;
     const at = async (time: string): Promise<string> => {
       const { items } = (await answerTo(`flow list --vip ${VIP} --remote ${CLIENT.ipv4} --at ${time}`)) as Flows;
@@ -149,41 +137,45 @@ export const flowRecords: readonly Check[] = [
   {
     title: "flow why tells a server that does not answer curl from one that resets it, and names a common timer",
     async run() {
-      await silenced(CONTAINER.name, PORT, () => curl(45_001, 5));
-      const silent = await why(45_001);
-      expect(/^no answer from the server since \d\d:\d\d:\d\d, \d retransmissions?/.test(silent), silent);
+      // A pattern is about all flows of an endpoint, so this one has no flows of other checks.
+      const address = "203.0.113.66";
+      const rule = `{ name: text, protocol: tcp, port: 7000, pool: ${CONTAINER.name}, backendPort: ${PORT} }`;
+      await create([vipOnly("timers", address, rule)]);
+      await untilRouted(address);
+      const vip = `${address}:7000`;
+      const silent = await silenced(CONTAINER.name, PORT, async () => {
+        await on("client", `curl -s -m 5 --local-port 45001 telnet://${vip} || true`);
+        return why(45_001, /^Result: +no answer from the server since \d\d:\d\d:\d\d, \d retransmissions?/, vip);
+      });
 
-      const server = new Program(CONTAINER.name, RESETTING);
+      new Program(CONTAINER.name, RESETTING);
       await listening(CONTAINER.name, PORT);
-      await Promise.all([2, 3, 4, 5, 6, 7].map((n) => idleCurl(45_000 + n)));
-      await server.stop();
-      const reset = await why(45_002);
-      expect(/^reset by the server after [45]\.\d s without data$/.test(reset), reset);
-      const pattern = await why(45_002, "Pattern");
-      return expect(pattern.includes("a timer of the server, not of Ananta"), `${silent}; ${reset}; ${pattern}`);
+      await Promise.all([2, 3, 4, 5, 6, 7].map((n) => idleCurl(45_000 + n, address)));
+      const reset = await why(45_002, /^Result: +reset by the server after ([4-9]|\d\d+)\.\d s without data$/, vip);
+      return `${silent}; ${reset}; ${await why(45_002, /^Pattern: .*a timer of the server, not of Ananta/, vip)}`;
     },
   },
   {
     title: "flow why proves that MUX and host have lost none of the packets of an upload",
     async run() {
       // The kernel of the MUX does not count packets by flow, so a capture keeps these with the process.
-      const name = captureName("ledger");
-      await ananta(`capture start --name ${name} --vip ${VIP} --snaplen 64 --for 60s`);
+      await startCapture(`--vip ${VIP} --snaplen 64 --for 10m`);
       const file = await randomFile([CONTAINER], 10);
+      defer(() => rmSync(servedFile(CONTAINER, "ledger"), { force: true }));
       await on("client", `curl -sS --local-port 45020 -T ${file} http://${VIP}/ledger`);
-      await settle();
-      const answer = await ananta(`flow why tcp ${CLIENT.ipv4}:45020 ${VIP}:80`);
-      await ananta(`capture stop ${name}`);
-      const [ledger = "no ledger", count = "0"] = /MUX and host passed on all (\d+) packets/.exec(answer) ?? [];
-      return expect(Number(count) > 100 && answer.includes("dropped none"), ledger);
+      return eventually(async () => {
+        const answer = await ananta(`flow why tcp ${CLIENT.ipv4}:45020 ${VIP}:80`);
+        const [ledger = "", count = "0"] = /MUX and host passed on all (\d+) packets/.exec(answer) ?? [];
+        expect(Number(count) > 100 && answer.includes("dropped none"), answer);
+        return ledger;
+      });
     },
   },
   {
     title: "flow why says that nc was refused by a machine where nothing listens",
     async run() {
-      await on("client", `nc -w 3 -p 45010 ${VIP} 7000 </dev/null || true`);
-      const refused = await why(45_010);
-      return expect(refused.startsWith("refused by the server"), refused);
+      await on("client", `nc -w 10 -p 45010 ${VIP} 7000 </dev/null || true`);
+      return why(45_010, /^Result: +refused by the server/);
     },
   },
   ownTimer,

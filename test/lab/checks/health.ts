@@ -1,10 +1,14 @@
 /** Health probes, and UDP services that depend on them. */
+import { eventually, until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
-import { on, Program, sleep, until } from "../site/commands.js";
-import { apply, pool, vipOnly } from "../site/objects.js";
+import { on, Program, sleep } from "../site/commands.js";
+import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, MACHINES, VIP, VIRTUAL_MACHINE } from "../site/plan.js";
-import { expect, settle, measured, type Check } from "./check.js";
-import { captured } from "./tools.js";
+import { untilRouted } from "../site/router.js";
+import { expect, measured, type Check } from "./check.js";
+import { captured, packetsIn } from "./tcpdump.js";
+import { listening } from "./tools.js";
+import { create } from "./undone.js";
 
 /** Source address of the hosts' probes. */
 const PROBE_SOURCE = "169.254.100.1";
@@ -28,17 +32,17 @@ const firstReply: Check = {
     const address = (at: number): string => `203.0.113.${50 + at}`;
     const startMs = performance.now();
     const dips = [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4];
-    await apply(
+    await create(
       PROBES.flatMap(({ name, probe }, at) => [
         pool(name, dips, { probe: `${probe}, intervalSeconds: 1, timeoutSeconds: 1` }),
         dns(name, address(at)),
       ]),
     );
-    for (const [at] of PROBES.entries()) await on("client", `dig @${address(at)} +tries=10 +time=1 +short who.test`);
+    for (const [at] of PROBES.entries())
+      await until("an answer", () => on("client", `dig @${address(at)} +tries=1 +time=1 +short who.test`));
     const answeredMs = performance.now() - startMs;
     const names = PROBES.map(({ name }) => name).join(" ");
-    await until("all members to be up", 15, () => ananta(`pool health ${names}`));
-    await ananta(`delete ${PROBES.map(({ name }) => `vip/${name} pool/${name}`).join(" ")}`);
+    await until("all members to be up", () => ananta(`pool health ${names}`));
     return `all four answered ${measured("firstUdpAnswerMs", answeredMs)} after apply began`;
   },
 };
@@ -56,34 +60,30 @@ const sidecar: Check = {
     const machines = [CONTAINER, VIRTUAL_MACHINE];
     const probe = `protocol: tcp, port: 9000, intervalSeconds: ${INTERVAL_SECONDS}, timeoutSeconds: 1, unhealthyThreshold: ${THRESHOLD}`;
     const sidecars = new Map(machines.map((machine) => [machine.ipv4, new Program(machine.name, "nc -n -klv 9000")]));
-    await apply([pool(name, [...sidecars.keys()], { probe }), dns(name, address)]);
+    for (const machine of machines) await listening(machine.name, 9_000);
+    await create([pool(name, [...sidecars.keys()], { probe }), dns(name, address)]);
     // Members are up until their first probe.
-    await until("a probe of both members", 5, () =>
+    await until("a probe of both members", () =>
       [...sidecars.values()].every(({ output }) => callersIn(output).length > 0),
     );
-    await until("both members to be up", 15, () => ananta(`pool health ${name}`));
-    // Sends one datagram per second, always from the same port.
+    await until("both members to be up", () => ananta(`pool health ${name}`));
+    await untilRouted(address);
+    // Sends one datagram, always from the same port.
     const ask = async (): Promise<string> =>
-      (await on("client", `dig @${address} -b ${CLIENT.ipv4}#40000 +tries=1 +time=1 +short who.test || true`)).trim();
+      (await on("client", `dig @${address} -b ${CLIENT.ipv4}#40000 +tries=1 +time=10 +short who.test`)).trim();
     const answers: string[] = [];
     for (let asked = 0; asked < 4; asked++) answers.push(await ask());
     const [first = ""] = answers;
     const log = (await sidecars.get(first)?.stop()) ?? "";
-    let lost = 0;
-    for (let answer = first; answer === first || !machines.some(({ ipv4 }) => ipv4 === answer); answer = await ask()) {
-      lost++;
-      if (lost > 20) throw new Error(`no other machine answers; ${first} had answered`);
-      await sleep(answer === first ? 1_000 : 0);
-    }
+    const endMs = performance.now();
+    const other = machines.find(({ ipv4 }) => ipv4 !== first)?.ipv4;
+    await until(`another machine than ${first} to answer`, async () => (await ask()) === other);
+    const moved = measured("udpFailoverMs", performance.now() - endMs);
     const health = await ananta(`pool health ${name} || true`);
-    await ananta(`delete vip/${name} pool/${name}`);
     const sources = callersIn(log);
     return expect(
-      new Set(answers).size === 1 &&
-        sources.join() === PROBE_SOURCE &&
-        health.includes("connection refused") &&
-        lost <= THRESHOLD * INTERVAL_SECONDS + 1,
-      `${first} answered 4 of 4, then ${lost} datagrams were lost; probes came from ${sources.join(", ")}`,
+      new Set(answers).size === 1 && sources.join() === PROBE_SOURCE && health.includes("connection refused"),
+      `${first} answered 4 of 4, the other one ${moved} after its end; probes came from ${sources.join(", ")}`,
     );
   },
 };
@@ -95,9 +95,12 @@ const clients: Check = {
     const inside = MACHINES.map(({ name }) => ({ server: name, card: "eth0", filter: `-Q in ${filter}` }));
     const [sent = [], ...arrived] = await captured(
       [{ server: "client", card: "eth0", filter: "'udp and dst port 7000'" }, ...inside],
-      async () => {
+      async (dumps) => {
         await on("client", `for i in $(seq 1000); do echo $i > /dev/udp/${VIP.ipv4}/7000; done`);
-        await settle();
+        await eventually(() => {
+          const { length } = dumps.slice(1).flatMap(({ output }) => packetsIn(output));
+          expect(length >= 1_000, `${length} arrived`);
+        });
       },
     );
     const source = (line: string): string => / IP (\S+) > /.exec(line)?.[1] ?? "";

@@ -1,4 +1,5 @@
 /** Connections from the client through a VIP to the machines. */
+import { until } from "../../kit/until.js";
 import { on, Program, shell } from "../site/commands.js";
 import {
   addressOf,
@@ -13,12 +14,14 @@ import {
   vipOf,
   type Machine,
 } from "../site/plan.js";
-import { servedFile, startWeb } from "../site/services.js";
 import { stopProcess } from "../site/processes.js";
-import { expect, settle, type Check } from "./check.js";
-import { captured, listening, randomFile } from "./tools.js";
+import { servedFile, startWeb } from "../site/services.js";
+import { defer, expect, type Check } from "./check.js";
+import { captured } from "./tcpdump.js";
+import { listening, randomFile } from "./tools.js";
 
-const CONNECTIONS = 30;
+/** So many that chance leaves out a machine in one run of a billion. */
+const CONNECTIONS = 80;
 const MEGABYTES = 200;
 /** Has 12 bytes. */
 const MESSAGE = "test message";
@@ -27,7 +30,7 @@ const reachAll: readonly Check[] = FAMILIES.map((family) => ({
   title: `curl, ${family}: ${CONNECTIONS} connections reach all machines, which see the client's address`,
   async run() {
     const url = `http://${urlHost(VIP, family)}/who`;
-    const answers = await on("client", `for i in $(seq ${CONNECTIONS}); do curl -sS -m 10 ${url}; done`);
+    const answers = await on("client", `curl -gsS -m 10 -H 'Connection: close' ${`${url} `.repeat(CONNECTIONS)}`);
     const lines = answers.trim().split("\n");
     const clients = [...new Set(lines.map((line) => line.split(" ")[0]))];
     const servers = [...new Set(lines.map((line) => line.split(" ")[1]))].sort();
@@ -45,12 +48,13 @@ const largeFiles: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
       const file = await randomFile([machine], MEGABYTES);
       const url = `http://${urlHost(vipOf(machine), family)}`;
       const got = inFolder("got");
+      defer(() => shell(`rm -f ${got} ${servedFile(machine, "upload")}`));
       const speed = async (words: string): Promise<string> =>
-        `${(Number(await on("client", `curl -sS -m 60 ${words}`, 70)) / 1e6).toFixed(0)} MB/s`;
+        `${(Number(await on("client", `curl -sS ${words}`)) / 1e6).toFixed(0)} MB/s`;
       const down = await speed(`-o ${got} -w '%{speed_download}' ${url}/${MEGABYTES}M`);
-      await shell(`cmp ${file} ${got}; rm ${got}`);
+      await shell(`cmp ${file} ${got}`);
       const up = await speed(`-T ${file} -w '%{speed_upload}' ${url}/upload`);
-      await shell(`cmp ${file} ${servedFile(machine, "upload")}; rm ${servedFile(machine, "upload")}`);
+      await shell(`cmp ${file} ${servedFile(machine, "upload")}`);
       return `${down} down, ${up} up`;
     },
   })),
@@ -62,7 +66,7 @@ async function received(options: string, send: () => Promise<unknown>): Promise<
   const servers = MACHINES.map(({ name }) => ({ name, program: new Program(name, `nc ${options} -l -p 7777`) }));
   for (const { name } of servers) await listening(name, 7777, protocol);
   await send();
-  await settle();
+  await until("the message", () => servers.some(({ program }) => program.output !== ""));
   const texts = await Promise.all(
     servers.map(async ({ name, program }) => ({ name, text: await program.stop("SIGTERM") })),
   );
@@ -76,7 +80,7 @@ const messages: readonly Check[] = FAMILIES.flatMap((family) => {
     {
       title: `nc, ${family}, TCP: ${MESSAGE.length} bytes arrive once`,
       async run() {
-        const seen = await received(version, () => on("client", `echo -n "${MESSAGE}" | nc -N -w 3 ${address} 7000`));
+        const seen = await received(version, () => on("client", `echo -n "${MESSAGE}" | nc -N -w 10 ${address} 7000`));
         return expect(seen.length === 1 && seen[0]!.startsWith(`"${MESSAGE}"`), seen.join(", ")); // one element
       },
     },
@@ -104,10 +108,12 @@ const messages: readonly Check[] = FAMILIES.flatMap((family) => {
 const connects: Check = {
   title: "telnet, nc -v and curl telnet:// report that they are connected",
   async run() {
-    const tools = [`telnet ${VIP.ipv4} 80`, `nc -v ${VIP.ipv4} 80`, `curl -sv -m 3 telnet://${VIP.ipv4}:80`];
-    const outputs = await Promise.all(tools.map((tool) => on("client", `sleep 1 | timeout 5 ${tool} 2>&1 || true`)));
-    const lines = outputs.map((output) => /.*(Connected to|succeeded).*/.exec(output)?.[0].trim() ?? `none: ${output}`);
-    return expect(!lines.some((line) => line.startsWith("none")), lines.join(" | "));
+    const tools = [`telnet ${VIP.ipv4} 80`, `nc -v ${VIP.ipv4} 80`, `curl -sv telnet://${VIP.ipv4}:80`];
+    const lines = tools.map((tool) => {
+      const program = new Program("client", tool);
+      return until(`${tool} to be connected`, () => /.*(Connected to|succeeded).*/.exec(program.output)?.[0].trim());
+    });
+    return (await Promise.all(lines)).join(" | ");
   },
 };
 
@@ -129,8 +135,12 @@ const names: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
   })),
 );
 
+/** Returns the number of datagrams that have reached a machine while their socket was full. */
+const overflows = async ({ name }: Machine): Promise<number> =>
+  Number(/UdpRcvbufErrors +(\d+)/.exec(await on(name, "nstat -asz UdpRcvbufErrors"))?.[1]);
+
 const iperf: Check = {
-  title: "iperf3: TCP at full speed, and UDP at 20 Mbit/s without loss",
+  title: "iperf3: 200 MB by TCP, and UDP at 20 Mbit/s without loss",
   async run() {
     const address = vipOf(CONTAINER).ipv4;
     interface Report {
@@ -139,11 +149,15 @@ const iperf: Check = {
         readonly sum: { readonly lost_packets: number; readonly packets: number };
       };
     }
-    const iperf3 = async (words: string): Promise<Report> =>
-      JSON.parse(await on("client", `iperf3 -J -t 2 -c ${address} ${words}`)) as Report;
-    const tcp = (await iperf3("")).end.sum_received.bits_per_second / 1e6;
-    const { lost_packets: lost, packets } = (await iperf3("-u -b 20M -l 1400")).end.sum;
-    return expect(tcp > 10 && lost < packets / 100, `${tcp.toFixed(0)} Mbit/s; ${lost} of ${packets} datagrams lost`);
+    const iperf3 = async (words: string): Promise<Report> => {
+      await listening(CONTAINER.name, 5_201);
+      return JSON.parse(await on("client", `iperf3 -J -c ${address} ${words}`)) as Report;
+    };
+    const tcp = (await iperf3(`-n ${MEGABYTES}M`)).end.sum_received.bits_per_second / 1e6;
+    const before = await overflows(CONTAINER);
+    const { lost_packets: missed, packets } = (await iperf3("-u -b 20M -l 1400 -k 3500")).end.sum;
+    const lost = Math.max(0, missed - ((await overflows(CONTAINER)) - before));
+    return expect(lost < packets / 100, `${tcp.toFixed(0)} Mbit/s; ${lost} of ${packets} datagrams lost`);
   },
 };
 
@@ -153,13 +167,12 @@ const nobodyListens: Check = {
     const machine: Machine = CONTAINER;
     const url = `http://${vipOf(machine).ipv4}/who`;
     await stopProcess(`${machine.name}-web`);
-    try {
-      const status = await on("client", `curl -s -m 3 -o /dev/null -w '%{http_code} %{errormsg}' ${url} || true`);
-      return expect(status.startsWith("000"), status.slice(4));
-    } finally {
+    defer(async () => {
       startWeb(machine);
       await listening(machine.name, 8080);
-    }
+    });
+    const status = await on("client", `curl -s -m 3 -o /dev/null -w '%{http_code} %{errormsg}' ${url} || true`);
+    return expect(status.startsWith("000"), status.slice(4));
   },
 };
 

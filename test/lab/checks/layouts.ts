@@ -1,7 +1,7 @@
 /** Clients and servers as sites have them: on the MUXes' own network, on a bridge, and with two cards. */
-import { ananta } from "../site/ananta.js";
-import { on, until } from "../site/commands.js";
-import { apply, pool, service, vipOnly } from "../site/objects.js";
+import { until } from "../../kit/until.js";
+import { on } from "../site/commands.js";
+import { pool, service, vipOnly } from "../site/objects.js";
 import {
   addressOf,
   APP,
@@ -17,11 +17,12 @@ import {
   type Family,
   type Machine,
 } from "../site/plan.js";
+import { untilRouted } from "../site/router.js";
 import { expect, type Check } from "./check.js";
 import { transfer, whoAnswers } from "./tools.js";
+import { create } from "./undone.js";
 
 const REQUESTS = 20;
-const READY_SECONDS = 30;
 
 interface Call {
   readonly from: string;
@@ -42,20 +43,14 @@ async function call({ from, vip, family, machine, seenAs }: Call): Promise<strin
 
 /** Runs calls through VIPs that exist only meanwhile. */
 async function withObjects(manifests: readonly string[], calls: readonly Call[]): Promise<string> {
-  await apply(manifests);
-  try {
-    const seen: string[] = [];
-    for (const one of calls) {
-      await until("the new VIP", READY_SECONDS, () => whoAnswers(one.from, urlHost(one.vip, one.family), 1));
-      seen.push(await call(one));
-    }
-    return seen.join("; ");
-  } finally {
-    const names = manifests.map(
-      (text) => `${text.includes("kind: Vip") ? "vip" : "pool"}/${/name: ([\w-]+)/.exec(text)?.[1] ?? ""}`,
-    );
-    await ananta(`delete ${names.toReversed().join(" ")}`);
+  await create(manifests);
+  const seen: string[] = [];
+  for (const one of calls) {
+    await untilRouted(addressOf(one.vip, one.family));
+    await until("the new VIP", () => whoAnswers(one.from, urlHost(one.vip, one.family), 1));
+    seen.push(await call(one));
   }
+  return seen.join("; ");
 }
 
 const neighbour: readonly Check[] = FAMILIES.map((family) => ({

@@ -3,19 +3,25 @@
  * them.
  */
 import { writeFileSync } from "node:fs";
-import { OPS_ADDRESS } from "../site/site-file.js";
-import { on, sleep, until } from "../site/commands.js";
-import { apply, siteObjects } from "../site/objects.js";
+import { parseIpv4 } from "../../../lib/core/address.js";
+import { until } from "../../kit/until.js";
+import { answerTo } from "../diagnosis/tool.js";
+import { on, Program } from "../site/commands.js";
+import { siteObjects } from "../site/objects.js";
 import { CLIENT, inFolder, MACHINES, VIP } from "../site/plan.js";
 import { portOf, ROUTERS } from "../site/switched.js";
-import { expect, measured, type Check } from "./check.js";
+import { expect, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { syns } from "./syns.js";
-import { counted } from "./tools.js";
+import { counted, metric } from "./tools.js";
+import { addTable, changeObjects } from "./undone.js";
 
 const SYNS = 10_000;
 const CONNECTIONS = 20_000;
 const SHARE_TOLERANCE = 0.1;
+
+/** Filter of tcpdump for source address and TCP flags behind the headers of UDP and GRE. */
+const SYNS_OF_CLIENT = `(${TUNNELS}) and udp[12 + 12:4] = ${parseIpv4(CLIENT.ipv4) ?? 0} and udp[12 + 33] = 2`;
 
 const names = (muxes: number): readonly string[] => Array.from({ length: muxes }, (_, at) => `mux${at + 1}`);
 
@@ -26,12 +32,12 @@ const sameChoice = (muxes: number): Check => ({
     for (const name of names(muxes)) {
       const link = { from: { server: "router1", card: "eth0" }, to: { server: name, card: "eth0" } };
       writeFileSync(inFolder("syns.pcap"), await syns(VIP.ipv4, SYNS, link));
-      const [packets = []] = await decoded([{ ...portOf(name), filter: `'${TUNNELS}'` }], () =>
-        on("router1", `tcpreplay -q -i eth0 --pps 2000 ${inFolder("syns.pcap")}`),
-      );
-      // A MUX's probes of hosts go through the tunnel, too.
-      const forwarded = packets.filter(({ source }) => source.startsWith(`${CLIENT.ipv4}:`));
-      choices.push(new Map(forwarded.map(({ source, tunnel }) => [source, tunnel?.to ?? ""])));
+      const place = { ...portOf(name), filter: `-c ${SYNS} '${SYNS_OF_CLIENT}'` };
+      const [packets = []] = await decoded([place], async (dumps) => {
+        await on("router1", `tcpreplay -q -i eth0 --pps 2000 ${inFolder("syns.pcap")}`);
+        await until(`${name} to forward ${SYNS} SYNs`, () => dumps.every(({ hasEnded }) => hasEnded));
+      });
+      choices.push(new Map(packets.map(({ source, tunnel }) => [source, tunnel?.to ?? ""])));
     }
     const [first = new Map<string, string>(), ...others] = choices;
     const differing = others.flatMap((other) => [...first].filter(([source, dip]) => other.get(source) !== dip)).length;
@@ -43,27 +49,15 @@ const sameChoice = (muxes: number): Check => ({
 });
 
 const sameTables = (muxes: number): Check => ({
-  title: "All MUXes have a change in force",
+  title: "All MUXes have a change in force when ananta apply returns",
   async run() {
-    const indexes = async (): Promise<readonly string[]> =>
-      Promise.all(
-        names(muxes).map(
-          async (name) =>
-            /^ananta_mux_in_force_index(?:{.*})? (\d+)/m.exec(
-              await on(name, `curl -s http://${OPS_ADDRESS}/metrics`),
-            )?.[1] ?? name,
-        ),
-      );
-    const before = await indexes();
-    await apply(siteObjects(MACHINES.slice(1)));
-    const startMs = performance.now();
-    const after = await until("equal tables", 10, async () => {
-      const now = await indexes();
-      return new Set(now).size === 1 && now[0] !== before[0] ? now : null;
-    });
-    const ms = performance.now() - startMs;
-    await apply(siteObjects());
-    return `index ${after[0] ?? ""} on ${muxes} MUXes after ${measured("equalTablesMs", ms)}`;
+    await changeObjects(siteObjects(MACHINES.slice(1)));
+    const indexes = await Promise.all(names(muxes).map((name) => metric(name, "ananta_mux_in_force_index")));
+    const { status } = (await answerTo("get pool web")) as { readonly status: { readonly updatedIndex: number } };
+    return expect(
+      indexes.every((index) => index >= status.updatedIndex),
+      `the change has index ${status.updatedIndex}, and the MUXes ${indexes.join(", ")}`,
+    );
   },
 });
 
@@ -75,18 +69,17 @@ const spread = (muxes: number): Check => ({
     );
     const hops = Math.min(...shown.map((routes) => new Set(routes.match(/via [\d.]+/g)).size));
     const counters = names(muxes).map((name) => `oifname ${name} ip daddr ${VIP.ipv4} tcp flags == syn counter`);
-    await on(
+    await addTable(
       "switch",
-      `nft 'table bridge lab { chain out { type filter hook forward priority 0; ${counters.join("; ")}; }; }'`,
+      "bridge lab",
+      `chain out { type filter hook forward priority 0; ${counters.join("; ")}; }`,
     );
     const counts = (): Promise<readonly number[]> => counted("switch", "bridge lab");
     const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
-    for (let rounds = 0; sum(await counts()) < CONNECTIONS && rounds < 20; rounds++) {
-      await on("client", `wrk -t 1 -c 100 -d 3 -H 'Connection: close' http://${VIP.ipv4}/who`);
-      await sleep(100);
-    }
+    const load = new Program("client", `wrk -t 1 -c 100 -d 1h -H 'Connection: close' http://${VIP.ipv4}/who`);
+    await until(`${CONNECTIONS} connections`, async () => sum(await counts()) >= CONNECTIONS);
+    await load.stop();
     const shares = await counts();
-    await on("switch", "nft delete table bridge lab");
     const fair = sum(shares) / muxes;
     const worst = Math.max(...shares.map((share) => Math.abs(share - fair) / fair));
     return expect(

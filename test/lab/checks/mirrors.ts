@@ -1,11 +1,13 @@
 /** A machine of the site gets copies of all packets of another one, and reads them with tcpdump and tshark. */
 import { mkdirSync, rmSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
-import { CommandError, on, Program, shell, until } from "../site/commands.js";
-import { apply } from "../site/objects.js";
-import { CLIENT, CONTAINER, inFolder, KINDS, type Machine, SECOND_CONTAINER, vipOf } from "../site/plan.js";
-import { expect, settle, type Check } from "./check.js";
+import { CommandError, on, shell } from "../site/commands.js";
+import { CLIENT, CONTAINER, inFolder, KINDS, SECOND_CONTAINER, vipOf, type Machine } from "../site/plan.js";
+import { expect, type Check } from "./check.js";
+import { startTcpdump, stopTcpdump } from "./tcpdump.js";
 import { randomFile } from "./tools.js";
+import { create } from "./undone.js";
 
 const MEGABYTES = 100;
 const LOCAL_PORT = 45_100;
@@ -14,8 +16,10 @@ const SEGMENT_BYTES = 1_500 - 32 - 20 - 32;
 /** Gets all copies. */
 const TARGET = SECOND_CONTAINER;
 const VXLAN = "udp port 4789";
-/** Keeps many short packets in its buffer (size in KiB) while it waits for a processor. */
-const TCPDUMP = "tcpdump -i eth0 -n -p -Z root --immediate-mode -s 1600 -B 65536";
+/** Options of tcpdump. It keeps many whole packets in its buffer (size in KiB) while it waits for a processor. */
+const WHOLE = "-p -s 1600 -B 65536";
+/** Protocol and port of a copied datagram that marks the end of a check's packets. */
+const IS_MARKER = "udp[39] = 17 and udp[52:2] = 7777";
 /** TCP ports of a copied IPv4 packet, behind the headers of UDP, VXLAN, Ethernet and IP. */
 const IS_OF_TRANSFER = `(udp[50:2] = ${LOCAL_PORT} or udp[52:2] = ${LOCAL_PORT})`;
 
@@ -37,7 +41,7 @@ spec:
   packetsPerSecond: ${rate}
 `;
 
-const mirror = (...sessions: readonly Session[]): Promise<void> => apply(sessions.map(session));
+const mirror = (...sessions: readonly Session[]): Promise<void> => create(sessions.map(session));
 
 /** Everything in the machine that a mirror session might change. */
 const stateOf = ({ name }: Machine): Promise<string> =>
@@ -46,13 +50,26 @@ const stateOf = ({ name }: Machine): Promise<string> =>
 const droppedAtTarget = async (): Promise<number> =>
   Number(await on(TARGET.name, "cat /sys/class/net/eth0/statistics/rx_dropped"));
 
-/** Runs `action`, and writes the packets that reach the target meanwhile to a file. Returns their number. */
-async function written(file: string, filter: string, action: () => Promise<unknown>): Promise<number> {
-  const dump = new Program(TARGET.name, `${TCPDUMP} -w ${file} '${filter}'`);
-  await until("tcpdump", 20, () => dump.output.includes("listening on"));
+/** Returns when the target has the copies of all packets of this machine so far. Copies keep their order. */
+async function untilCopied(machine: Machine): Promise<void> {
+  const dump = await startTcpdump({ server: TARGET.name, card: "eth0", filter: `-p -c 1 '${VXLAN} and ${IS_MARKER}'` });
+  await until(`the copy of a datagram to ${machine.name}`, async () => {
+    await on("client", `echo >/dev/udp/${vipOf(machine).ipv4}/7000`);
+    return dump.hasEnded;
+  });
+}
+
+/** Runs `action`, and writes the copies that reach the target meanwhile to a file. Returns their number. */
+async function written(
+  file: string,
+  filter: string,
+  action: () => Promise<unknown>,
+  sources = [CONTAINER],
+): Promise<number> {
+  const dump = await startTcpdump({ server: TARGET.name, card: "eth0", filter: `${WHOLE} -w ${file} '${filter}'` });
   await action();
-  await settle();
-  const said = await dump.stop();
+  for (const machine of sources) await untilCopied(machine);
+  const said = await stopTcpdump(dump);
   if (!said.includes("\n0 packets dropped by kernel")) throw new Error(`tcpdump at the target: ${said}`);
   return Number(/(\d+) packets captured/.exec(said)?.[1]);
 }
@@ -72,9 +89,9 @@ const QUESTIONS = 10;
 const copies: Check = {
   title: "MirrorSession: tcpdump at the target sees each packet of dig once, and ananta history names the operator",
   async run() {
-    const name = "watch-dns";
+    const name = `watch-dns-${process.pid}`; // the history has the sessions of earlier runs, too
     await mirror({ name, dip: CONTAINER.ipv4 });
-    // Protocol and ports behind the headers of VXLAN and Ethernet. A former pool may still probe this port by TCP.
+    // Protocol and ports behind the headers of VXLAN and Ethernet.
     const isDns = "udp[39] = 17 and (udp[50:2] = 5353 or udp[52:2] = 5353)";
     const seen = await written("/dev/null", `${VXLAN} and ${isDns}`, () =>
       on("client", `for i in $(seq ${QUESTIONS}); do dig @${vipOf(CONTAINER).ipv4} +short who.test; done`),
@@ -98,19 +115,21 @@ const transfer: Check = {
     await mirror({ name: "watch", dip: CONTAINER.ipv4, rate: 40_000 });
     const url = `http://${vipOf(CONTAINER).ipv4}/${MEGABYTES}M`;
     // The machine sends up to 64 KiB at once, which counts as the segments that leave its host.
-    const machine = new Program(CONTAINER.name, `${TCPDUMP} -q -l 'tcp port ${LOCAL_PORT}'`);
-    await until("tcpdump", 20, () => machine.output.includes("listening on"));
+    const machine = await startTcpdump({
+      server: CONTAINER.name,
+      card: "eth0",
+      filter: `${WHOLE} -q 'tcp port ${LOCAL_PORT}'`,
+    });
     const droppedBefore = await droppedAtTarget();
     // Later fragments have no ports, so that each copy is counted once.
     const copies = await written("/dev/null", `${VXLAN} and ${IS_OF_TRANSFER}`, () =>
-      on("client", `curl -sS -m 60 --limit-rate 25M --local-port ${LOCAL_PORT} -o /dev/null ${url}`),
+      on("client", `curl -sS --limit-rate 25M --local-port ${LOCAL_PORT} -o /dev/null ${url}`),
     );
     const dropped = (await droppedAtTarget()) - droppedBefore;
     const during = await stateOf(CONTAINER);
-    const lengths = [...(await machine.stop()).matchAll(/: tcp (\d+)$/gm)].map(([, bytes]) => Number(bytes));
+    const lengths = [...(await stopTcpdump(machine)).matchAll(/: tcp (\d+)$/gm)].map(([, bytes]) => Number(bytes));
     const packets = lengths.reduce((sum, bytes) => sum + Math.max(1, Math.ceil(bytes / SEGMENT_BYTES)), 0);
     const left = /(\d+) packets left out/.exec(await ananta("describe mirrorsession watch"))?.[1] ?? "?";
-    await ananta("delete mirrorsession watch");
     // On a busy machine the target's cable may be full. The kernel counts what it drops there.
     const isComplete = Math.abs(packets - copies - dropped) <= packets / 1_000 && dropped < packets / 100;
     return expect(
@@ -130,15 +149,18 @@ const contents: Check = {
     await mirror(...sources.map(({ machine: { name, ipv4 } }) => ({ name, dip: ipv4, rate: 10_000 })));
     for (const { machine, megabytes } of sources) await randomFile([machine], megabytes);
     const file = inFolder("mirrored.pcap");
-    await written(file, `${VXLAN} or ip[6:2] & 0x1fff != 0`, () =>
-      Promise.all(
-        sources.map(({ machine, megabytes }) => {
-          const url = `http://${vipOf(machine).ipv4}/${megabytes}M`;
-          return on("client", `curl -sS -m 30 --limit-rate 2M -o /dev/null ${url}`);
-        }),
-      ),
+    await written(
+      file,
+      `${VXLAN} or ip[6:2] & 0x1fff != 0`,
+      () =>
+        Promise.all(
+          sources.map(({ machine, megabytes }) => {
+            const url = `http://${vipOf(machine).ipv4}/${megabytes}M`;
+            return on("client", `curl -sS --limit-rate 2M -o /dev/null ${url}`);
+          }),
+        ),
+      sources.map(({ machine }) => machine),
     );
-    await ananta(`delete mirrorsession ${sources.map(({ machine }) => machine.name).join(" ")}`);
     const folder = inFolder("objects");
     rmSync(folder, { recursive: true, force: true });
     mkdirSync(folder);

@@ -1,50 +1,36 @@
 /** Connections of the client that stay open during a check. */
-import { resolve } from "node:path";
 import type { Measured } from "../programs/new-connections.js";
-import { on, Program, until } from "../site/commands.js";
-
-const program = (name: string): string => `node ${resolve("dist", "test", "lab", "programs", `${name}.js`)}`;
-
-/** Writes a line to the program, and resolves with its answer. */
-async function ask(running: Program, seconds: number, question = ""): Promise<unknown> {
-  const before = running.output.length;
-  running.write(`${question}\n`);
-  const line = await until("an answer of the client's connections", seconds, () => {
-    const text = running.output.slice(before);
-    return text.endsWith("\n") ? text : null;
-  });
-  return JSON.parse(line) as unknown;
-}
+import { DEADLINE_SECONDS, labProgram, on, Program, sleep } from "../site/commands.js";
+import { MACHINES, VIP } from "../site/plan.js";
+import { defer } from "./check.js";
+import { randomFile } from "./tools.js";
 
 /** Connections that request the name of their machine. */
 export class Callers {
   readonly #program: Program;
 
   constructor(address: string, port: number, count: number) {
-    this.#program = new Program("client", `${program("callers")} ${address} ${port} ${count}`);
+    this.#program = new Program("client", `${labProgram("callers")} ${address} ${port} ${count}`);
   }
 
   /** Returns the name of the machine that answers on each connection; null for a closed one. */
-  names = (): Promise<readonly (string | null)[]> => ask(this.#program, 20) as Promise<readonly (string | null)[]>;
+  names = (): Promise<readonly (string | null)[]> => this.#program.ask() as Promise<readonly (string | null)[]>;
 
   stop = (): Promise<string> => this.#program.stop();
 }
-
-/** Time in s for the start of a program and for its answer, on a busy machine. */
-const ANSWER_SECONDS = 20;
 
 /** Short connections that show when addresses begin to serve. They request the beginning of the file `path`. */
 export class NewConnections {
   readonly #program: Program;
 
   constructor(client: string, path: string) {
-    this.#program = new Program(client, `${program("new-connections")} ${path}`);
+    this.#program = new Program(client, `${labProgram("new-connections")} ${path}`);
   }
 
   /** Returns the time in ms from now until all addresses served every connection. Throws after `seconds`. */
-  async untilWorking(addresses: readonly string[], seconds: number): Promise<number> {
+  async untilWorking(addresses: readonly string[], seconds = DEADLINE_SECONDS - 10): Promise<number> {
     const question = JSON.stringify({ addresses, seconds });
-    const measured = (await ask(this.#program, seconds + ANSWER_SECONDS, question)) as readonly Measured[];
+    const measured = (await this.#program.ask(question)) as readonly Measured[];
     const failures = measured.flatMap(({ address, workingMs, failure }) =>
       workingMs === null ? [`${address}: ${failure}`] : [],
     );
@@ -57,6 +43,18 @@ export class NewConnections {
 /** Makes the receive buffers of a client small, because data that waits there would count as progress of a download. */
 export const useSmallWindows = (client: string): Promise<string> =>
   on(client, "sysctl -qw net.ipv4.tcp_rmem='4096 16384 32768'");
+
+/** Opens downloads from the client to the common VIP of the lab's site, until the end of the check. */
+export async function startDownloads(count: number): Promise<Downloads> {
+  const file = await randomFile(MACHINES, 200);
+  const usual = (await on("client", "sysctl -n net.ipv4.tcp_rmem")).trim();
+  defer(() => on("client", `sysctl -qw net.ipv4.tcp_rmem='${usual}'`));
+  await useSmallWindows("client");
+  const downloads = new Downloads({ addresses: [VIP.ipv4], path: "/200M", file, count });
+  const alive = await downloads.alive();
+  if (alive < count) throw new Error(`only ${alive} of ${count} downloads began`);
+  return downloads;
+}
 
 /** Slow downloads whose data is compared with the file. */
 export class Downloads {
@@ -73,25 +71,24 @@ export class Downloads {
   }) {
     const { client = "client", addresses, path, file, count } = options;
     this.count = count;
-    this.#program = new Program(client, `${program("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`, {
-      stays: true,
-    });
+    this.#program = new Program(client, `${labProgram("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`);
   }
 
   progress = (): Promise<{ readonly open: number; readonly moved: number }> =>
-    ask(this.#program, 10) as Promise<{ readonly open: number; readonly moved: number }>;
+    this.#program.ask() as Promise<{ readonly open: number; readonly moved: number }>;
 
-  /** Returns the number of downloads that get new data within some seconds from now. */
-  async alive(seconds = 15): Promise<number> {
-    await this.progress();
+  /** Returns the number of downloads that get new data from now on. It waits for all that are open. */
+  async alive(seconds = DEADLINE_SECONDS): Promise<number> {
+    let { open } = await this.progress();
     let moved = 0;
     // Each answer counts downloads with new data since the previous one. Some get data only now and then, so the
     // highest count is the result.
-    for (const endMs = performance.now() + seconds * 1_000; moved < this.count && performance.now() < endMs;) {
-      await new Promise((wake) => setTimeout(wake, 1_000));
-      moved = Math.max(moved, (await this.progress()).moved);
+    for (const endMs = performance.now() + seconds * 1_000; moved < open && performance.now() < endMs;) {
+      await sleep(1_000);
+      const now = await this.progress();
+      [open, moved] = [now.open, Math.max(moved, now.moved)];
     }
-    return moved;
+    return Math.min(open, moved);
   }
 
   stop = (): Promise<string> => this.#program.stop();

@@ -14,11 +14,11 @@ import {
   VIP,
   VIRTUAL_MACHINE,
 } from "../site/plan.js";
-import { OPS_ADDRESS } from "../site/site-file.js";
 import { muxNumbers } from "../site/size.js";
 import { portOf } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
+import { metric } from "./tools.js";
 
 const PING_HEADERS = { IPv4: 28, IPv6: 48 } as const;
 
@@ -56,17 +56,14 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
 
 const CALLS = 100;
 
-async function trackedPackets(host: number): Promise<number> {
-  const text = await on(`host${host}`, `curl -sS http://${OPS_ADDRESS}/metrics`);
-  return Number(/^ananta_agent_tracked_packets_total (\d+)/m.exec(text)?.[1]);
-}
+const trackedPackets = (host: number): Promise<number> => metric(`host${host}`, "ananta_agent_tracked_packets_total");
 
 const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
   FAMILIES.map((family) => ({
     title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
     async run() {
       const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
-      const dig = `dig @${addressOf(CLIENT, family)} -p 5353 +tries=1 +time=3 +short`;
+      const dig = `dig @${addressOf(CLIENT, family)} -p 5353 +tries=1 +time=10 +short`;
       const calls = [
         { command: `curl -sS -m 10 -H 'Connection: close' '${url}'`, answer: `${addressOf(VIP, family)} `, packets: 8 },
         { command: `yes who.test | head -n ${CALLS} | ${dig} -f -`, answer: CLIENT.ipv4, packets: 2 },
@@ -107,7 +104,7 @@ const ownVip: readonly Check[] = KINDS.map(({ kind, machine }) => ({
   title: `Hairpin, ${kind}: it calls its own VIP and reaches all machines, itself too`,
   async run() {
     const seen = new Set<string>();
-    for (let calls = 0; calls < 40 && seen.size < MACHINES.length; calls++)
+    for (let calls = 0; calls < 100 && seen.size < MACHINES.length; calls++)
       seen.add((await on(machine.name, `curl -sS -m 10 http://${VIP.ipv4}/who`)).trim().split(" ")[1] ?? "");
     return expect(seen.size === MACHINES.length, [...seen].sort().join(", "));
   },

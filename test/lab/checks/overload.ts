@@ -1,17 +1,19 @@
 /** A VIP gets more packets than the MUXes can forward. The others are not affected. */
 import { writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { answerTo } from "../diagnosis/tool.js";
-import { ananta, isReady, startMux } from "../site/ananta.js";
-import { on, Program, until } from "../site/commands.js";
-import { apply, pool, vipOnly } from "../site/objects.js";
-import { CONTAINER, inFolder, VIRTUAL_MACHINE, vipOf } from "../site/plan.js";
+import { on, Program } from "../site/commands.js";
+import { pool, vipOnly } from "../site/objects.js";
+import { CONTAINER, inFolder, vipOf, VIRTUAL_MACHINE } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
-import { nextHops, routersWith } from "../site/router.js";
-import { muxCount, muxNumbers } from "../site/size.js";
+import { routersWith, untilRouted } from "../site/router.js";
+import { startWeb } from "../site/services.js";
 import { ROUTERS } from "../site/switched.js";
-import { expect, type Check } from "./check.js";
+import { defer, expect, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
 import { syns } from "./syns.js";
+import { listening } from "./tools.js";
+import { changeMuxes, create } from "./undone.js";
 
 const ADDRESS = "203.0.113.67";
 const NAME = "flooded";
@@ -21,19 +23,7 @@ const CAPACITY = 1_000;
 /** SYNs per second, six times the capacity of a MUX. */
 const FLOOD = 6_000;
 const SYNS = 60_000;
-const WITHDRAWN_MAX_SECONDS = 120;
 const RESTORE_SECONDS = 30;
-const READY_SECONDS = 60;
-
-async function restartMuxes(packetsPerSecondMax: number): Promise<void> {
-  await Promise.all(muxNumbers().map((n) => stopProcess(`mux${n}`)));
-  for (const n of muxNumbers()) startMux(n, { packetsPerSecondMax });
-  for (const n of muxNumbers()) await until(`mux${n}`, READY_SECONDS, () => isReady(`mux${n}`));
-  await until("all next hops", READY_SECONDS, async () => (await nextHops()).ipv4 === muxCount());
-}
-
-const untilAnnounced = (seconds: number): Promise<boolean> =>
-  until("the VIP at all routers", seconds, async () => (await routersWith(ADDRESS)) === ROUTERS.length);
 
 /** Connects again and again until `stop`, and returns the numbers of connections that opened and failed. */
 function otherClients(): { readonly stop: () => Promise<{ readonly opened: number; readonly failed: number }> } {
@@ -42,44 +32,49 @@ function otherClients(): { readonly stop: () => Promise<{ readonly opened: numbe
   const counts = { opened: 0, failed: 0 };
   const run = async (): Promise<void> => {
     while (!isOver)
-      await on("client", `curl -sf -m 5 -o /dev/null ${url}`).then(
+      await on("client", `curl -sf -m 10 -o /dev/null ${url}`).then(
         () => counts.opened++,
         () => counts.failed++,
       );
   };
   const running = run();
-  return {
-    stop: async () => {
-      isOver = true;
-      await running;
-      return counts;
-    },
+  const stop = async (): Promise<typeof counts> => {
+    isOver = true;
+    await running;
+    return counts;
   };
+  defer(stop);
+  return { stop };
 }
 
 async function flood(): Promise<string> {
-  await apply([
+  await create([
     pool(NAME, [CONTAINER.ipv4]),
     vipOnly(NAME, ADDRESS, RULE, `  overload: { restoreAfterSeconds: ${RESTORE_SECONDS} }\n`),
   ]);
-  await untilAnnounced(10);
+  await untilRouted(ADDRESS);
   const link = { from: { server: "client", card: "eth0" }, to: { server: "upstream", card: "client" } };
   writeFileSync(inFolder("flood.pcap"), await syns(ADDRESS, SYNS, link));
   const others = otherClients();
   const startMs = performance.now();
   const replay = new Program("client", `tcpreplay -q -i eth0 --pps ${FLOOD} --loop 0 ${inFolder("flood.pcap")}`);
-  await until("the VIP to be withdrawn", WITHDRAWN_MAX_SECONDS, async () => (await routersWith(ADDRESS)) === 0);
-  const goneMs = performance.now();
+  // The VIP went after the last look that found it, however late the next look comes.
+  let goneMs = startMs;
+  await until("the VIP to be withdrawn", async () => {
+    const lookMs = performance.now();
+    const routers = await routersWith(ADDRESS);
+    if (routers === ROUTERS.length) goneMs = lookMs;
+    return routers === 0;
+  });
   const { cause, text } = (await answerTo(`scope tcp ${ADDRESS} 80`)) as {
     readonly cause: string;
     readonly text: string;
   };
   await replay.stop();
-  await untilAnnounced(2 * RESTORE_SECONDS);
+  await untilRouted(ADDRESS);
   const awaySeconds = (performance.now() - goneMs) / 1_000;
   const { opened, failed } = await others.stop();
   await on("client", `curl -sSf -m 10 http://${ADDRESS}/who`);
-  await ananta(`delete vip/${NAME} pool/${NAME}`);
   return expect(
     failed === 0 &&
       opened > 20 &&
@@ -95,12 +90,15 @@ const isolated: Check = {
   title:
     "tcpreplay floods a VIP with SYNs: ananta scope says why it is withdrawn, it returns, and no other VIP loses a connection",
   async run() {
-    await restartMuxes(CAPACITY);
-    try {
-      return await flood();
-    } finally {
-      await restartMuxes(0);
-    }
+    await changeMuxes({ packetsPerSecondMax: CAPACITY });
+    await untilRouted(vipOf(VIRTUAL_MACHINE).ipv4);
+    // The half-open connections of the flood would stay in the machine for a minute.
+    defer(async () => {
+      await stopProcess(`${CONTAINER.name}-web`);
+      startWeb(CONTAINER);
+      await listening(CONTAINER.name, 8_080);
+    });
+    return flood();
   },
 };
 
@@ -109,12 +107,11 @@ const CONNECTIONS = 1_000;
 const suddenLoad: Check = {
   title: `A new VIP needs no warming up: its first ${CONNECTIONS} connections come within a second, and all are served`,
   async run() {
-    await apply([pool(NAME, [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4]), vipOnly(NAME, ADDRESS, RULE)]);
-    await untilAnnounced(10);
+    await create([pool(NAME, [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4]), vipOnly(NAME, ADDRESS, RULE)]);
+    await untilRouted(ADDRESS);
     const callers = new Callers(ADDRESS, 80, CONNECTIONS);
     const answers = await callers.names();
     await callers.stop();
-    await ananta(`delete vip/${NAME} pool/${NAME}`);
     const served = answers.filter((name) => name !== null).length;
     return expect(served === CONNECTIONS, `${served} of ${CONNECTIONS} answered`);
   },

@@ -2,7 +2,9 @@
  * The path and maximum length of packets, measured with tcpdump, traceroute, ping and the counters of the switch's
  * ports.
  */
-import { on, Program, shell, until } from "../site/commands.js";
+import { rmSync } from "node:fs";
+import { until } from "../../kit/until.js";
+import { on, Program, shell } from "../site/commands.js";
 import {
   addressOf,
   CLIENT,
@@ -15,11 +17,14 @@ import {
   vipOf,
   VIRTUAL_MACHINE,
 } from "../site/plan.js";
+import { servedFile } from "../site/services.js";
 import { muxNumbers } from "../site/size.js";
 import { portOf } from "../site/switched.js";
-import { expect, settle, type Check } from "./check.js";
+import { defer, expect, type Check } from "./check.js";
 import { decoded, TUNNELS, type Packet } from "./decoded.js";
+import { whileCapturing } from "./tcpdump.js";
 import { listening, randomFile } from "./tools.js";
+import { changeServer } from "./undone.js";
 
 const muxNames = (): readonly string[] => muxNumbers().map((n) => `mux${n}`);
 
@@ -66,11 +71,13 @@ const checksums: Check = {
   title: "tcpdump at the client: answers come from VIP:port, with correct checksums",
   async run() {
     const vip = vipOf(CONTAINER).ipv4;
-    const dump = new Program("client", `tcpdump -lnnvi eth0 --immediate-mode 'src host ${vip}'`);
-    await until("tcpdump", 20, () => dump.output.includes("listening on"));
-    await on("client", `curl -sS -m 10 http://${vip}/who`);
-    await settle();
-    const output = await dump.stop();
+    const [output = ""] = await whileCapturing(
+      [{ server: "client", card: "eth0", filter: `-s 0 -v 'src host ${vip}'` }],
+      async (dumps) => {
+        await on("client", `curl -sS -m 10 http://${vip}/who`);
+        await until("the machine's FIN", () => dumps.every(({ output }) => output.includes("Flags [F")));
+      },
+    );
     const count = (pattern: RegExp): number => output.match(pattern)?.length ?? 0;
     const [right, wrong] = [count(/cksum 0x\w+ \(correct\)/g), count(/incorrect/g)];
     return expect(
@@ -97,7 +104,7 @@ const directReturn: Check = {
   async run() {
     await randomFile([CONTAINER], 200);
     const before = await muxBytes();
-    await on("client", `curl -sS -m 60 -o /dev/null http://${vipOf(CONTAINER).ipv4}/200M`, 70);
+    await on("client", `curl -sS -o /dev/null http://${vipOf(CONTAINER).ipv4}/200M`);
     const share = ((await muxBytes()) - before) / 200e6;
     return expect(share < 0.03, `${(share * 100).toFixed(2)} %`);
   },
@@ -117,14 +124,13 @@ const pathMtuIn: readonly Check[] = FAMILIES.map((family) => ({
     await listening(machine.name, 7777, "udp");
     const send = (): Promise<string> =>
       on("client", `head -c ${payload} /dev/zero | tr '\\0' a | nc -u -w 1 ${address} 7000 || true`);
-    await on("client", "ip route flush cache; ip -6 route flush cache");
     await send();
-    const route = await until("the client to learn the size", 5, async () => {
+    const route = await until("the client to learn the size", async () => {
       const learned = await on("client", `ip route get ${address}`);
       return learned.includes("mtu") ? learned : null;
     });
     await send();
-    await settle();
+    await until("the datagram", () => server.output !== "");
     const { length } = await server.stop("SIGTERM");
     return expect(
       route.includes(`mtu ${fits}`) && length === payload,
@@ -137,16 +143,11 @@ const pathMtuOut: readonly Check[] = FAMILIES.map((family) => ({
   title: `Path MTU, ${family}, to the client: over a link of 1,400 bytes behind the routers, 10 MB arrive`,
   async run() {
     const file = await randomFile([VIRTUAL_MACHINE], 10);
-    await on("upstream", "ip link set client mtu 1400");
-    try {
-      const got = inFolder("got");
-      await on("client", `curl -sS -m 20 -o ${got} http://${urlHost(vipOf(VIRTUAL_MACHINE), family)}/10M`);
-      await shell(`cmp ${file} ${got}; rm ${got}`);
-    } finally {
-      await on("upstream", "ip link set client mtu 1500");
-    }
+    await changeServer("upstream", "ip link set client mtu 1400", "ip link set client mtu 1500");
+    const got = inFolder("got");
+    await on("client", `curl -sS -o ${got} http://${urlHost(vipOf(VIRTUAL_MACHINE), family)}/10M`);
+    await shell(`cmp ${file} ${got}; rm ${got}`);
     const learned = await on(VIRTUAL_MACHINE.name, `ip route get ${addressOf(CLIENT, family)}`);
-    await on(VIRTUAL_MACHINE.name, "ip route flush cache; ip -6 route flush cache"); // later checks count its segments
     return expect(learned.includes("mtu 1400"), `${/mtu \d+/.exec(learned)?.[0] ?? "no mtu"} at the machine`);
   },
 }));
@@ -156,8 +157,9 @@ const fastPath: Check = {
   async run() {
     await randomFile([VIRTUAL_MACHINE], 200);
     const file = inFolder("random", "200M");
+    defer(() => rmSync(servedFile(VIRTUAL_MACHINE, "fastpath"), { force: true }));
     const before = await muxBytes();
-    await on(CONTAINER.name, `curl -sS -m 60 -T ${file} http://${vipOf(VIRTUAL_MACHINE).ipv4}/fastpath`, 70);
+    await on(CONTAINER.name, `curl -sS -T ${file} http://${vipOf(VIRTUAL_MACHINE).ipv4}/fastpath`);
     const share = ((await muxBytes()) - before) / 200e6;
     return expect(share < 0.01, `${(share * 100).toFixed(2)} %`);
   },

@@ -1,29 +1,25 @@
 /** Pools change while connections are open. */
-import { ananta, startMux } from "../site/ananta.js";
-import { on, Program, until } from "../site/commands.js";
-import { apply, pool, vip } from "../site/objects.js";
+import { until } from "../../kit/until.js";
+import { ananta } from "../site/ananta.js";
+import { on, Program } from "../site/commands.js";
+import { pool, vip } from "../site/objects.js";
 import { CONTAINER, MACHINES, VIRTUAL_MACHINE, type Machine } from "../site/plan.js";
-import { signal } from "../site/processes.js";
-import { nextHops, routersWith } from "../site/router.js";
+import { nextHops, routersWith, untilRouted } from "../site/router.js";
 import { muxCount } from "../site/size.js";
-import { expect, settle, type Check } from "./check.js";
+import { expect, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
 import { listening } from "./tools.js";
+import { create, loseMux } from "./undone.js";
 
 /** A separate address, so that these checks do not affect other VIPs. */
 const ADDRESS = "203.0.113.40";
 const CONNECTIONS = 1_000;
 
-const serve = (machines: readonly Machine[], more = ""): Promise<void> =>
-  apply([
-    pool(
-      "changing",
-      machines.map(({ ipv4 }) => ipv4),
-    ),
-    vip("changing", ADDRESS, "changing", more),
-  ]);
-
-const remove = (): Promise<string> => ananta("delete vip/changing pool/changing");
+async function serve(machines: readonly Machine[], more = ""): Promise<void> {
+  const dips = machines.map(({ ipv4 }) => ipv4);
+  await create([pool("changing", dips), vip("changing", ADDRESS, "changing", more)]);
+  await untilRouted(ADDRESS);
+}
 
 const kept = (before: readonly (string | null)[], after: readonly (string | null)[]): number =>
   before.filter((name, at) => name !== null && name === after[at]).length;
@@ -36,11 +32,9 @@ const addMembers: Check = {
     const before = await callers.names();
     await serve(MACHINES);
     const afterChange = kept(before, await callers.names());
-    signal("mux1", "SIGKILL");
-    await until("the router to notice", 10, async () => (await nextHops()).ipv4 < muxCount());
+    loseMux(1, "SIGKILL");
+    await until("the router to notice", async () => (await nextHops()).ipv4 < muxCount());
     const afterKill = kept(before, await callers.names());
-    startMux(1);
-    await until("the MUX", 60, async () => (await nextHops()).ipv4 === muxCount());
     await callers.stop();
     return expect(
       afterChange === CONNECTIONS && afterKill >= 0.99 * CONNECTIONS,
@@ -93,11 +87,13 @@ const resetBusy: Check = {
     new Program(CONTAINER.name, "nc -4 -d -l -p 7778 >/dev/null");
     await listening(CONTAINER.name, 7778, "tcp");
     new Program("client", `nc -4 ${ADDRESS} 81 </dev/zero`);
-    await until("the upload", 10, () => isOpen(CONTAINER.name, "sport :7778"));
-    await settle();
+    await until("the upload", () => isOpen(CONTAINER.name, "sport :7778"));
+    await until("the first 10 MB", async () =>
+      /bytes_received:\d{8}/.test(await on(CONTAINER.name, "ss -Hti sport :7778")),
+    );
     await ananta(`flow reset --vip ${ADDRESS}`);
-    await until("the end at the client", 10, async () => !(await isOpen("client", "dport :81")));
-    await until("the end at the machine", 10, async () => !(await isOpen(CONTAINER.name, "sport :7778")));
+    await until("the end at the client", async () => !(await isOpen("client", "dport :81")));
+    await until("the end at the machine", async () => !(await isOpen(CONTAINER.name, "sport :7778")));
     return "no socket is left";
   },
 };
@@ -120,13 +116,14 @@ const deleteRule: Check = {
   },
 };
 
-const cleanUp: Check = {
+const deleteVip: Check = {
   title: "Deleted VIPs are gone from the routers",
   async run() {
-    await remove();
-    await until("the route to be gone", 10, async () => (await routersWith(ADDRESS)) === 0);
+    await serve([CONTAINER]);
+    await ananta("delete vip/changing pool/changing");
+    await until("the route to be gone", async () => (await routersWith(ADDRESS)) === 0);
     return ADDRESS;
   },
 };
 
-export const pools: readonly Check[] = [addMembers, removeMember, resetFlows, resetBusy, deleteRule, cleanUp];
+export const pools: readonly Check[] = [addMembers, removeMember, resetFlows, resetBusy, deleteRule, deleteVip];

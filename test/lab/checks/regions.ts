@@ -1,27 +1,30 @@
 /** Two regions with one DNS name: traffic goes to the best one that works, and follows the database. */
 import { rmSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
-import { CommandError, on, until } from "../site/commands.js";
-import { apply, pool, TENANT, vipOnly } from "../site/objects.js";
-import { CLIENT, CONTAINER } from "../site/plan.js";
+import { CommandError, on } from "../site/commands.js";
+import { pool, TENANT, vipOnly } from "../site/objects.js";
+import { CLIENT, CONTAINER, inFolder } from "../site/plan.js";
+import { untilRouted } from "../site/router.js";
 import {
   anantaOfEast,
-  applyInBoth,
   EAST,
   EAST_DNS,
   HEALTH_PORT,
-  startSecondRegion,
-  stopSecondRegion,
+  removeEast,
+  restartManagerOfWest,
+  startEast,
+  startManagerOfEast,
   WEST_DNS,
   ZONE,
 } from "../site/second-region.js";
 import { servedFile } from "../site/services.js";
-import { atEnd, type Check, expect } from "./check.js";
+import { defer, expect, measured, type Check } from "./check.js";
+import { withNameServers } from "./tools.js";
+import { changeObjects, create } from "./undone.js";
 
 const WEST = "203.0.113.70";
 const BOUND = "203.0.113.71";
-/** 10 s and 0 tolerated failures, a time-out of 5 s, 1 s for the commit, and some for a busy machine. */
-const CHANGE_SECONDS = 10 + 5 + 1 + 4;
 
 const machines = { west: CONTAINER, east: EAST };
 type Region = keyof typeof machines;
@@ -52,33 +55,51 @@ spec:
     - { name: east, address: ${EAST.ipv4}, priority: 1000, checks: [${more(EAST.ipv4)}] }
 `;
 
-let isReady = false;
+const RULE = "{ name: http, protocol: tcp, port: 8080, pool: regional }";
 
-/** Starts the second region, and applies the same file in both. */
-async function ready(): Promise<void> {
-  const isFirst = !isReady;
-  isReady = true;
-  if (isFirst) {
-    atEnd(stopSecondRegion);
-    await startSecondRegion();
-  }
+/** Creates the VIPs of the west, one of which is bound to its region. */
+async function serveWest(): Promise<void> {
+  const networks = '["198.51.100.0/24", "10.20.91.0/24", "10.20.90.0/24"]';
+  await changeObjects([TENANT.replace("spec: {", `spec: { regionNetworks: ${networks},`)]);
+  await create([
+    pool("regional", [CONTAINER.ipv4]),
+    vipOnly("regional", WEST, RULE),
+    vipOnly("bound", BOUND, RULE, "  reach: region\n"),
+  ]);
+  await untilRouted(WEST, BOUND);
+}
+
+async function addEast(): Promise<void> {
+  defer(removeEast);
+  await startEast();
+}
+
+async function addFrontOfWest(): Promise<void> {
+  defer(() => restartManagerOfWest(false));
+  await restartManagerOfWest(true);
+}
+
+/** Starts both regions with the same global endpoints. The west has the database's primary. */
+async function twoRegions(): Promise<void> {
+  await addEast();
+  startManagerOfEast();
+  await addFrontOfWest();
+  defer(() => {
+    for (const part of ["app", "primary"] as const) set("west", part, false);
+  });
   for (const region of ["west", "east"] as const) set(region, "app", true);
   set("west", "primary", true);
-  set("east", "primary", false);
-  if (!isFirst) return;
-  const rule =
-    "{ name: http, protocol: tcp, port: 8080, pool: regional }\n    - { name: text, protocol: udp, port: 7000, pool: regional, backendPort: 5353 }";
-  await apply([
-    TENANT.replace("spec: {", 'spec: { regionNetworks: ["198.51.100.0/24", "10.20.91.0/24", "10.20.90.0/24"],'),
-    pool("regional", [CONTAINER.ipv4]),
-    vipOnly("regional", WEST, rule),
-    vipOnly("bound", BOUND, rule, "  reach: region\n"),
-  ]);
-  await applyInBoth([
+  await serveWest();
+  const endpoints = [
     global("shop", "app"),
     global("sql", "primary"),
     global("follow", "app", (address) => checkOf("primary", address)),
-  ]);
+  ];
+  await create(endpoints);
+  const file = inFolder(EAST.name, "global.yaml");
+  writeFileSync(file, endpoints.join("---"));
+  await until("the Manager of the east", () => anantaOfEast("get vips"));
+  await anantaOfEast(`apply -f ${file}`);
 }
 
 const dig = async (name: string, server: string): Promise<string> =>
@@ -86,35 +107,11 @@ const dig = async (name: string, server: string): Promise<string> =>
 
 const answered = async (name: string, address: string): Promise<void> => {
   for (const server of [WEST_DNS, EAST_DNS])
-    await until(
-      `${address} for ${name} from ${server}`,
-      CHANGE_SECONDS,
-      async () => (await dig(name, server)) === address,
-    );
+    await until(`${address} for ${name} from ${server}`, async () => (await dig(name, server)) === address);
 };
 
-/** Runs a command on the client, which resolves names at the west's name server. */
-const withNames = (command: string): Promise<string> =>
-  on(
-    "client",
-    `echo nameserver ${WEST_DNS} > /tmp/lab-resolv.$$; mount --bind /tmp/lab-resolv.$$ /etc/resolv.conf; rm /tmp/lab-resolv.$$; ${command}`,
-  );
-
 const get = async (name: string, path: string): Promise<string> =>
-  (await withNames(`curl -sSf -m 5 http://${name}.${ZONE}:8080/${path}`)).trim();
-
-/** State of the west, and what clients get meanwhile. The database's primary is always in exactly one region. */
-interface Step {
-  readonly app: boolean;
-  readonly primary: boolean;
-  /** Time until all answers had changed. */
-  readonly seconds: number;
-  readonly shop: string;
-  readonly sql: string;
-  /** Address for an endpoint that needs both, and what the other region says about it. */
-  readonly follow: string;
-  readonly description: string;
-}
+  (await withNameServers([WEST_DNS], `curl -sSf -m 10 http://${name}.${ZONE}:8080/${path}`)).trim();
 
 /** Every state, and back to the first one. Each step changes one part. */
 const WALK = [
@@ -124,13 +121,15 @@ const WALK = [
   { app: false, primary: true },
   { app: true, primary: true },
 ] as const;
-let walked: Promise<readonly Step[]> | null = null;
 
-/** Goes through all states once for all checks, because each change of an answer takes up to an interval. */
-function walk(): Promise<readonly Step[]> {
-  walked ??= (async () => {
-    await ready();
-    const steps: Step[] = [];
+/** One check goes through all states, because each change of an answer takes up to an interval. */
+const walk: Check = {
+  title:
+    "Two regions, one name: with application and database each up or down in the first, clients reach the best " +
+    "region that works, and traffic follows the database's primary",
+  async run() {
+    await twoRegions();
+    const seen: string[] = [];
     for (const { app, primary } of WALK) {
       set("west", "app", app); // TCP still works without it
       set("west", "primary", primary);
@@ -140,78 +139,50 @@ function walk(): Promise<readonly Step[]> {
       await answered("sql", primary ? WEST : EAST.ipv4);
       const hasWhole = app || !primary; // a region with both parts
       if (hasWhole) await answered("follow", primary ? WEST : EAST.ipv4);
-      const seconds = (performance.now() - startMs) / 1_000;
-      const [shop, sql] = [await get("shop", "app"), await get("sql", "primary")];
-      const follow = hasWhole ? await dig("follow", WEST_DNS) : "";
-      steps.push({ app, primary, seconds, shop, sql, follow, description: await anantaOfEast("describe ge follow") });
+      const took = measured("regionChangeMs", performance.now() - startMs);
+      const paths = `${await get("shop", "app")}, ${await get("sql", "primary")}`;
+      expect(paths === `app in the ${app ? "west" : "east"}, primary in the ${primary ? "west" : "east"}`, paths);
+      if (app && !primary) {
+        const description = await anantaOfEast("describe ge follow");
+        expect(/west .* status 404/.test(description), description);
+      }
+      seen.push(`${paths} after ${took}`);
     }
-    return steps;
-  })();
-  return walked;
-}
-
-const priority: Check = {
-  title: "Two regions, one name: clients reach the first one, and the second while the first answers with an error",
-  async run() {
-    const steps = await walk();
-    const seen = steps.map(({ shop, seconds }) => `${shop} (after ${seconds.toFixed(1)} s)`).join(", ");
-    return expect(
-      steps.every(({ app, shop }) => shop === `app in the ${app ? "west" : "east"}`),
-      seen,
-    );
-  },
-};
-
-const database: Check = {
-  title: "Traffic follows the primary of the database, although the application works in both regions",
-  async run() {
-    const steps = (await walk()).filter(({ app }) => app);
-    const seen = steps.map(({ follow }) => follow).join(", ");
-    const hasReason = /west .* status 404/.test(steps[1]?.description ?? "");
-    return expect(seen === [WEST, EAST.ipv4, WEST].join(", ") && hasReason, `${seen}: status 404 of the database`);
-  },
-};
-
-const matrix: Check = {
-  title: "Application and database, each up or down in the west: every state ends with a working path to both",
-  async run() {
-    const steps = await walk();
-    const paths = new Set(steps.map(({ shop, sql }) => `${shop}, ${sql}`));
-    return expect(
-      paths.size === 4 && steps.every(({ primary, sql }) => sql === `primary in the ${primary ? "west" : "east"}`),
-      [...paths].join("; "),
-    );
+    return seen.join("; ");
   },
 };
 
 const page: Check = {
   title: "GET /health tells other front doors with 200 or 503 whether a VIP serves, and why not",
   async run() {
-    await ready();
+    await addFrontOfWest();
+    await serveWest();
     const health = (): Promise<string> =>
       on("client", `curl -s -m 5 -w ' %{http_code}' http://${WEST_DNS}:${HEALTH_PORT}/health/regional`);
-    const good = await health();
+    const answer = (code: string): Promise<string> =>
+      until(code, async () => {
+        const said = await health();
+        return said.endsWith(code) && said;
+      });
+    const good = await answer("200");
     await ananta("vip withdraw regional --reason maintenance");
-    const bad = await until("503", 10, async () => {
-      const said = await health();
-      return said.endsWith("503") && said;
-    });
+    const bad = await answer("503");
     await ananta("vip restore regional");
-    return expect(
-      good.endsWith("200") && bad.includes("maintenance"),
-      `${good.slice(-3)}, then ${bad.replaceAll("\n", "").slice(0, 80)}`,
-    );
+    await answer("200");
+    return expect(bad.includes("maintenance"), `${good.slice(-3)}, then ${bad.replaceAll("\n", "").slice(0, 80)}`);
   },
 };
 
 const bound: Check = {
   title: "A VIP that is bound to its region refuses other regions, and ananta reach says that peering is not the cause",
   async run() {
-    await ready();
-    const url = (address: string): string => `curl -sS -o /dev/null -m 3 http://${address}:8080/who`;
+    await addEast();
+    await serveWest();
+    const url = (address: string, seconds = 10): string =>
+      `curl -sS -o /dev/null -m ${seconds} http://${address}:8080/who`;
     await on("client", url(BOUND));
     await on(EAST.name, url(WEST));
-    const refused = await on(EAST.name, url(BOUND)).then(
+    const refused = await on(EAST.name, url(BOUND, 3)).then(
       () => false,
       () => true,
     );
@@ -226,9 +197,9 @@ const bound: Check = {
 const paths: Check = {
   title: "ananta path show has the mode, the round trip and the bytes that cross regions",
   async run() {
-    await ready();
-    await on(EAST.name, `curl -sS -m 5 http://${WEST}:8080/who`);
-    const said = await until("bytes of other regions", 40, async () => {
+    await twoRegions();
+    await on(EAST.name, `curl -sS -m 10 http://${WEST}:8080/who`);
+    const said = await until("bytes of other regions", async () => {
       const table = await ananta("path show shop");
       return /west .*direct .* ms .* [1-9]\d* bytes/.test(table) && table;
     });
@@ -236,14 +207,4 @@ const paths: Check = {
   },
 };
 
-const udpByName: Check = {
-  title: "A UDP service of a VIP answers to its DNS name",
-  async run() {
-    await ready();
-    await withNames("nc -uvz -w 2 regional.west.lab.test 7000 2>&1");
-    const said = await withNames("dig @regional.west.lab.test -p 7000 +short +time=2 who.test");
-    return expect(said.trim() === CONTAINER.ipv4, `regional.west.lab.test:7000/udp answers ${said.trim()}`);
-  },
-};
-
-export const regions: readonly Check[] = [priority, database, matrix, page, bound, paths, udpByName];
+export const regions: readonly Check[] = [walk, page, bound, paths];

@@ -1,13 +1,16 @@
 /** `ananta scope`, `vip show` and `dip sockets` beside curl, nc, nginx and the kernel's own tables. */
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { until } from "../../kit/until.js";
 import { answerTo, run as runAnanta } from "../diagnosis/tool.js";
 import { ananta } from "../site/ananta.js";
-import { on, Program, shell, until } from "../site/commands.js";
-import { apply, group, pool, vipOnly } from "../site/objects.js";
-import { CONTAINER, inFolder, VIRTUAL_MACHINE, vipOf } from "../site/plan.js";
-import { expect, type Check } from "./check.js";
-import { listening, silenced } from "./tools.js";
+import { on, Program, shell } from "../site/commands.js";
+import { group, pool, vipOnly } from "../site/objects.js";
+import { CONTAINER, inFolder, vipOf, VIRTUAL_MACHINE } from "../site/plan.js";
+import { untilRouted } from "../site/router.js";
+import { defer, expect, type Check } from "./check.js";
+import { listening, silenced, untilDown } from "./tools.js";
+import { create } from "./undone.js";
 
 /** A service behind port 7000 of the container's VIP that answers each request with an error. */
 const FAILING = `node -e "require('http').createServer((_, answer) => answer.writeHead(503).end()).listen(7777)"`;
@@ -110,7 +113,7 @@ const datagram: Check = {
     await listening(CONTAINER.name, 7_777, "udp");
     const command = `scope udp ${vipOf(CONTAINER).ipv4} 7000 --payload test-message`;
     const { outcome, counters } = (await answerTo(command)) as Datagram;
-    const text = await until("the text", 5, () => server.output);
+    const text = await until("the text", () => server.output !== "" && server.output);
     const grown = counters.map(({ hop, before, after }) => `${hop} +${after - before}`).join(", ");
     return expect(
       outcome === "L4 OK" && text === "test-message" && grown === "MUX +1, host +1, machine +1",
@@ -159,8 +162,9 @@ const causes: Check = {
       pool(cause, [CONTAINER.ipv4], { probe: own.probe, more: "  allDown: drop\n" }),
       vipOnly(cause, addressOf(at), `{ ${HTTP}, pool: ${cause}, backendPort: ${port} }`, more),
     ]);
-    await apply([group("nobody", ["in allow all 192.0.2.0/24", "in allow all probe"]), ...services]);
-    await until("the probe to fail", 15, () => isDown("probe-down"));
+    await create([group("nobody", ["in allow all 192.0.2.0/24", "in allow all probe"]), ...services]);
+    for (const name of ["probe-down", "not-listening"]) await untilDown(name);
+    await untilRouted(...BROKEN.flatMap(({ probe: own }, at) => (own === probe(8_080) ? addressOf(at) : [])));
     const answers = await silenced(CONTAINER.name, SILENT_PORT, () =>
       Promise.all(BROKEN.map((_, at) => runAnanta(`scope tcp ${addressOf(at)} 80 -o json`))),
     );
@@ -168,18 +172,10 @@ const causes: Check = {
       const { cause, hop } = JSON.parse(output) as { readonly cause: string; readonly hop: string };
       return `${cause} at the ${hop}: exit code ${code}`;
     });
-    const names = BROKEN.map(({ cause }) => `vip/${cause} pool/${cause}`).join(" ");
-    await ananta(`delete ${names} sg/nobody`);
     const wanted = BROKEN.map(({ cause, hop, code }) => `${cause} at the ${hop}: exit code ${code}`);
     return expect(said.join() === wanted.join(), said.join(", "));
   },
 };
-
-const isDown = (name: string): Promise<boolean> =>
-  ananta(`pool health ${name}`).then(
-    () => false,
-    () => true,
-  );
 
 const report: Check = {
   title: "ananta scope --report: unzip and tshark find commands, counters, failed probes and the packets in one file",
@@ -187,17 +183,17 @@ const report: Check = {
     const [name, address] = ["reported", addressOf(8)];
     const server = new Program(CONTAINER.name, "nc -4 -k -l 7778");
     await listening(CONTAINER.name, 7_778);
-    await apply([
+    await create([
       pool(name, [CONTAINER.ipv4], { probe: probe(7_778) }),
       vipOnly(name, address, `{ ${HTTP}, pool: ${name}, backendPort: 7778 }`),
     ]);
-    await until("the probe to succeed", 15, () => ananta(`pool health ${name}`));
+    await untilRouted(address);
+    await until("the probe to succeed", () => ananta(`pool health ${name}`));
     await server.stop("SIGKILL");
-    await until("the probe to fail", 15, () => isDown(name));
+    await untilDown(name);
     const [file, folder] = [inFolder("report.zip"), inFolder("report")];
-    for (const path of [file, folder]) rmSync(path, { recursive: true, force: true }); // of an earlier run in this lab
+    defer(() => shell(`rm -rf ${file} ${folder}`));
     const { code } = await runAnanta(`scope tcp ${address} 80 --report ${file}`);
-    await ananta(`delete vip/${name} pool/${name}`);
     await shell(`unzip -q ${file} -d ${folder}`);
     const text = (path: string): string => readFileSync(join(folder, path), "utf8");
     const [result = ""] = text("result.txt").split("\n");
@@ -210,7 +206,6 @@ const report: Check = {
       text("goal/rules.txt").includes("7778") &&
       text("actual/pool-health.txt").includes("connection refused") &&
       member?.dip === CONTAINER.ipv4;
-    for (const path of [file, folder]) rmSync(path, { recursive: true });
     return expect(
       code === 1 &&
         result.startsWith("LB configuration: 8 of 8") &&
@@ -238,10 +233,11 @@ const hairpin: Check = {
     const test = async (action: string): Promise<Looped & { readonly failed: number }> => {
       const rule = "{ name: http, protocol: tcp, port: 80, pool: looped, backendPort: 8080 }";
       const members = [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4];
-      await apply([
+      await create([
         pool("looped", members),
         vipOnly("looped", address, rule, `  scope: internal\n  hairpin: ${action}\n`),
       ]);
+      await untilRouted(address);
       warned = await runAnanta(`scope tcp ${address} 80`, CONTAINER.name);
       const command = `scope tcp ${address} 80 --attempts ${CONNECTIONS} --force`;
       const answer = (await answerTo(command, CONTAINER.name)) as Looped;
@@ -249,7 +245,6 @@ const hairpin: Check = {
     };
     const dropped = await test("drop");
     const allowed = await test("snat");
-    await ananta("delete vip/looped pool/looped");
     const { cause, failed, hairpinsDropped } = dropped;
     const isWarned = warned.code === 1 && warned.output.includes("a member of the VIP's own pool");
     return expect(

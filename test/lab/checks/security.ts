@@ -1,9 +1,12 @@
 /** Security groups at the hosts. */
-import { ananta } from "../site/ananta.js";
-import { on, until } from "../site/commands.js";
-import { apply, group, pool, vipOnly } from "../site/objects.js";
+import { until } from "../../kit/until.js";
+import { on } from "../site/commands.js";
+import { group, pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, VIRTUAL_MACHINE } from "../site/plan.js";
+import { untilRouted } from "../site/router.js";
 import { expect, measured, type Check } from "./check.js";
+import { untilDown } from "./tools.js";
+import { create } from "./undone.js";
 
 const ADDRESS = "203.0.113.43";
 const NAME = "firewall";
@@ -23,7 +26,7 @@ const serve = (
   more: readonly string[] = [],
 ): Promise<void> => {
   const names = (name: string | undefined): string => (name === undefined ? "" : `  securityGroups: [${name}]\n`);
-  return apply([
+  return create([
     ...more,
     pool(NAME, [CONTAINER.ipv4], {
       probe: "protocol: tcp, port: 8080, intervalSeconds: 1, timeoutSeconds: 1",
@@ -37,13 +40,14 @@ const attachLater: Check = {
   title: "A security group is attached to a VIP that was made without one: it filters soon",
   async run() {
     await serve({});
-    const before = await until("the VIP", 10, viaVip);
+    await untilRouted(ADDRESS);
+    const before = await until("the VIP", viaVip);
     await serve({ vip: "nobody" }, [group("nobody", ["in allow all 192.0.2.0/24"])]);
     const startMs = performance.now();
-    await until("the group to filter", 10, async () => (await viaVip()) === null);
+    await until("the group to filter", async () => (await viaVip()) === null);
     const closedMs = performance.now() - startMs;
     await serve({});
-    const after = await until("the VIP without the group", 10, viaVip);
+    const after = await until("the VIP without the group", viaVip);
     return expect(
       before === CLIENT.ipv4 && after === CLIENT.ipv4,
       `open, closed after ${measured("groupFiltersMs", closedMs)}, open again`,
@@ -56,12 +60,14 @@ const onlyByVip: Check = {
     "A machine admits only what came through the VIP: a direct connection is dropped, one by the VIP shows the client",
   async run() {
     await serve({});
-    const openBefore = await until("a direct connection", 10, directly);
+    const openBefore = await until("a direct connection", directly);
     await serve({ vip: "front", pool: "behind" }, [
       group("front", ["in allow all 0.0.0.0/0"]),
       group("behind", ["in allow all sg:front", "in allow all probe", "out allow all 0.0.0.0/0"]),
     ]);
-    const [direct, through] = [await directly(), await until("the VIP", 10, viaVip)];
+    await until("the group to drop a direct connection", async () => (await directly()) === null);
+    const through = await until("the VIP", viaVip);
+    const direct = await directly();
     return expect(
       openBefore === VIRTUAL_MACHINE.ipv4 && direct === null && through === CLIENT.ipv4,
       `directly ${direct ?? "nothing"}, by the VIP ${through}`,
@@ -75,16 +81,10 @@ const withoutProbe: Check = {
   async run() {
     const rules = [`in allow all ${VIRTUAL_MACHINE.ipv4}/32`, "out allow all 0.0.0.0/0"];
     await serve({ pool: "behind" }, [group("behind", rules)]);
-    const isDown = (): Promise<boolean> =>
-      ananta(`pool health ${NAME}`).then(
-        () => false,
-        () => true,
-      );
-    await until("the member to be down", 15, isDown);
-    const direct = await until("a direct connection", 5, directly);
-    const own = await on(CONTAINER.name, `curl -sS -m 5 http://${CLIENT.ipv4}:8080/port`);
+    await untilDown(NAME);
+    const direct = await until("a direct connection", directly);
+    const own = await on(CONTAINER.name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`);
     const fromClient = await viaVip();
-    await ananta(`delete vip/${NAME} pool/${NAME} sg/nobody sg/front sg/behind`);
     return expect(
       direct === VIRTUAL_MACHINE.ipv4 && own !== "" && fromClient === null,
       `down; ${direct} is answered, its own call too, the client is not`,

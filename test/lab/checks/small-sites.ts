@@ -1,5 +1,5 @@
 /** Sites that differ from that of the lab: one server for everything, no router, or routers on the tunnel's way. */
-import { until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
 import { connect, hashHeaders, makeRouter, makeServer, useGateways } from "../site/network.js";
 import { service } from "../site/objects.js";
 import { addressOf, CLIENT, FAMILIES, urlHost, VIP, VIP_PREFIXES, type Addresses } from "../site/plan.js";
@@ -11,14 +11,13 @@ import { innerBytes, inTunnelTo } from "./decoded.js";
 import { counted, transfer, whoAnswers } from "./tools.js";
 
 const REQUESTS = 20;
-const READY_SECONDS = 60;
 
 /** Applies the VIPs, and waits until they serve this client and `ananta status` is healthy. */
 async function serve(site: SmallSite, vip: Addresses, web: Server, client: string): Promise<void> {
   await site.apply(service("web", vip, [web], false));
   for (const family of FAMILIES)
-    await until(`the VIP, ${family}`, READY_SECONDS, () => whoAnswers(site.server(client), urlHost(vip, family), 1));
-  await site.untilHealthy(READY_SECONDS);
+    await until(`the VIP, ${family}`, () => whoAnswers(site.server(client), urlHost(vip, family), 1));
+  await site.untilHealthy();
 }
 
 /** Makes requests and transfers in both families. Returns the source addresses that the machine saw. */

@@ -1,12 +1,14 @@
 /** Machines start, stop and move while their hosts run. Two tenants use the same private address. */
-import { ananta, useMachines } from "../site/ananta.js";
-import { on, shell, until } from "../site/commands.js";
-import { connectMachine, makeMachine } from "../site/machines.js";
-import { apply, pool, vipOnly } from "../site/objects.js";
+import { until } from "../../kit/until.js";
+import { useMachines } from "../site/ananta.js";
+import { on, shell } from "../site/commands.js";
+import { connectMachine, makeMachine, removeMachine } from "../site/machines.js";
+import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
-import { stopProcess } from "../site/processes.js";
+import { untilRouted } from "../site/router.js";
 import { startWeb } from "../site/services.js";
-import { expect, measured, type Check } from "./check.js";
+import { defer, expect, measured, type Check } from "./check.js";
+import { create } from "./undone.js";
 
 const onHost = (n: number): readonly Machine[] => MACHINES.filter(({ host }) => host === n);
 
@@ -26,11 +28,15 @@ const sameAddress: Check = {
   async run() {
     const address = (at: number): string => `203.0.113.${60 + at}`;
     for (const machine of TWINS) {
+      defer(async () => {
+        useMachines(machine.host, onHost(machine.host));
+        await removeMachine(machine);
+      });
       await makeMachine(machine);
       startWeb(machine);
       useMachines(machine.host, [...onHost(machine.host), machine]);
     }
-    await apply(
+    await create(
       TWINS.flatMap(({ name, ipv4 }, at) => [
         `\napiVersion: ananta/v1\nkind: Tenant\nmetadata: { name: ${name} }\nspec: {}\n`,
         pool("web", [ipv4], { tenant: name }),
@@ -46,16 +52,11 @@ const sameAddress: Check = {
     const seen: string[] = [];
     for (const [at, { name }] of TWINS.entries()) {
       const url = `http://${address(at)}/who`;
-      await until(`the VIP of ${name}`, 15, () => on("client", `curl -sS -m 2 ${url}`));
-      const answers = await on("client", `for i in 1 2 3 4 5 6 7 8 9 10; do curl -sS -m 5 ${url}; done`);
-      const source = (await on(name, `curl -sS -m 5 http://${CLIENT.ipv4}:8080/port`)).split(" ")[0] ?? "";
+      await untilRouted(address(at));
+      await until(`the VIP of ${name}`, () => on("client", `curl -sS -m 2 ${url}`));
+      const answers = await on("client", `for i in 1 2 3 4 5 6 7 8 9 10; do curl -sS -m 10 ${url}; done`);
+      const source = (await on(name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`)).split(" ")[0] ?? "";
       seen.push(`${[...new Set(answers.trim().split("\n"))].join(" and ")} leaves as ${source}`);
-    }
-    for (const { name, host } of TWINS) {
-      await ananta(`delete -t ${name} vip/web pool/web`);
-      useMachines(host, onHost(host));
-      await stopProcess(`${name}-web`);
-      await shell(`ip netns del ${SITE}-${name}`);
     }
     const wanted = TWINS.map(({ name }, at) => `${CLIENT.ipv4} ${name} leaves as ${address(at)}`);
     return expect(seen.join() === wanted.join(), seen.join("; "));
@@ -66,8 +67,11 @@ const move: Check = {
   title: "A machine moves to another host: new connections reach it there, by the same VIP",
   async run() {
     const url = `http://${vipOf(SECOND_CONTAINER).ipv4}/who`;
+    const home = SECOND_CONTAINER.host;
+    let now = home;
     const moveTo = async (host: number): Promise<number> => {
-      const from = 3 - host;
+      const from = now;
+      now = host;
       await shell(`ip -n ${SITE}-host${from} link del ${SECOND_CONTAINER.name}`);
       useMachines(
         from,
@@ -79,11 +83,12 @@ const move: Check = {
         { ...SECOND_CONTAINER, host },
       ]);
       const startMs = performance.now();
-      await on("client", `until curl -s -m 0.2 ${url}; do :; done`, 20);
+      await until("the machine to answer", () => on("client", `curl -s -m 0.2 ${url}`));
       return performance.now() - startMs;
     };
+    defer(() => now === home || moveTo(home));
     const there = await moveTo(2);
-    const back = await moveTo(1);
+    const back = await moveTo(home);
     return `after ${measured("machineMoveMs", there)}, and after ${measured("machineMoveMs", back)} when it returns`;
   },
 };

@@ -1,48 +1,27 @@
 /** Functions that several checks use. */
-import { existsSync, mkdirSync } from "node:fs";
-import { on, Program, shell, until } from "../site/commands.js";
-import type { End } from "../site/network.js";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
+import { ananta } from "../site/ananta.js";
+import { on, shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import { servedFile, type Server } from "../site/services.js";
-import { settle } from "./check.js";
+import { OPS_ADDRESS } from "../site/site-file.js";
 
 /** Resolves once a program on this server listens on the port. */
 export const listening = (server: string, port: number, protocol: "tcp" | "udp" = "tcp"): Promise<string> =>
-  until(`a listener on ${protocol} port ${port} of ${server}`, 10, async () => {
+  until(`a listener on ${protocol} port ${port} of ${server}`, async () => {
     const sockets = await on(server, `ss -Hln${protocol === "tcp" ? "t" : "u"} sport = :${port}`);
     return sockets === "" ? null : sockets;
   });
 
-export interface Capture extends End {
-  /** Filter and options of tcpdump. */
-  readonly filter: string;
-}
+/** Waits until `ananta pool health` finds a member of this pool that is not up. */
+export const untilDown = (pool: string): Promise<string> =>
+  until(`a member of ${pool} to be down`, () => ananta(`pool health ${pool} && exit 1; test $? = 3`));
 
-/**
- * Short captures leave room for many packets in the kernel's buffer (size in KiB), where they wait until tcpdump gets a
- * processor.
- */
-const TCPDUMP = "tcpdump -lnnS --immediate-mode -s 200 -B 16384";
-
-/** Runs tcpdump at each place while `action` runs, and returns the outputs. */
-export async function whileCapturing(
-  captures: readonly Capture[],
-  action: () => Promise<unknown>,
-): Promise<readonly string[]> {
-  const dumps = captures.map(({ server, card, filter }) => new Program(server, `${TCPDUMP} -i ${card} ${filter}`));
-  for (const dump of dumps) await until("tcpdump", 20, () => dump.output.includes("listening on"));
-  await action();
-  await settle();
-  return Promise.all(dumps.map((dump) => dump.stop()));
-}
-
-/** Returns the lines that tcpdump prints at each place while `action` runs. */
-export async function captured(
-  captures: readonly Capture[],
-  action: () => Promise<unknown>,
-): Promise<readonly (readonly string[])[]> {
-  const outputs = await whileCapturing(captures, action);
-  return outputs.map((output) => output.split("\n").filter((line) => /^\d\d:\d\d:\d\d/.test(line)));
+/** Returns the value of a metric with one series, of the MUX or agent on this server. */
+export async function metric(server: string, name: string): Promise<number> {
+  const metrics = await on(server, `curl -sSf http://${OPS_ADDRESS}/metrics`);
+  return Number(new RegExp(`^${name}(?:{.*})? (\\S+)`, "m").exec(metrics)?.[1]);
 }
 
 /** Returns the packets that the counters of a table of nftables, such as "ip lab", have counted. */
@@ -73,8 +52,8 @@ export async function transfer(client: string, urlHost: string, machine: Server)
   const uploaded = servedFile(machine, "upload");
   await on(
     client,
-    `curl -sSf -m 25 http://${urlHost}/${TRANSFER_MEGABYTES}M | cmp - ${file}
-     curl -sSf -m 25 -T ${file} http://${urlHost}/upload
+    `curl -sSf http://${urlHost}/${TRANSFER_MEGABYTES}M | cmp - ${file}
+     curl -sSf -T ${file} http://${urlHost}/upload
      cmp ${file} ${uploaded}; rm ${uploaded}`,
   );
   return `${TRANSFER_MEGABYTES} MB each way`;
@@ -84,6 +63,13 @@ export async function transfer(client: string, urlHost: string, machine: Server)
 export async function whoAnswers(client: string, urlHost: string, count: number): Promise<readonly string[]> {
   const answers = await on(client, `for i in $(seq ${count}); do curl -sSf -m 10 http://${urlHost}/who; done`);
   return [...new Set(answers.trim().split("\n"))].sort();
+}
+
+/** Runs a script on the client, which asks these name servers. It has its own mounts, so this machine's file stays. */
+export function withNameServers(addresses: readonly string[], script: string): Promise<string> {
+  const file = inFolder("resolv.conf");
+  writeFileSync(file, addresses.map((address) => `nameserver ${address}\n`).join(""));
+  return on("client", `mount --bind ${file} /etc/resolv.conf\n${script}`);
 }
 
 /** Runs `action` while a server's own firewall drops all packets to one of its TCP ports. */

@@ -1,14 +1,15 @@
 /** The numbers of `ananta top` equal what the client's own firewall has counted, on each way through a host. */
-import { resolve } from "node:path";
 import type { TrafficReport } from "../../../cli/traffic/traffic-report.js";
-import { type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
+import { countsOf, noCounts, type Counts } from "../../../lib/dataplane/traffic-counts.js";
+import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
-import { on, Program, until } from "../site/commands.js";
-import { apply, vipOnly } from "../site/objects.js";
+import { labProgram, on, Program } from "../site/commands.js";
+import { vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, MACHINES } from "../site/plan.js";
-import { OPS_ADDRESS } from "../site/site-file.js";
-import { type Check, expect, settle } from "./check.js";
-import { listening } from "./tools.js";
+import { untilRouted } from "../site/router.js";
+import { defer, expect, type Check } from "./check.js";
+import { listening, metric } from "./tools.js";
+import { addTable, create } from "./undone.js";
 
 const VIP = "203.0.113.88";
 /** No other VIP leads to this port of the machines, so the kernel begins their flows. */
@@ -16,10 +17,9 @@ const PORT = 7788;
 const RULES = `{ name: http, protocol: tcp, port: 80, pool: web, backendPort: ${PORT} }
     - { name: closed, protocol: tcp, port: 81, pool: web, backendPort: ${PORT + 1} }
     - { name: flooded, protocol: udp, port: 53, pool: ${CONTAINER.name}, backendPort: ${PORT} }`;
-const FIREWALL = `table ip traffic {
+const FIREWALL = `
   chain in { type filter hook output priority 0; ip daddr ${VIP} counter; }
-  chain out { type filter hook input priority 0; ip saddr ${VIP} counter; }
-}`;
+  chain out { type filter hook input priority 0; ip saddr ${VIP} counter; }`;
 const [REQUESTS, REFUSED, HELD, DATAGRAMS, MEGABYTES] = [40, 5, 3, 10_000, 10];
 
 const top = async (): Promise<TrafficReport> =>
@@ -27,7 +27,8 @@ const top = async (): Promise<TrafficReport> =>
 
 /** Totals of the VIP, and those of the client's firewall. */
 async function read(): Promise<{ readonly report: TrafficReport; readonly client: Counts }> {
-  await settle();
+  const unfinished = `ss -Hnt state connected exclude time-wait dst ${VIP}`;
+  await until("the client's connections to end", async () => (await on("client", unfinished)) === "");
   const report = await top();
   const rules = await on("client", "nft list table ip traffic");
   const [packetsIn = 0, bytesIn = 0, packetsOut = 0, bytesOut = 0] = [
@@ -56,10 +57,8 @@ const sizes = ({ packetsIn, bytesIn, packetsOut, bytesOut }: Counts): string =>
 const isNear = (value: number, wanted: number, part: number): boolean => Math.abs(value - wanted) <= part * wanted;
 
 /** Number of packets that the container's host has read from the kernel's log, or has served without it. */
-async function packetsOfHost(kind: "tracked" | "untracked"): Promise<number> {
-  const metrics = await on(`host${CONTAINER.host}`, `curl -sf http://${OPS_ADDRESS}/metrics`);
-  return Number(new RegExp(`^ananta_agent_${kind}_packets_total (\\d+)`, "m").exec(metrics)?.[1]);
-}
+const packetsOfHost = (kind: "tracked" | "untracked"): Promise<number> =>
+  metric(`host${CONTAINER.host}`, `ananta_agent_${kind}_packets_total`);
 
 /** Short connections pass the kernel's log. The long one becomes a known flow. */
 async function smallPackets(): Promise<string> {
@@ -67,7 +66,7 @@ async function smallPackets(): Promise<string> {
   const { output, hosts, client, ofMember } = await during(
     `for i in $(seq ${REQUESTS - 1}); do curl -sSf -m 10 http://${VIP}/who; done
      curl -sSf -m 30 --rate 200/s "http://${VIP}/who?[1-200]" | uniq
-     for i in $(seq ${REFUSED}); do nc -w 3 ${VIP} 81 </dev/null || true; done`,
+     for i in $(seq ${REFUSED}); do nc -w 10 ${VIP} 81 </dev/null || true; done`,
   );
   expect((await packetsOfHost("tracked")) > before, "the kernel has logged no packet");
   expect(sizes(hosts) === sizes(client), `hosts: ${sizes(hosts)}; client: ${sizes(client)}`);
@@ -82,7 +81,7 @@ async function smallPackets(): Promise<string> {
 
 /** The kernel joins and cuts these segments on their way, so each place sees other numbers of headers. */
 async function download(): Promise<string> {
-  const { hosts, client } = await during(`curl -sSf -m 50 -o /dev/null http://${VIP}/${MEGABYTES * 2 ** 20}`);
+  const { hosts, client } = await during(`curl -sSf -o /dev/null http://${VIP}/${MEGABYTES * 2 ** 20}`);
   const { bytesOut, packetsOut } = hosts;
   const isWhole = bytesOut > MEGABYTES * 2 ** 20 && isNear(bytesOut, client.bytesOut, 0.1);
   return expect(
@@ -104,7 +103,7 @@ async function flood(): Promise<string> {
 
 async function openConnections(): Promise<string> {
   const held = Array.from({ length: HELD }, () => new Program("client", `nc ${VIP} 80`));
-  await until("open connections", 10, async () => {
+  await until("open connections", async () => {
     const open = await on("client", `ss -Hnt state established dst ${VIP}`);
     return open.trim().split("\n").length === HELD;
   });
@@ -117,19 +116,13 @@ async function openConnections(): Promise<string> {
 export const traffic: Check = {
   title: "top counts the connections, packets, bytes and resets that the client has counted",
   async run() {
-    const service = resolve("dist", "test", "lab", "programs", "counted-service.js");
-    const services = MACHINES.map(({ name }) => new Program(name, `node ${service} ${name} ${PORT}`));
+    for (const { name } of MACHINES) new Program(name, `${labProgram("counted-service")} ${name} ${PORT}`);
     for (const { name } of MACHINES) await listening(name, PORT);
-    await apply([vipOnly("counted", VIP, RULES)]);
-    await until("the route", 20, () => on("client", `curl -sf -m 5 http://${VIP}/who`));
-    await on("client", `nft '${FIREWALL}'`);
-    try {
-      return [await smallPackets(), await openConnections(), await download(), await flood()].join("; ");
-    } finally {
-      await on("client", "nft delete table ip traffic");
-      await ananta("flow reset --vip counted");
-      await ananta("delete vip/counted");
-      await Promise.all(services.map((program) => program.stop()));
-    }
+    await create([vipOnly("counted", VIP, RULES)]);
+    await untilRouted(VIP);
+    await until("an answer", () => on("client", `curl -sf -m 5 http://${VIP}/who`));
+    defer(() => ananta("flow reset --vip counted"));
+    await addTable("client", "ip traffic", FIREWALL);
+    return [await smallPackets(), await openConnections(), await download(), await flood()].join("; ");
   },
 };

@@ -4,7 +4,7 @@
  *
  *     client -- router -- switch -- first, second
  */
-import { until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
 import { service } from "../site/objects.js";
 import { addressOf, FAMILIES, urlHost, VIP } from "../site/plan.js";
 import { nextHopsAt, startRouter } from "../site/router.js";
@@ -15,7 +15,6 @@ import { randomFile, whoAnswers } from "./tools.js";
 
 const SERVERS = { first: MANAGER, second: onSwitch(13) };
 const VIPS = FAMILIES.map((family) => addressOf(VIP, family));
-const READY_SECONDS = 60;
 const REQUESTS = 20;
 /** Time in ms for which the other server must go on alone: longer than its lease, and than the hold time of BGP. */
 const ALONE_MS = 12_000;
@@ -35,13 +34,13 @@ async function build(site: SmallSite): Promise<void> {
   await site.apply(service("web", VIP, machines, false));
   await randomFile(machines, 1);
   for (const family of FAMILIES)
-    await until(`two MUXes and two machines, ${family}`, READY_SECONDS, async () => {
+    await until(`two MUXes and two machines, ${family}`, async () => {
       const hops = await nextHopsAt(site.server("router"), addressOf(VIP, family));
       return (
         hops.length === 2 && (await whoAnswers(site.server("client"), urlHost(VIP, family), REQUESTS)).length === 2
       );
     });
-  await site.untilHealthy(READY_SECONDS);
+  await site.untilHealthy();
 }
 
 const switchedOff = (name: keyof typeof SERVERS): Check => ({
@@ -51,11 +50,11 @@ const switchedOff = (name: keyof typeof SERVERS): Check => ({
       await build(site);
       const client = site.server("client");
       const connections = new NewConnections(client, "/1M");
-      await connections.untilWorking(VIPS, READY_SECONDS);
+      await connections.untilWorking(VIPS);
       const offMs = performance.now();
       // Nothing leaves the server from now on, not even a reset or the end of a BGP session.
       await site.on("switch", `ip link set ${name} down`);
-      const workingMs = performance.now() - offMs + (await connections.untilWorking(VIPS, READY_SECONDS));
+      const workingMs = performance.now() - offMs + (await connections.untilWorking(VIPS));
       const answers = new Set<string>();
       for (const untilMs = performance.now() + ALONE_MS; performance.now() < untilMs;)
         for (const family of FAMILIES)

@@ -1,15 +1,16 @@
 /** Ten faults that users ask about. Each is injected at a random place of the running site. */
+import { resolve } from "node:path";
 import type { Random } from "../../../lib/core/random.js";
+import { until } from "../../kit/until.js";
 import { listening, randomFile } from "../checks/tools.js";
 import { ananta, startMux } from "../site/ananta.js";
-import { on, Program, sleep, until } from "../site/commands.js";
+import { on, Program, sleep } from "../site/commands.js";
 import { apply, group, pool, siteObjects, vipOnly } from "../site/objects.js";
 import { CLIENT, inFolder, MACHINES, VIP, VIP_PREFIXES, vipOf, type Machine } from "../site/plan.js";
 import { signal, startProcess, stopProcess } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { startWeb } from "../site/services.js";
 import { muxCount, muxNumbers } from "../site/size.js";
-import { resolve } from "node:path";
 
 export interface Fault {
   readonly name: string;
@@ -55,7 +56,7 @@ const serve = (
 ): Promise<void> => apply([...groups, pool(NAME, [ipv4], { probe, more }), vipOnly(NAME, ADDRESS, rule(port))]);
 const remove = (): Promise<string> => ananta(`delete vip/${NAME} pool/${NAME}`);
 const untilDown = (): Promise<boolean> =>
-  until("the member to be down", 15, () =>
+  until("the member to be down", () =>
     ananta(`pool health ${NAME}`).then(
       () => false,
       () => true,
@@ -71,14 +72,14 @@ const muxDies: Fault = {
   async inject(random) {
     const n = oneOf(random, muxNumbers());
     signal(`mux${n}`, "SIGKILL");
-    await until("the router to notice", 15, async () => (await nextHops()).ipv4 < muxCount());
+    await until("the router to notice", async () => (await nextHops()).ipv4 < muxCount());
     return {
       where: `mux${n}`,
       command: `scope tcp ${VIP.ipv4} 80`,
       healthy: MACHINES,
       repair: async () => {
         startMux(n);
-        await until("the MUX", 60, async () => (await nextHops()).ipv4 === muxCount());
+        await until("the MUX", async () => (await nextHops()).ipv4 === muxCount());
       },
     };
   },
@@ -141,7 +142,7 @@ const acceptQueue: Fault = {
     await listening(machine.name, 8_090);
     await serve(machine, { port: 8_090, probe: "protocol: tcp, port: 8080" });
     const others = new Program("client", `node ${program("idle-client")} ${ADDRESS} 80 12`);
-    await until("the queue to be full", 10, () => others.output !== "");
+    await until("the queue to be full", () => others.output !== "");
     return {
       where: machine.name,
       command: SCOPE,
@@ -170,7 +171,7 @@ const halfDown: Fault = {
       repair: async () => {
         for (const machine of [first, second]) startWeb(machine);
         for (const { name } of [first, second]) await listening(name, 8_080);
-        await until("the pool", 30, () => ananta("pool health web"));
+        await until("the pool", () => ananta("pool health web"));
       },
     };
   },
@@ -188,10 +189,8 @@ const snatExhausted: Fault = {
     await apply([pool("web", others), pool(NAME, [machine.ipv4]), vipOnly(NAME, ADDRESS, rule(8_080), outbound)]);
     const command = `node ${program("idle-client")} ${CLIENT.ipv4} 8080 40`;
     const callers = new Program(machine.name, command);
-    await until("its connections", 15, () => callers.output !== "");
-    await until("the report of the host", 20, async () =>
-      (await ananta("status || true")).includes("gets no SNAT port"),
-    );
+    await until("its connections", () => callers.output !== "");
+    await until("the report of the host", async () => (await ananta("status || true")).includes("gets no SNAT port"));
     return {
       where: machine.name,
       command: `scope outbound ${machine.ipv4}`,

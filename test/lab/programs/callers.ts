@@ -1,12 +1,12 @@
 /**
  * `callers ADDRESS PORT COUNT` keeps connections open that request `GET /who` from time to time. For each line on
  * stdin, all of them send a request, and the program prints one line of JSON: the name that answered on each
- * connection, or null if it is closed or silent for 5 s.
+ * connection, or null if it is closed or silent for a minute.
  */
 import { connect } from "node:net";
 import { createInterface } from "node:readline";
 
-const SILENT_MS = 5_000;
+const SILENT_MS = 60_000;
 /** Number of connections opened at the same time. A burst of a thousand SYNs would overflow the server's queue. */
 const OPENED_AT_ONCE = 50;
 const OPENED_EVERY_MS = 20;
@@ -25,10 +25,13 @@ class Caller {
 
   ask(): Promise<string | null> {
     return new Promise((answered) => {
-      this.#answered = answered;
+      const timer = setTimeout(() => this.#end(null), SILENT_MS);
+      this.#answered = (name) => {
+        clearTimeout(timer);
+        answered(name);
+      };
       if (this.#socket.destroyed) this.#end(null);
       else this.#socket.write("GET /who HTTP/1.1\r\nHost: lab\r\n\r\n");
-      setTimeout(() => this.#end(null), SILENT_MS).unref();
     });
   }
 

@@ -2,7 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Settings } from "../../../cli/site/site-schema.js";
-import { on, until } from "./commands.js";
+import { until } from "../../kit/until.js";
+import { DEADLINE_SECONDS, on } from "./commands.js";
 import { ALL_MACHINES, BRIDGE, GATEWAY, inFolder, type Machine } from "./plan.js";
 import { signal, startProcess } from "./processes.js";
 import { connectionOfOperator, OPS_ADDRESS, settingsOn } from "./site-file.js";
@@ -86,17 +87,14 @@ export function useMachines(n: number, machines: readonly Machine[]): void {
   signal(`host${n}`, "SIGHUP");
 }
 
-/** A name for a capture: that of an earlier run of the same check keeps its packets for a day. */
-export const captureName = (about: string): string => `${about}-${process.pid}`;
-
 /** Runs the `ananta` command. */
 export const ananta = (words: string): Promise<string> =>
-  on("managers", `${connectionOfOperator()} node ${program("cli")} ${words}`);
+  on("managers", `${connectionOfOperator()} ANANTA_TIMEOUT=${DEADLINE_SECONDS}s node ${program("cli")} ${words}`);
 
 /** Raises the cluster to the highest feature level. `run`: runs the `ananta` command of another site. */
 export async function raiseLevel(run = ananta): Promise<void> {
   for (;;) {
-    const said = await until("the next feature level", 60, () => run("cluster upgrade"));
+    const said = await until("the next feature level", () => run("cluster upgrade"));
     if (said.includes("no higher one")) return;
   }
 }

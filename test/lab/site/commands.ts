@@ -1,5 +1,7 @@
 /** Runs commands in the namespaces of the site, as a person would type them. */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
+import { resolve } from "node:path";
+import { DEADLINE_MS, Unreachable, until as untilState } from "../../kit/until.js";
 import { SITE } from "./plan.js";
 
 /** Error of a failed command, with the command and its output. */
@@ -12,6 +14,7 @@ export class CommandError extends Error {
   }
 }
 
+export const DEADLINE_SECONDS = DEADLINE_MS / 1_000;
 const OUTPUT_MAX_BYTES = 64 * 1024 * 1024;
 
 function execute(file: string, args: readonly string[], shown: string, seconds: number): Promise<string> {
@@ -36,7 +39,7 @@ function execute(file: string, args: readonly string[], shown: string, seconds: 
 const bash = (script: string): readonly string[] => ["--norc", "-ec", script];
 
 /** Runs a shell script on this machine, outside the site. Resolves with its output. */
-export const shell = (script: string, seconds = 60): Promise<string> =>
+export const shell = (script: string, seconds = DEADLINE_SECONDS): Promise<string> =>
   execute("bash", bash(script), script.trim(), seconds);
 
 const inNamespace = (server: string, script: string): readonly string[] => [
@@ -48,8 +51,11 @@ const inNamespace = (server: string, script: string): readonly string[] => [
 ];
 
 /** Runs a shell script on a server of the site. */
-export const on = (server: string, script: string, seconds = 60): Promise<string> =>
+export const on = (server: string, script: string, seconds = DEADLINE_SECONDS): Promise<string> =>
   execute("ip", inNamespace(server, script), `on ${server}: ${script.trim()}`, seconds);
+
+/** Returns the command that starts a program of `test/lab/programs/`. */
+export const labProgram = (name: string): string => `node ${resolve("dist", "test", "lab", "programs", `${name}.js`)}`;
 
 /** A program that runs beside a check. */
 export class Program {
@@ -84,8 +90,27 @@ export class Program {
     return this.#output;
   }
 
+  get pid(): number {
+    return this.#child.pid ?? 0;
+  }
+
+  get hasEnded(): boolean {
+    return !running.has(this);
+  }
+
   write(text: string): void {
     this.#child.stdin?.write(text);
+  }
+
+  /** Writes a line, and resolves with the line of JSON that the program answers. */
+  async ask(question = ""): Promise<unknown> {
+    this.#output = "";
+    this.write(`${question}\n`);
+    await untilState("the answer of a program", () => {
+      if (this.hasEnded) throw new Unreachable(`a program has ended: ${this.#output}`);
+      return this.#output.endsWith("\n");
+    });
+    return JSON.parse(this.#output) as unknown;
   }
 
   /** Resolves with the complete output once the program has ended by itself. */

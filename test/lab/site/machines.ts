@@ -1,9 +1,11 @@
 /** Creates containers and virtual machines, and connects them to their hosts. */
 import { resolve } from "node:path";
+import { until } from "../../kit/until.js";
 import { on, shell } from "./commands.js";
+import { removeNamespaces } from "./namespaces.js";
 import { joinBridge, makeServer } from "./network.js";
 import { BRIDGE, GATEWAY, hostCable, serverSide, SITE, type Machine } from "./plan.js";
-import { startProcess } from "./processes.js";
+import { forgetProcesses, startProcess } from "./processes.js";
 import { onRouters, wiring } from "./wiring.js";
 
 /** Creates a machine. One that is the host itself exists already. */
@@ -22,6 +24,13 @@ export async function connectMachine(machine: Machine): Promise<void> {
     `ip route replace ${machine.locator ?? ipv4}/32 via ${serverSide(hostCable(host)).ipv4}
      ip -6 route replace ${ipv6}/128 via ${serverSide(hostCable(host)).ipv6}`,
   );
+}
+
+/** Removes a container, with its processes and the routers' routes to it. */
+export async function removeMachine({ name, locator, ipv4, ipv6 }: Machine): Promise<void> {
+  await removeNamespaces([`${SITE}-${name}`]);
+  forgetProcesses(`${name}-`);
+  await onRouters(`ip route del ${locator ?? ipv4}/32; ip -6 route del ${ipv6}/128`);
 }
 
 async function connectRouted(machine: Machine): Promise<void> {
@@ -57,9 +66,6 @@ async function connectRouted(machine: Machine): Promise<void> {
 async function connectByTap({ name, host }: Machine): Promise<void> {
   const program = resolve("dist", "test", "lab", "site", "tap-cable.js");
   startProcess(`${name}-card`, `host${host}`, ["node", program, name, `${name}-card`]);
-  await on(
-    `host${host}`,
-    `for i in $(seq 100); do ip link show ${name}-card >/dev/null 2>&1 && break; sleep 0.1; done`,
-  );
+  await until(`the card of ${name}`, () => on(`host${host}`, `ip link show ${name}-card`));
   await shell(`ip -n ${SITE}-host${host} link set ${name}-card netns ${SITE}-${name} name eth0`);
 }

@@ -1,5 +1,5 @@
 /** Lists and removes the network namespaces of the site, with all that is in them. */
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { shell, sleep } from "./commands.js";
 import { SITE } from "./plan.js";
 import { isAlive } from "./processes.js";
@@ -9,20 +9,38 @@ export const namespaces = async (): Promise<readonly string[]> =>
     .split("\n")
     .flatMap((line) => (line.startsWith(`${SITE}-`) ? [line.split(" ")[0] ?? line] : []));
 
-/** Returns all processes in these namespaces, in one pass. `ip netns pids` would need one pass for each. */
-function processesIn(names: readonly string[]): readonly number[] {
-  const spaces = new Set(names.map((name) => statSync(`/run/netns/${name}`, { throwIfNoEntry: false })?.ino));
-  const isInside = (pid: number): boolean => {
-    try {
-      return spaces.has(statSync(`/proc/${pid}/ns/net`).ino);
-    } catch {
-      return false; // the process has just ended
-    }
-  };
+/** Returns the names of all servers. */
+export const servers = async (): Promise<readonly string[]> =>
+  (await namespaces()).map((name) => name.slice(SITE.length + 1));
+
+export interface Process {
+  readonly pid: number;
+  readonly server: string;
+  readonly command: string;
+  readonly isStopped: boolean;
+}
+
+/** Returns all processes on these servers, in one pass. `ip netns pids` would need one pass for each. */
+export function processesOn(names: readonly string[]): readonly Process[] {
+  const byInode = new Map(
+    names.map((name) => [statSync(`/run/netns/${SITE}-${name}`, { throwIfNoEntry: false })?.ino, name]),
+  );
   return readdirSync("/proc")
     .map(Number)
-    .filter((pid) => pid > 0 && isInside(pid) && isAlive(pid));
+    .flatMap((pid) => {
+      try {
+        const server = pid > 0 ? byInode.get(statSync(`/proc/${pid}/ns/net`).ino) : undefined;
+        if (server === undefined || !isAlive(pid)) return [];
+        const command = readFileSync(`/proc/${pid}/cmdline`, "utf8").replaceAll("\0", " ").trim();
+        return [{ pid, server, command, isStopped: readFileSync(`/proc/${pid}/stat`, "latin1").includes(") T ") }];
+      } catch {
+        return []; // the process has just ended
+      }
+    });
 }
+
+const processesIn = (names: readonly string[]): readonly number[] =>
+  processesOn(names.map((name) => name.slice(SITE.length + 1))).map(({ pid }) => pid);
 
 function send(pids: readonly number[], signal: NodeJS.Signals): void {
   for (const pid of pids) {

@@ -1,7 +1,7 @@
 /** Processes that keep running on a server of the site, with a log. Later commands find them by their process id. */
 import { spawn } from "node:child_process";
-import { existsSync, mkdirSync, openSync, closeSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { until } from "./commands.js";
+import { closeSync, existsSync, mkdirSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { inFolder, SITE } from "./plan.js";
 
 const pidFile = (name: string): string => inFolder("pids", name);
@@ -44,12 +44,14 @@ export function signal(name: string, kind: NodeJS.Signals): void {
 /** Ends the process, and waits until it has ended. */
 export async function stopProcess(name: string, kind: NodeJS.Signals = "SIGTERM"): Promise<void> {
   const pid = pidOf(name);
-  if (pid === null) return;
-  process.kill(pid, kind);
-  await until(`the end of ${name}`, 20, () => !isAlive(pid));
+  if (pid !== null) {
+    process.kill(pid, kind);
+    await until(`the end of ${name}`, () => !isAlive(pid));
+  }
+  rmSync(pidFile(name), { force: true }); // it has not ended by itself
 }
 
-export function lastLines(name: string, count = 5): string {
+export function lastLines(name: string, count = 12): string {
   if (!existsSync(logFile(name))) return "";
   return readFileSync(logFile(name), "utf8").trimEnd().split("\n").slice(-count).join("\n");
 }

@@ -3,16 +3,16 @@
  * VIP.
  */
 import { writeFileSync } from "node:fs";
-import { on, until } from "./commands.js";
+import { until } from "../../kit/until.js";
+import { on } from "./commands.js";
 import { inFolder, muxCable, serverSide, VIP, VIP_PREFIXES, type Addresses } from "./plan.js";
 import { startProcess, stopProcess } from "./processes.js";
-import { muxNumbers } from "./size.js";
+import { muxCount, muxNumbers } from "./size.js";
 import { wiring } from "./wiring.js";
 
 export const ROUTER_ASN = 64512;
 export const MUX_ASN = 64513;
 export const BGP_PASSWORD = "s3cret";
-const AGREE_SECONDS = 60;
 
 /** Configuration that an operator writes for a router with BIRD. `muxes` are the addresses of its neighbours. */
 const configuration = (router: string, id: string, muxes: readonly string[]): string => `
@@ -93,7 +93,7 @@ export async function nextHopsAt(router: string, address: string): Promise<reado
 
 /** Returns the number of MUXes to which the routers send packets for this VIP, as soon as they agree. */
 export const nextHops = (vip: Addresses = VIP): Promise<{ readonly ipv4: number; readonly ipv6: number }> =>
-  until("the routers to have the same number of next hops", AGREE_SECONDS, async () => {
+  until("the routers to have the same number of next hops", async () => {
     const [ipv4 = null, ipv6 = null] = await Promise.all([vip.ipv4, vip.ipv6].map(commonCount));
     return ipv4 === null || ipv6 === null ? null : { ipv4, ipv6 };
   });
@@ -101,6 +101,12 @@ export const nextHops = (vip: Addresses = VIP): Promise<{ readonly ipv4: number;
 async function commonCount(address: string): Promise<number | null> {
   const [first = [], ...others] = await Promise.all(wiring().routers.map((router) => nextHopsAt(router, address)));
   return others.every(({ length }) => length === first.length) ? first.length : null;
+}
+
+/** Waits until each router sends packets for these addresses to all MUXes. */
+export async function untilRouted(...addresses: readonly string[]): Promise<void> {
+  for (const address of addresses)
+    await until(`the routers to send ${address} to all MUXes`, async () => (await commonCount(address)) === muxCount());
 }
 
 /** Returns the number of routers that have a route to this VIP. */

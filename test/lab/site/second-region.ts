@@ -2,13 +2,13 @@
  * A second region behind the upstream router: one server "east" with its own Manager, a name server and a service. It
  * shares nothing with the site of the lab, the region "west", but the file with the global endpoints.
  */
-import { writeFileSync } from "node:fs";
-import { resolve } from "node:path";
-import { ananta, raiseLevel, startManager } from "./ananta.js";
-import { on, shell } from "./commands.js";
+import { rmSync, writeFileSync } from "node:fs";
+import { program, startManager } from "./ananta.js";
+import { on } from "./commands.js";
+import { removeNamespaces } from "./namespaces.js";
 import { connect, makeServer, useGateways } from "./network.js";
 import { inFolder, managerAddress, SITE, type Addresses } from "./plan.js";
-import { startProcess, stopProcess } from "./processes.js";
+import { forgetProcesses, startProcess, stopProcess } from "./processes.js";
 import { startWeb } from "./services.js";
 
 const EAST_ROUTER: Addresses = { ipv4: "10.21.0.1", ipv6: "fd00:21::1" };
@@ -36,45 +36,39 @@ const dnsOf = (region: "west" | "east"): object => ({
 
 /** Runs `ananta` with the Manager of the east. */
 export const anantaOfEast = (words: string): Promise<string> =>
-  on(EAST.name, `ANANTA_ENDPOINTS=${EAST.ipv4}:7400 node ${resolve("dist", "cli", "main.js")} ${words}`);
+  on(EAST.name, `ANANTA_ENDPOINTS=${EAST.ipv4}:7400 node ${program("cli")} ${words}`);
 
-export async function startSecondRegion(): Promise<void> {
+/** Creates the server "east", with its web server. */
+export async function startEast(): Promise<void> {
   await makeServer(EAST.name);
   await connect({ server: "upstream", card: EAST.name, ...EAST_ROUTER }, { server: EAST.name, card: "eth0", ...EAST });
   await useGateways(EAST.name, [EAST_ROUTER]);
   startWeb(EAST);
+}
+
+export function startManagerOfEast(): void {
   const settings = {
     nodeId: 1,
     clusterId: "e".repeat(32),
-    dataFolder: inFolder("data", "east"),
+    dataFolder: inFolder(EAST.name, "data"),
     bootstrap: true,
     replicas: [{ nodeId: 1, raftAddress: `${EAST.ipv4}:7100`, apiAddress: `${EAST.ipv4}:7400` }],
     insecure: true,
     dns: dnsOf("east"),
   };
-  writeFileSync(inFolder("east.json"), JSON.stringify(settings));
-  startProcess("east-manager", EAST.name, [
-    "node",
-    resolve("dist", "manager", "main.js"),
-    "--config",
-    inFolder("east.json"),
-  ]);
+  const file = inFolder(EAST.name, "manager.json");
+  writeFileSync(file, JSON.stringify(settings));
+  startProcess("east-manager", EAST.name, ["node", program("manager"), "--config", file]);
+}
+
+export async function removeEast(): Promise<void> {
+  await removeNamespaces([`${SITE}-${EAST.name}`]);
+  forgetProcesses(`${EAST.name}-`);
+  rmSync(inFolder(EAST.name), { recursive: true, force: true });
+}
+
+/** Restarts one Manager of the west. `isFront`: it is a name server of both regions, and shows the health of VIPs. */
+export async function restartManagerOfWest(isFront: boolean): Promise<void> {
   await stopProcess(`manager${WEST_MANAGER}`);
-  startManager(WEST_MANAGER, { dns: dnsOf("west"), healthAddress: `${WEST_DNS}:${HEALTH_PORT}` });
-  await raiseLevel(ananta);
-  await raiseLevel(anantaOfEast);
-}
-
-export async function stopSecondRegion(): Promise<void> {
-  await stopProcess("east-manager");
-  await stopProcess("east-web");
-  await shell(`ip netns del ${SITE}-${EAST.name}`);
-}
-
-/** Applies the same file in both regions. */
-export async function applyInBoth(manifests: readonly string[]): Promise<void> {
-  const file = inFolder("global.yaml");
-  writeFileSync(file, manifests.join("---"));
-  await ananta(`apply -f ${file}`);
-  await anantaOfEast(`apply -f ${file}`);
+  startManager(WEST_MANAGER, isFront ? { dns: dnsOf("west"), healthAddress: `${WEST_DNS}:${HEALTH_PORT}` } : {});
 }

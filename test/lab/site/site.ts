@@ -1,7 +1,7 @@
 /** Starts the site and waits until it serves, and removes it completely. */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
+import { Unreachable, until } from "../../kit/until.js";
 import { ananta, isReady, raiseLevel, startAgent, startManager, startMux } from "./ananta.js";
-import { until } from "./commands.js";
 import { makeMachine } from "./machines.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { apply, siteObjects } from "./objects.js";
@@ -12,8 +12,6 @@ import { makeCertificate, startServices } from "./services.js";
 import { writeSite } from "./site-file.js";
 import { managerNumbers, muxNumbers, saveSize, type Size } from "./size.js";
 import { wiring } from "./wiring.js";
-
-const READY_SECONDS = 180;
 
 /** The site without its Managers. */
 export interface Site {
@@ -61,23 +59,25 @@ export async function up(size: Size, site: Site = LAB): Promise<void> {
 
 async function untilServing({ muxes }: Size, { agents, manifests, vip }: Site): Promise<void> {
   const servers = [...agents.map((n) => `host${n}`), ...muxNumbers().map((n) => `mux${n}`)];
-  await running(`${servers.length} MUXes and hosts at the Managers`, READY_SECONDS, async () => {
+  await running(`${servers.length} MUXes and hosts at the Managers`, async () => {
     const { length } = (await ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
     return length >= servers.length;
   });
   await raiseLevel(); // before the objects, because their defaults depend on the level
   await apply(manifests);
-  await running(`${muxes} next hops at the routers`, READY_SECONDS, async () => {
+  await running(`${muxes} next hops at the routers`, async () => {
     const { ipv4, ipv6 } = await nextHops(vip);
     return ipv4 === muxes && ipv6 === muxes;
   });
-  for (const server of servers) await running(`${server} to be ready`, READY_SECONDS, () => isReady(server));
+  for (const server of servers) await running(`${server} to be ready`, () => isReady(server));
 }
 
 /** Like `until`, but throws at once if a process has ended, since the test could not succeed. */
-async function running(what: string, seconds: number, test: () => Promise<boolean>): Promise<void> {
-  await until(what, seconds, async () => fallen().length > 0 || (await test()));
-  if (fallen().length > 0) throw new Error(`no longer waiting for ${what}`);
+async function running(what: string, test: () => Promise<boolean>): Promise<void> {
+  await until(what, () => {
+    if (fallen().length > 0) throw new Unreachable(`no longer waiting for ${what}`);
+    return test();
+  });
 }
 
 /** Adds the logs of the processes to an error, because they usually show the reason. */

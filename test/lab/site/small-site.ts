@@ -3,8 +3,9 @@
  * written by hand. It shares nothing with the site of the lab.
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { program, raiseLevel } from "./ananta.js";
-import { CommandError, on, until } from "./commands.js";
+import { CommandError, on } from "./commands.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
 import { CLIENT, CLIENT_ROUTER, CLUSTER_ID, inFolder, SITE, type Addresses } from "./plan.js";
@@ -12,7 +13,6 @@ import { forgetProcesses, lastLines, logFile, startProcess } from "./processes.j
 import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
 import { makeCertificate, startWeb, type Server } from "./services.js";
 
-const READY_SECONDS = 120;
 /** Number of warnings of each process that a failure shows. */
 const WARNINGS_SHOWN = 2;
 /** Exit code of `ananta` when it finds something wrong with the site. */
@@ -139,7 +139,7 @@ export class SmallSite {
   /** Raises the feature level, and applies manifests when all MUXes and agents have joined. */
   async apply(manifests: readonly string[]): Promise<void> {
     await raiseLevel((words) => this.#ananta(words));
-    await until(`${this.#followers} MUXes and hosts at the Manager`, READY_SECONDS, async () => {
+    await until(`${this.#followers} MUXes and hosts at the Manager`, async () => {
       if (this.#ended().length > 0) return true;
       const { length } = (await this.#ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
       return length >= this.#followers;
@@ -174,8 +174,8 @@ export class SmallSite {
     return health === "healthy" ? [] : [health, ...problems];
   }
 
-  async untilHealthy(seconds = READY_SECONDS): Promise<void> {
-    await until("ananta status to be healthy", seconds, async () => {
+  async untilHealthy(): Promise<void> {
+    await until("ananta status to be healthy", async () => {
       const problems = await this.problems();
       if (problems.length > 0) throw new CommandError("ananta status", problems.join("\n"), "not healthy");
       return true;

@@ -28,6 +28,8 @@ import {
 } from "./plan.js";
 import { managerNumbers, muxNumbers } from "./size.js";
 
+/** Ports that checks choose for the client. No other connection may leave one of them in TIME-WAIT. */
+const FIXED_PORTS = "40000-40009,45000-45199";
 const LENGTHS = { ipv4: 16, ipv6: 64 };
 /** Networks behind the routers: the switch, the machines, and the VIPs. */
 const BEHIND_ROUTERS: readonly Addresses[] = [
@@ -124,6 +126,7 @@ async function make(hosts: readonly number[]): Promise<void> {
     { server: "client", card: "eth0", ...CLIENT },
   );
   await useGateways("client", [CLIENT_ROUTER]);
+  await on("client", `sysctl -qw net.ipv4.ip_local_reserved_ports=${FIXED_PORTS}`);
   for (const router of ROUTERS) await addRouter(router);
   await addServer("neighbour", NEIGHBOUR_CABLE);
   await addServer("managers", MANAGERS_CABLE);
