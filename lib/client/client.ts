@@ -8,7 +8,7 @@ import type { Channel, Clock, Env, Method, Timer } from "../runtime/env.js";
 import { Attempts, isNotThere, notThere, type Answer } from "./attempts.js";
 import { LeaderWatch } from "./leader-watch.js";
 import { operator } from "./methods.js";
-import { Origins, type Origin } from "./origins.js";
+import { OriginSource, type Origin } from "./origin-source.js";
 
 export interface ClientOptions {
   readonly env: Pick<Env, "clock" | "entropy" | "network">;
@@ -81,7 +81,7 @@ export class Client {
   readonly #options: ClientOptions;
   readonly #channels = new Map<string, Channel>();
   #isClosed = false;
-  readonly #sessions: Origins;
+  readonly #sessions: OriginSource;
   readonly #leader: LeaderWatch | null;
   readonly #running = new Set<{ cancel(): void }>();
   /** Index of the endpoint that answered last. */
@@ -89,7 +89,7 @@ export class Client {
 
   constructor(options: ClientOptions) {
     this.#options = options;
-    this.#sessions = new Origins(options.env);
+    this.#sessions = new OriginSource(options.env);
     this.#leader = options.followLeader === true ? new LeaderWatch(this) : null;
   }
 

@@ -1,13 +1,13 @@
 /** The client's sessions against the limits by which the Managers refuse a request as a possible late copy. */
 import { describe, expect, it } from "vitest";
-import { type Origin, Origins } from "../../lib/client/origins.js";
+import { type Origin, OriginSource } from "../../lib/client/origin-source.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { SESSION_IDLE_MS, SESSION_WINDOW } from "../../manager/state/sessions.js";
 
 function client() {
   let [nowMs, draws] = [0, 0];
   const clock = { nowMs: () => nowMs } as Clock;
-  const sessions = new Origins({ clock, entropy: (bytes) => new Uint8Array(bytes).fill(++draws) });
+  const sessions = new OriginSource({ clock, entropy: (bytes) => new Uint8Array(bytes).fill(++draws) });
   return {
     wait: (ms: number) => void (nowMs += ms),
     succeed: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin)),

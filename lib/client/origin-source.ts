@@ -16,7 +16,7 @@ const OPEN_MAX = 32;
 /** Half of the time after which the Managers forget an idle session. */
 const IDLE_MS = 300_000;
 
-export class Origins {
+export class OriginSource {
   readonly #env: Pick<Env, "clock" | "entropy">;
   #id = "";
   #sequence = 0;
