@@ -416,10 +416,7 @@ async function describeProcess(context: Context, { type }: Target, name: string,
   }
   const drops = Object.entries(mux?.counters?.drops ?? {}).map(([reason, count]) => [reason, count]);
   if (mux === undefined) return renderFields(fields, context.paint);
-  const clients = (mux.counters?.busiestClients ?? []).map(({ client, vip, percent }) => [
-    ...[client, vip],
-    `${percent} %`,
-  ]);
+  const clients = (mux.counters?.busiestClients ?? []).map(({ client, vip, percent }) => [client, vip, `${percent} %`]);
   return (
     renderFields(fields, context.paint) +
     section(context, "Drops", ["REASON", "PACKETS"], drops) +

@@ -126,7 +126,15 @@ function usageDocument(row: UsageRow, by: By): Document {
 const header = (by: By): readonly string[] => [
   ...COLUMNS[by],
   ...(by === "dip" ? [] : ["DIPS"]),
-  ...["OWNED", "IN USE", "ON HOLD", "FREE", "SEEN", "GUARANTEED", "LIMIT", "RECALLED", "WAITING"],
+  "OWNED",
+  "IN USE",
+  "ON HOLD",
+  "FREE",
+  "SEEN",
+  "GUARANTEED",
+  "LIMIT",
+  "RECALLED",
+  "WAITING",
 ];
 
 function cells(row: UsageRow, by: By): readonly (string | number)[] {
@@ -138,7 +146,14 @@ function cells(row: UsageRow, by: By): readonly (string | number)[] {
   return [
     ...name,
     ...(by === "dip" ? [] : [dips]),
-    ...[owned, known(inUse), known(onHold), known(freeOf(row)), seen],
-    ...[guaranteed, limit, recalled, waiting],
+    owned,
+    known(inUse),
+    known(onHold),
+    known(freeOf(row)),
+    seen,
+    guaranteed,
+    limit,
+    recalled,
+    waiting,
   ];
 }

@@ -6,8 +6,7 @@
  * than `TOUCH_MS`.
  */
 import { IDLE_CLASSES_MAX } from "../../lib/dataplane/idle-classes.js";
-import { NEXT } from "./flow-record.js";
-import { PREVIOUS, QUEUE, RECORD_SHIFT, SEEN } from "./flow-record.js";
+import { NEXT, PREVIOUS, QUEUE, RECORD_SHIFT, SEEN } from "./flow-record.js";
 
 export const UNTRUSTED = 0;
 export const TRUSTED = 1;

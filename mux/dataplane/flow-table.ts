@@ -33,9 +33,28 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { FlowQueues, isTrusted, LINGERING, NIL, QUEUES, TRUSTED, UNTRUSTED } from "./flow-queues.js";
-import { CLASS_BITS, CLASS_SHIFT, GENERATION, HASH, MEMBER, MEMBER_BITS, NEXT, PACKETS, PORTS } from "./flow-record.js";
-import { flowMemory, PROTOCOL, QUEUE, RECORD_SHIFT, REDIRECTED, SEEN, VIP } from "./flow-record.js";
-import { SOURCE0, SOURCE1, SOURCE2, SOURCE3 } from "./flow-record.js";
+import {
+  CLASS_BITS,
+  CLASS_SHIFT,
+  flowMemory,
+  GENERATION,
+  HASH,
+  MEMBER,
+  MEMBER_BITS,
+  NEXT,
+  PACKETS,
+  PORTS,
+  PROTOCOL,
+  QUEUE,
+  RECORD_SHIFT,
+  REDIRECTED,
+  SEEN,
+  SOURCE0,
+  SOURCE1,
+  SOURCE2,
+  SOURCE3,
+  VIP,
+} from "./flow-record.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export { TRUSTED, UNTRUSTED };
