@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/ananta-v1.schema.json
-# Addresses that the Managers choose. It needs feature level 8: npx ananta cluster upgrade
+# Addresses that the Managers choose. It needs feature level 8.
 #
 #   npx ananta apply -f examples/addresses.yaml
 #   npx ananta get addresspools,vips

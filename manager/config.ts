@@ -138,7 +138,7 @@ export function managerConfig(options: ManagerOptions): ManagerConfig {
     opsAddress: options.opsAddress ?? null,
     healthAddress: options.healthAddress ?? null,
     bootstrap: options.bootstrap ?? false,
-    initialFeatureLevel: options.initialFeatureLevel ?? 1,
+    initialFeatureLevel: options.initialFeatureLevel ?? FEATURE_LEVEL_MAX,
     join: options.join ?? false,
     trustDataFolder: options.trustDataFolder ?? false,
     clusterEpoch: options.clusterEpoch ?? 1,

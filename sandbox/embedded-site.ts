@@ -7,8 +7,6 @@
  */
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { cluster } from "../lib/client/methods.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import { given } from "../lib/core/present.js";
 import type { Env } from "../lib/runtime/env.js";
 import { hex } from "../lib/core/hex.js";
@@ -163,15 +161,6 @@ export class EmbeddedSite {
       this.#writeConfigs(); // from now on an empty folder of a replica is a loss
     }
     return result;
-  }
-
-  /**
-   * Raises the feature level from the first one to that of this build, so that all kinds of objects can be applied. A
-   * new site has no older build to return to.
-   */
-  async raiseLevel(): Promise<void> {
-    for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-      await this.api.any(cluster.raiseFeatureLevel, { featureLevel }, APPLY_LIMITS);
   }
 
   /** Waits until `missing` returns null. Its text says what is missing. */

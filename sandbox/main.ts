@@ -9,7 +9,6 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, resolve } from "node:path";
 import type { Port } from "../lib/core/brands.js";
-import { AnantaError } from "../lib/core/errors.js";
 import { createNodeEnv } from "../lib/runtime/node/env.js";
 import type { Env } from "../lib/runtime/env.js";
 import { mapStacksOnDemand, stackOf } from "../lib/runtime/stacks.js";
@@ -161,17 +160,11 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
   return 0;
 }
 
-/**
- * Starts the site and waits until it is ready. The first time it also applies the example and raises the feature level.
- */
+/** Starts the site and waits until it is ready. The first time it also applies the example. */
 async function begin(site: EmbeddedSite, onEvent: (text: string) => void): Promise<void> {
   await site.whenReady(READY_TIMEOUT_MS);
   onEvent("a leader is elected, all MUXes are live, all hosts are connected; try: npx ananta status");
   if (site.formed) return;
-  // Before the objects, because their defaults depend on the level.
-  await site.raiseLevel().catch((caught: unknown) => {
-    onEvent(`the site can use all features after: ananta cluster upgrade (${AnantaError.from(caught).message})`);
-  });
   const { changes, inForce } = await site.apply(exampleObjects(site.plan));
   for (const change of changes) onEvent(`applied: ${change}`);
   onEvent(inForce ? "in force on all MUXes" : "not yet in force on all MUXes");

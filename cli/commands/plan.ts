@@ -6,7 +6,7 @@
  * for scripts: it shows fields only, and has its own exit code for differences.
  */
 import { Command } from "commander";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
@@ -102,7 +102,7 @@ async function withDefaultLimits(context: Context, command: Command, objects: re
   const isOpen = ({ object }: ApplyObject): boolean => maxPortsOf(object) === NOT_STATED;
   if (!objects.some(isOpen)) return objects;
   const { featureLevel } = await surveyedView(context, command);
-  const maxPorts = defaultMaxPorts(featureLevel ?? FEATURE_LEVEL_FIRST);
+  const maxPorts = defaultMaxPorts(featureLevel ?? FEATURE_LEVEL_MAX);
   return objects.map((wanted) => (isOpen(wanted) ? withMaxPorts(wanted, maxPorts) : wanted));
 }
 

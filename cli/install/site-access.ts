@@ -41,7 +41,7 @@ export interface SiteAccess {
   undrain(host: string): Promise<unknown>;
 }
 
-/** Time limit in ms for the first Manager to elect itself and raise the feature level. */
+/** Time limit in ms for the first Manager to elect itself and record the server. */
 const FOUNDING_MS = 30_000;
 const TIMEOUT_MS = 10_000;
 

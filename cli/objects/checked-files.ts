@@ -82,7 +82,8 @@ export async function readCheckedFiles(
 export async function checkFeatureLevel(context: Context, command: Command, files: CheckedFiles): Promise<void> {
   if (levelProblems(files.objects, FEATURE_LEVEL_FIRST).length === 0) return;
   const { featureLevel } = await surveyedView(context, command);
-  const problems = levelProblems(files.objects, featureLevel ?? FEATURE_LEVEL_FIRST);
+  if (featureLevel === null) return; // the cluster is being founded, and its Managers decide
+  const problems = levelProblems(files.objects, featureLevel);
   if (problems.length > 0) files.refuse(levelError(problems));
 }
 

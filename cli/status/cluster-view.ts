@@ -44,9 +44,13 @@ export function clusterView(surveys: readonly Survey[], nowMs: number): ClusterV
   );
   const muxes = muxRows(best?.answer.muxes ?? [], replicas);
   const hosts = hostRows(best?.answer.hosts ?? [], replicas);
-  const featureLevel = best === null ? null : levelOf(best.answer.featureLevel);
+  const featureLevel = best === null || hasNoState(best.answer) ? null : levelOf(best.answer.featureLevel);
   return { featureLevel, replicas, best, leader, muxes, hosts, ...judge(replicas, leader, muxes, hosts, nowMs) };
 }
+
+/** True before the replica has applied the cluster's first entry, which sets the level. */
+const hasNoState = ({ featureLevel, featureLevelMax }: ReplicaStatus): boolean =>
+  featureLevel === 0 && featureLevelMax > 0;
 
 /** Builds that do not report a feature level have the first one. */
 const levelOf = (answered: number): number => answered || FEATURE_LEVEL_FIRST;

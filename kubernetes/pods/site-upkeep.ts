@@ -1,18 +1,11 @@
-/** The work of an operator in a site inside the cluster: its feature level, its addresses, and deleted nodes. */
-import { cluster, type ObjectClient, operator } from "../../lib/client/index.js";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
+/** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
+import { type ObjectClient, operator } from "../../lib/client/index.js";
 import type { Log } from "../../lib/runtime/env.js";
 
 const MANAGED_BY = "app.kubernetes.io/managed-by";
 
-/**
- * Raises a new site to the level that the controller needs, and applies the AddressPool "kubernetes". Higher levels
- * are the operator's choice, because they rule out the way back to an older build.
- */
+/** Applies the AddressPool "kubernetes", or deletes it if the chart has no addresses. */
 export async function prepareSite(client: ObjectClient, addresses: readonly string[]): Promise<void> {
-  const { response } = await client.read(operator.clusterStatus, {});
-  for (let featureLevel = response.featureLevel + 1; featureLevel <= LEVEL_OF.addressPools; featureLevel++)
-    await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
   const metadata = { name: "kubernetes", labels: { [MANAGED_BY]: "ananta-keeper" } };
   const pool = { kind: "AddressPool", name: metadata.name } as const;
   if (addresses.length > 0) await client.apply([{ metadata, addressPool: { addresses: [...addresses] } }]);

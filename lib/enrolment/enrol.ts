@@ -6,10 +6,9 @@
 import { generateKeyPairSync, randomBytes, X509Certificate } from "node:crypto";
 import { Client } from "../client/client.js";
 import { isEndpoint } from "../client/endpoints.js";
-import { cluster, enrolment, servers } from "../client/methods.js";
+import { enrolment, servers } from "../client/methods.js";
 import { endpointText, parseIpAddress } from "../core/address.js";
 import { AnantaError } from "../core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../core/feature-level.js";
 import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
 import type { Network } from "../runtime/env.js";
 import { pinOf, proofOf } from "../runtime/key-proof.js";
@@ -99,7 +98,7 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
   return server;
 }
 
-/** Waits for the founder's Manager, raises the new cluster to the newest feature level, and records the server. */
+/** Waits for the founder's Manager, and records the server. */
 export async function registerFounder(options: {
   readonly folder: string;
   readonly timeoutMs?: number;
@@ -112,10 +111,7 @@ export async function registerFounder(options: {
     new Client({ env: { ...env, network }, endpoints, timeoutMs, waitForReady: true }),
     async (client) => {
       const { response } = await client.read(servers.listServers, { stale: true });
-      if (response.servers.length > 0) return; // the level of a site in use is the operator's choice
-      for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-        await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
-      await client.changeAgain(servers.registerFounder, {});
+      if (response.servers.length === 0) await client.changeAgain(servers.registerFounder, {});
     },
   );
 }

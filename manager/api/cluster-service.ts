@@ -100,6 +100,7 @@ export async function raiseFeatureLevel(
     throw new AnantaError("INVALID_ARGUMENT", message);
   }
   const { state } = replica;
+  if (state.site === null) await readPoint(replica, false, budget(call));
   if (state.featureLevel < level) {
     const submitted = { origin: null, command: { kind: "raise-level", level }, actor: actorOf(call) } as const;
     const result = await replica.submit(submitted, budget(call));

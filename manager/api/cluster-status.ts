@@ -164,7 +164,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
     build: options.build,
     checkpointIndex: options.checkpoints.newest?.index ?? 0,
     checkpointDigest: options.checkpoints.newest?.digest ?? "",
-    featureLevel: state.featureLevel,
+    featureLevel: state.site === null ? 0 : state.featureLevel,
     builtInNetwork: replica.config.builtInNetwork ?? 0,
     featureLevelMax: replica.config.raft.featureLevel,
     notVoting: raft.notVoting ?? "",

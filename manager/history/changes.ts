@@ -84,6 +84,7 @@ export function changesOf(
   wallMs: number,
   state: StateAfter,
 ): readonly Change[] {
+  if (commands[0]?.command.kind === "bootstrap") return []; // the level that it comes with is nobody's change
   const changes: Change[] = [];
   const deleted = new Set<string>();
   /** A deletion may be repeated until MUXes and hosts have removed the object. Only the first one is a change. */

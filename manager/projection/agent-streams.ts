@@ -14,6 +14,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
 import { HOST_ITEMS } from "../../lib/runtime/projection/host-item-codec.js";
 import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
+import { readPoint } from "../api/read-state.js";
 import type { Leader } from "../leader.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { RegisterHostCommand } from "../state/commands/commands.js";
@@ -356,10 +357,7 @@ class AgentSession {
     try {
       const identity = checkIdentity(hello.identity, replica);
       origin = checkOrigin(hello.origin);
-      if (mayMissIdentities(replica, hello.dips)) {
-        await replica.raft().readIndex(REGISTER_DEADLINE_MS);
-        await replica.whenCaughtUp(REGISTER_DEADLINE_MS);
-      }
+      if (mayMissIdentities(replica, hello.dips)) await readPoint(replica, false, REGISTER_DEADLINE_MS);
       const { featureLevel } = replica.state;
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
       if (featureLevel >= LEVEL_OF.dipIdentity && hello.dipsRevision > 0)

@@ -1,6 +1,8 @@
-/** Checks that the cluster's feature level may be raised. */
+/** The leader's checks around the feature level: whether it may be raised, and whether it is too low for a server. */
 import { AnantaError } from "../../lib/core/errors.js";
+import { LEVEL_OF, levelMessage } from "../../lib/core/feature-level.js";
 import type { RaftNode } from "../raft/index.js";
+import type { Command } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { refusal, type Submission } from "./submission.js";
 
@@ -32,11 +34,31 @@ export function admitRaise(
 }
 
 /** Returns the reasons why the cluster cannot use the level, one for each replica that prevents it. */
-export function withoutLevel(raft: RaftNode, level: number): readonly string[] {
+function withoutLevel(raft: RaftNode, level: number): readonly string[] {
   const supported = raft.featureLevels();
   return raft.status().members.flatMap(({ id }) => {
     const highest = supported.get(id);
     if (highest === undefined) return [`replica ${id} is not connected: start it, or remove it from the cluster`];
     return highest < level ? [`the build of replica ${id} supports level ${highest}: replace it`] : [];
   });
+}
+
+/**
+ * Returns the refusal of a MUX or DIP that takes the other's address below the level for that; null: there is none. The
+ * log refuses it too, but with a stored answer, which cannot gain the advice and would outlast the upgrade.
+ */
+export function sharedAddressProblem(command: Command, state: StateMachine): AnantaError | null {
+  if (state.has("sharedAddress")) return null;
+  let shared: string | undefined;
+  if (command.kind === "join-mux")
+    shared = [command.address, command.addressIpv6].find((at) => at !== undefined && state.dipAtLocator(at) !== null);
+  if (command.kind === "register-host") {
+    const live = state.muxes().filter((mux) => mux.state === "live");
+    const addresses = new Set(live.flatMap(({ address, addressIpv6 }) => [address, addressIpv6]));
+    shared = command.dips.find(({ locator }) => addresses.has(locator))?.locator;
+  }
+  if (shared === undefined) return null;
+  const featureLevel = LEVEL_OF.sharedAddress;
+  const message = `address ${shared} for both a MUX and a DIP ${levelMessage(featureLevel, state.featureLevel)}`;
+  return new AnantaError("FAILED_PRECONDITION", message, { featureLevel });
 }

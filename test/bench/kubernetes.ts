@@ -7,10 +7,9 @@ import type { KubernetesApi } from "../../kubernetes/api/api.js";
 import { Reflector } from "../../kubernetes/api/reflector.js";
 import { BACKEND_KINDS, type BackendKind } from "../../kubernetes/translate/backends.js";
 import { type RawService, readService } from "../../kubernetes/translate/resources.js";
-import { cluster as replicas, connect, type ObjectClient } from "../../lib/client/index.js";
+import { connect, type ObjectClient } from "../../lib/client/index.js";
 import { assert } from "../../lib/core/assert.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { SERVICES, slice, SLICES } from "../kubernetes/resources.js";
 import { until } from "../lab/site/commands.js";
 import { Cluster } from "./kubernetes/cluster.js";
@@ -68,8 +67,6 @@ async function measure(backends: BackendKind, services: number, profile: boolean
   const muxCapacity = { rules: 65_536, snatRanges: 16_384 };
   const site = await ManagerSite.start({ portsFrom: 22_000, muxCapacity, profile });
   const client = connect({ endpoints: site.api.endpoints, timeoutMs: 60_000 });
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await client.changeAgain(replicas.raiseFeatureLevel, { featureLevel });
   await client.apply([{ metadata: { name: "public" }, addressPool: { addresses: ["198.18.0.0/16"] } }]);
   const stopAgents = await startAgents(site, workload);
   const end = new AbortController();

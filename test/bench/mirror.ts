@@ -5,7 +5,6 @@
  * work, for example if two processors are threads of one core. So the session takes turns with a program that keeps a
  * processor as busy and copies nothing.
  */
-import { raiseLevel } from "../lab/site/ananta.js";
 import { Program } from "../lab/site/commands.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
@@ -77,7 +76,6 @@ await runBenchmark({
       }
     };
     await withSite("udp", async () => {
-      await raiseLevel();
       await dropCopies();
       for (let round = 0; round < rounds; round++) {
         // The order changes, so that a slow moment of this computer affects all states.

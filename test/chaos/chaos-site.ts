@@ -7,13 +7,11 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
 import { freePortBlock } from "../bench/measure/ports.js";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import type { ApiObject, ReplicaView } from "../../sandbox/control/manager-api.js";
 import { EmbeddedSite } from "../../sandbox/embedded-site.js";
 import { DataFolder } from "../../sandbox/launcher/data-folder.js";
 import { childPlans, planSite, PORT_SPAN } from "../../sandbox/site.js";
 import { leaderOf } from "../../sandbox/site-status.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { createNodeEnv, type NodeEnv } from "../../lib/runtime/node/env.js";
 import { LINKS_MAX, linksOf, preload, withHostNames } from "./links.js";
 import { missingPart } from "./missing-part.js";
@@ -29,7 +27,6 @@ import { SmallDisk } from "./small-disk.js";
 import { WorkClock } from "./work-clock.js";
 
 const READY_MS = 60_000;
-const LIMITS = { deadlineMs: 20_000, hedgeMs: 5_000 };
 /** Time limit in ms until everything serves after a fault. */
 const REPAIRED_MS = 60_000;
 /** Interval in ms at which this program reads which hosts are silent. */
@@ -133,13 +130,11 @@ export class ChaosSite {
     this.processes = new Processes(site, this);
   }
 
-  /** Applies the first configuration, with further objects, at the newest feature level. */
+  /** Applies the first configuration, with further objects. */
   async configure(objects: readonly ApiObject[]): Promise<void> {
     const { site, operator } = this;
     const first = [...steadyObjects(site.plan), ...shopObjects(site.plan, operator.shop), ...objects];
     if (!(await site.apply(first)).inForce) throw new Error("the VIPs are not in force on all MUXes");
-    for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-      await site.api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, LIMITS);
   }
 
   /** Sets the name of the fault in progress. Broken promises are attributed to it. */

@@ -77,7 +77,9 @@ export function shopObjects(plan: SitePlan, shop: Shop): readonly ApiObject[] {
       },
     }),
     ...Object.entries(EXIT_VIPS).map(([name, address]) =>
-      named(name, { vip: { address, ...(name === shop.exit ? { outbound: { pools: ["green"] } } : {}) } }),
+      named(name, {
+        vip: { address, ...(name === shop.exit ? { outbound: { pools: ["green"], maxPorts: 1_024 } } : {}) },
+      }),
     ),
     ...(shop.hasPopUp
       ? [
@@ -93,7 +95,9 @@ export function shopObjects(plan: SitePlan, shop: Shop): readonly ApiObject[] {
 export function steadyObjects(plan: SitePlan): readonly ApiObject[] {
   const leaving = named("leaving", { backendPool: { members: dipsOf(plan, "blue").map((dip) => ({ dip })) } });
   const objects = exampleObjects(plan).map((object): ApiObject =>
-    object.metadata?.name === "demo" ? { ...object, vip: { ...object.vip, outbound: { pools: ["leaving"] } } } : object,
+    object.metadata?.name === "demo"
+      ? { ...object, vip: { ...object.vip, outbound: { pools: ["leaving"], maxPorts: 1_024 } } }
+      : object,
   );
   return [leaving, ...objects];
 }

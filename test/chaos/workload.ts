@@ -34,7 +34,7 @@ export function workloadObjects(): readonly ApiObject[] {
     const metadata = { tenant: "default", name: `grants-${pool + 1}` };
     return [
       { metadata, backendPool: { members: dipsOf(pool).map((dip) => ({ dip })) } },
-      { metadata, vip: { address, outbound: { pools: [metadata.name] } } },
+      { metadata, vip: { address, outbound: { pools: [metadata.name], maxPorts: 1_024 } } },
     ];
   });
 }

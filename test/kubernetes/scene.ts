@@ -1,9 +1,7 @@
 /** Controllers between an API server in memory and a whole site on virtual time. Each host is a node. */
 import { Controller, type ControllerOptions } from "../../kubernetes/controller.js";
 import { type RawService, readService, type Service } from "../../kubernetes/translate/resources.js";
-import { cluster } from "../../lib/client/methods.js";
 import { type EditableObject, ObjectClient, type ObjectKind } from "../../lib/client/object-client.js";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { type MachinePlan, poolObject, WholeSite } from "../site/whole-site.js";
 import { FakeApi } from "./fake-api.js";
 import { node, NODES, SERVICES } from "./resources.js";
@@ -42,10 +40,6 @@ export class Scene {
   ): Promise<Scene> {
     const hosts = NODE_ADDRESSES.map((address, at) => [address, ...(pods[at] ?? [])]);
     const scene = new Scene(await WholeSite.start({ name, hosts, muxes: 1, managers: 1 }, poolObject("foreign", [])));
-    for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-      await scene.site.managers.call(1, cluster.raiseFeatureLevel, { featureLevel });
-    // Below feature level 8 the Managers have ignored the identities of the machines.
-    for (const at of pods.keys()) await scene.site.restartAgent(at + 1);
     await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses } }]));
     return scene;
   }

@@ -2,8 +2,6 @@
  * Runs one world from one seed: builds the site, injects the script of faults under a workload, ends all faults, and
  * checks that everything recovers. All log lines are included in the trace hash.
  */
-import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { formatLine } from "../kit/capture-log.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
 import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../sandbox/site.js";
@@ -118,8 +116,7 @@ async function build(site: SimSite): Promise<void> {
   for (const one of site.managers) site.startManager(one, "bootstrap");
   await within(site, 10_000, "a first leader", () => site.leading() !== null);
   for (const one of site.muxes) site.startMux(one);
-  const needsLevel = site.plan.sharesLocators === true;
-  if (!needsLevel) for (const one of site.agents) site.startAgent(one);
+  for (const one of site.agents) site.startAgent(one);
   await within(site, 10_000, "the MUXes join", () => liveMuxes(site) === site.muxes.length);
   const api = new ManagerApi(world.env("operator"), site.apiAddresses);
   const pool = {
@@ -128,9 +125,6 @@ async function build(site: SimSite): Promise<void> {
   };
   const vip = { metadata: { name: "grants" }, vip: { address: "203.0.113.11", outbound: OUTBOUND } };
   const limits = { deadlineMs: 20_000, hedgeMs: 3_000 };
-  for (let featureLevel = FEATURE_LEVEL_FIRST + 1; featureLevel <= (site.plan.featureLevel ?? 0); featureLevel++)
-    await world.run(api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
-  if (needsLevel) for (const one of site.agents) site.startAgent(one);
   await world.run(api.apply(api.newSession(), [...demoObjects(site), pool, vip], limits));
   api.close();
 }

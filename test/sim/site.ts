@@ -6,6 +6,7 @@
 import type { Agent } from "../../agent/agent.js";
 import { InvariantError } from "../../lib/core/assert.js";
 import { type IpAddress, nodeId } from "../../lib/core/brands.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
 import type { Fabric } from "../../sandbox/fabric.js";
@@ -162,6 +163,7 @@ export class SimSite {
     const settings = {
       nodeId: nodeId(one.id),
       bootstrap: mode === "bootstrap",
+      initialFeatureLevel: this.plan.featureLevel ?? FEATURE_LEVEL_FIRST,
       join: one.joined,
       replicas: one.joined ? [...this.founders, addressesOf(one.id)] : this.founders,
       raft: this.plan.raft,

@@ -20,7 +20,7 @@ export interface WorldPlan {
   readonly managers: number;
   readonly muxes: number;
   readonly hosts: number;
-  /** Default: the level of a new site. */
+  /** Level at which the site is founded. Default: the first, as in the oldest stored plans. */
   readonly featureLevel?: number;
   readonly raft: Partial<RaftTimings>;
   readonly disk: Partial<DiskOptions>;

@@ -9,7 +9,7 @@ it("new connections work at once, although servers still know older ones of the 
   const site = await WholeSite.start(
     { name: "ports after a restart", hosts: [[DIP]], muxes: 2 },
     poolObject("web", [DIP]),
-    vipObject("web", "203.0.113.10", { outbound: { pools: ["web"] } }),
+    vipObject("web", "203.0.113.10", { outbound: { pools: ["web"], maxPorts: 1_024 } }),
   );
   const connect = () =>
     site.flows({

@@ -16,7 +16,10 @@ afterEach(async () => {
 
 async function start(name: string, hasTls = false): Promise<void> {
   const raft = { snapshotEveryEntries: 100, trailingEntries: 20 };
-  managers = new VirtualManagers(new VirtualWorld({ seed: testSeed(name) }), { count: 3, overrides: { raft } });
+  managers = new VirtualManagers(new VirtualWorld({ seed: testSeed(name) }), {
+    count: 3,
+    overrides: { raft, initialFeatureLevel: 1 },
+  });
   for (const id of hasTls ? [1, 2, 3] : [])
     managers.world.env(replicaName(id), { identity: parseIdentity(`spiffe://site/manager/${id}`)! });
   await managers.startAll();

@@ -221,10 +221,6 @@ test("only operators read packets, and the history names them", async () => {
     await expect(
       call(path, (channel) => channel.call(methods.OPERATOR_START_CAPTURE, request, limits)),
     ).rejects.toThrow("may not capture packets");
-  for (let featureLevel = 2; featureLevel <= 3; featureLevel++)
-    await call("operator/olga", (channel) =>
-      channel.call(methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits),
-    );
   await call("operator/olga", (channel) => channel.call(methods.OPERATOR_START_CAPTURE, request, limits));
   const read = { kind: "host", place: "host-1", name: "all" };
   for (let time = 0; time < 3; time++)

@@ -12,15 +12,21 @@ const FILE = `
 `;
 
 test("a Vip gets its address once, and the same file then shows no change", async () => {
-  const options = { name: "chosen", hosts: [["10.0.1.1"]], muxes: 1, managers: 1, clients: 2 };
+  const options = {
+    name: "chosen",
+    hosts: [["10.0.1.1"]],
+    muxes: 1,
+    managers: 1,
+    clients: 2,
+    featureLevel: LEVEL_OF.addressPools - 1,
+  };
   const site = await WholeSite.start(options, poolObject("web", ["10.0.1.1"]));
   const run = (words: string) =>
     site.world.run(startAnanta(site, site.clients[0]!, words, { files: { "web.yaml": FILE } }));
   expect((await run("apply -f web.yaml")).err).toContain(
     "spec.address: missing; to leave it out needs feature level 8",
   );
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.addressPools; featureLevel++)
-    await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
+  await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: LEVEL_OF.addressPools });
 
   expect((await run("apply --dry-run -f web.yaml")).out).toContain("vip/web would have the address 203.0.113.50\n");
   expect((await run("apply -f web.yaml")).out).toContain("vip/web created\nvip/web has the address 203.0.113.50\n");

@@ -9,7 +9,10 @@ const pool = (...dips: string[]) => ({
   metadata: { name: "web" },
   backendPool: { members: dips.map((dip) => ({ dip })) },
 });
-const VIP = { metadata: { name: "web" }, vip: { address: "203.0.113.10", outbound: { pools: ["web"] } } };
+const VIP = {
+  metadata: { name: "web" },
+  vip: { address: "203.0.113.10", outbound: { pools: ["web"], maxPorts: 1_024 } },
+};
 
 let site: WholeSite;
 afterEach(() => site.stop());

@@ -19,7 +19,7 @@ const DIPS = HOSTS.flat();
 const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 2 };
 const probed = poolObject("web", DIPS, { probe: PROBE });
 const plain = poolObject("web", DIPS);
-const outbound = { pools: ["web"] };
+const outbound = { pools: ["web"], maxPorts: 1_024 };
 const webVip = vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)], outbound });
 
 let site: WholeSite | null = null;
@@ -91,7 +91,7 @@ describe("a host that dies", () => {
   });
 
   it("is detected by the only MUX that is left, and by two MUXes when a third dies with it", async () => {
-    const here = await start("with a MUX", plain, { muxes: 2 });
+    const here = await start("with a MUX", plain, { muxes: 2, featureLevel: 1 });
     here.killMux(2);
     here.killHost(1);
     expect(await untilServing(here, without(1), 2_500)).toBeLessThanOrEqual(2_000);
@@ -107,9 +107,8 @@ describe("a host that dies", () => {
     { what: "all MUXes", level: 1, withManagers: false },
     { what: "all MUXes and Managers", level: 2, withManagers: true },
   ])("is taken out when $what start only after its death", async ({ what, level, withManagers }) => {
-    const here = await start(`dead before ${what}`, plain, { muxes: 2 });
+    const here = await start(`dead before ${what}`, plain, { muxes: 2, featureLevel: level });
     const { managers, world } = here;
-    if (level > 1) await managers.call(managers.leader() ?? 0, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: level });
     here.killHost(3);
     for (const mux of [1, 2]) here.killMux(mux);
     if (withManagers) {
@@ -128,7 +127,7 @@ describe("a host that dies", () => {
   });
 
   it("is taken out at feature level 1 even if it is the second of three, if its members have a probe", async () => {
-    const here = await start("two of three", probed);
+    const here = await start("two of three", probed, { featureLevel: 1 });
     here.killHost(1);
     here.killHost(2);
     expect(await untilServing(here, without(1, 2), 2_000)).toBeLessThanOrEqual(1_200);
@@ -141,7 +140,7 @@ describe("a host that an operator drains", () => {
   const origin = (): object => ({ origin: { session: "d7a1".padEnd(32, "0"), sequence: ++sequence } });
 
   it("gets no new connections, keeps open ones, reports their number, and may reboot", async () => {
-    const here = await start("drain", plain);
+    const here = await start("drain", plain, { featureLevel: 1 });
     const { managers } = here;
     const follower = ((managers.leader() ?? 0) % 3) + 1;
     const refusal = await managers.refusal(follower, OPERATOR_DRAIN_HOST, { ...origin(), ...drain });

@@ -12,7 +12,10 @@ const start = (name: string): Promise<WholeSite> =>
     { name, hosts: HOSTS, muxes: 3 },
     poolObject("left", ["10.0.1.1"]),
     poolObject("right", ["10.0.2.1"]),
-    vipObject("shop", SHOP, { rules: [ruleObject("tcp/80 -> left:8080")], outbound: { pools: ["left"] } }),
+    vipObject("shop", SHOP, {
+      rules: [ruleObject("tcp/80 -> left:8080")],
+      outbound: { pools: ["left"], maxPorts: 1_024 },
+    }),
     vipObject("bank", BANK, { rules: [ruleObject("tcp/80 -> left:8080")] }),
   );
 

@@ -1,8 +1,7 @@
 /** A machine with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import { AGENT_FOLLOW, CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
+import { AGENT_FOLLOW } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { ananta } from "./desk.js";
 import { CLUSTER_ID } from "./virtual-managers.js";
@@ -16,8 +15,6 @@ async function start(name: string, general: object = {}): Promise<WholeSite> {
     { name, hosts: [["10.0.1.1"]], muxes: 1, managers: 1 },
     poolObject("web", ["10.0.1.1"]),
   );
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.destinations; featureLevel++)
-    await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await site.apply(
     vipObject("general", GENERAL, { outbound: { pools: ["web"], ...general } }),
     vipObject("partner", PARTNER, { outbound: { pools: ["web"], maxPorts: 256, destinations: [`${SERVERS[1]}/32`] } }),
@@ -61,7 +58,7 @@ it("a machine gets further ports for one destination while it has reached its li
 
 it("below the feature level, a request for the ports of a group is refused before it reaches the log", async () => {
   const site = await WholeSite.start(
-    { name: "group too early", hosts: [], muxes: 1, managers: 1 },
+    { name: "group too early", hosts: [], muxes: 1, managers: 1, featureLevel: 7 },
     poolObject("web", []),
   );
   const channel = site.world.env("early").network.connect(site.managers.apiAddresses[0]!);

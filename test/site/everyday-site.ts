@@ -31,7 +31,6 @@ export async function everydaySite(name: string, options: Partial<WholeSiteOptio
     expect(code, `${line}\n${out}${err}`).toBe(0);
     return out;
   };
-  await ok("cluster upgrade");
   await site.apply({ metadata: { name: "default" }, addressPool: { addresses: ["10.0.0.50-10.0.0.59"] } });
   const together = (...lines: readonly string[]) => {
     const ready: (() => void)[] = [];

@@ -18,7 +18,7 @@ const MSS = 1_428;
 
 const callers = (dips: readonly string[]): readonly ApiObject[] => [
   poolObject("callers", dips),
-  vipObject("caller", CALLER_VIP, { outbound: { pools: ["callers"] } }),
+  vipObject("caller", CALLER_VIP, { outbound: { pools: ["callers"], maxPorts: 1_024 } }),
 ];
 const server = (target: string, fastpath: boolean): ApiObject =>
   vipObject("server", SERVER_VIP, { rules: [ruleObject(`tcp/80 -> servers:${target}`, { fastpath })] });

@@ -27,7 +27,7 @@ afterEach(async () => {
 /** Starts five replicas; those in `old` have an old build. */
 async function scene(salt: string, old: readonly number[] = []): Promise<VirtualManagers> {
   const world = new VirtualWorld({ seed: testSeed(salt), logLevel: "info" });
-  const started = new VirtualManagers(world);
+  const started = new VirtualManagers(world, { overrides: { initialFeatureLevel: 1 } });
   await Promise.all(started.replicas.map(({ nodeId }) => start(started, nodeId, old.includes(nodeId))));
   await world.runUntil(() => started.leader() !== null, 5_000, "a leader");
   await world.advance(1_000);

@@ -97,7 +97,7 @@ describe("security groups", () => {
       { name: "a closed tenant", hosts: [["10.0.1.1", { dip: "10.0.1.2", ...red }]] },
       { metadata: { name: "red" }, tenant: {} },
       poolObject("web", ["10.0.1.1"]),
-      vipObject("web", VIP, { rules: [webRule], outbound: { pools: ["web"] } }),
+      vipObject("web", VIP, { rules: [webRule], outbound: { pools: ["web"], maxPorts: 1_024 } }),
       poolObject("web", ["10.0.1.2"], {}, "red"),
       vipObject("web", "203.0.113.11", { rules: [webRule] }, "red"),
     );
@@ -128,7 +128,12 @@ describe("tenants that use the same private address", () => {
       ...TENANTS.flatMap(({ tenant, vip }): ApiObject[] => [
         { metadata: { name: tenant }, tenant: { addressSpaces: ["10.0.0.0/8"] } },
         poolObject("web", ["10.0.0.4"], {}, tenant),
-        vipObject("web", vip, { rules: [ruleObject("tcp/80 -> web:9200")], outbound: { pools: ["web"] } }, tenant),
+        vipObject(
+          "web",
+          vip,
+          { rules: [ruleObject("tcp/80 -> web:9200")], outbound: { pools: ["web"], maxPorts: 1_024 } },
+          tenant,
+        ),
       ]),
     );
     const machines = [site.machine(1), site.machine(2, 1), site.machine(2, 2)];

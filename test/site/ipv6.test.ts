@@ -186,7 +186,7 @@ describe("machines behind a VIP of IPv6", () => {
     const site = await WholeSite.start(
       { name: "IPv6 SNAT", hosts: HOSTS },
       web(),
-      vipObject("web", VIP, { outbound: { pools: ["web"] } }),
+      vipObject("web", VIP, { outbound: { pools: ["web"], maxPorts: 1_024 } }),
     );
     const server = destination(site.serversIpv6[0]!.address, SERVER_PORT);
     const unknown: string[] = [];
@@ -221,7 +221,7 @@ describe("machines behind a VIP of IPv6", () => {
       web(DIPS.slice(0, 1)),
       vipObject("web", VIP, {
         rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)],
-        outbound: { pools: ["web"] },
+        outbound: { pools: ["web"], maxPorts: 1_024 },
       }),
     );
     const heard: string[] = [];
@@ -252,7 +252,7 @@ describe("machines behind a VIP of IPv6", () => {
     const site = await WholeSite.start(
       { name: "IPv6 FastPath", hosts: HOSTS },
       poolObject("callers", [DIPS[1]!]),
-      vipObject("caller", CALLER_VIP, { outbound: { pools: ["callers"] } }),
+      vipObject("caller", CALLER_VIP, { outbound: { pools: ["callers"], maxPorts: 1_024 } }),
       poolObject("servers", [DIPS[2]!]),
       vipObject("server", VIP, { rules: [ruleObject(`tcp/80 -> servers:${BULK_PORT}`, { fastpath: true })] }),
     );

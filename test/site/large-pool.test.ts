@@ -19,6 +19,7 @@ test("every connection keeps its machine, also when its MUX dies afterwards", { 
       muxes: 2,
       managers: 1,
       clientsIpv6: 0,
+      featureLevel: LEVEL_OF.growingPools - 1,
       muxLayout: { dips: 8_192, members: 8_192 },
       agentLayout: { dips: 1_024, endpoints: 2_048, owners: 8_192 },
     },
@@ -26,8 +27,7 @@ test("every connection keeps its machine, also when its MUX dies afterwards", { 
     vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
   );
   await expect(site.apply(web(21))).rejects.toThrow("needs feature level 8");
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.growingPools; featureLevel++)
-    await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
+  await site.managers.call(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: LEVEL_OF.growingPools });
 
   const generations = [];
   for (const count of [1, 100, 600, 4_999, 5_000]) {

@@ -18,7 +18,7 @@ const start = (name: string): Promise<WholeSite> =>
   WholeSite.start(
     { name, hosts: HOSTS, muxes: 4, managers: 5, clientsIpv6: 0 },
     poolObject("web", HOSTS.flat()),
-    vipObject("web", VIP, { rules: [ruleObject("tcp/80 -> web:8080")], outbound: { pools: ["web"] } }),
+    vipObject("web", VIP, { rules: [ruleObject("tcp/80 -> web:8080")], outbound: { pools: ["web"], maxPorts: 1_024 } }),
   );
 
 /** Opens a connection every 100 ms, and notes when one begins that gets no answer within a second. */

@@ -1,6 +1,5 @@
 /** A machine of a running site gets the packets of another one (virtual time). */
 import { afterEach, expect, test } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import type { Port } from "../../lib/core/brands.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
@@ -22,9 +21,6 @@ async function start(name: string): Promise<void> {
     poolObject("web", [WEB]),
     vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
   );
-  const leader = site.managers.leader() ?? 1;
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await site.managers.call(leader, methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
 }
 
 const ananta = (words: string): Promise<Run> => run(site, site.clients[1]!, words); // it has 20

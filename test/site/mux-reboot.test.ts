@@ -9,7 +9,7 @@ const pool = (...dips: string[]) => ({
   backendPool: { members: dips.map((dip) => ({ dip })) },
 });
 const rules = [{ name: "http", protocol: 6, port: 80, pool: "web", backendPort: 8_080 }];
-const WEB = { metadata: { name: "web" }, vip: { address: VIP, rules, outbound: { pools: ["web"] } } };
+const WEB = { metadata: { name: "web" }, vip: { address: VIP, rules, outbound: { pools: ["web"], maxPorts: 1_024 } } };
 
 let site: WholeSite;
 afterEach(() => site.stop());

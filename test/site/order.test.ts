@@ -7,6 +7,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
 import { type HostChange, type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
 import { MEMBER_DOWN, type MuxChange, type MuxItem, muxItemKey } from "../../lib/dataplane/mux-items.js";
+import { SHORT_QUARANTINE_MS } from "../../manager/state/snat/quarantine.js";
 import type { ApiObject } from "../../sandbox/control/manager-api.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
@@ -248,7 +249,7 @@ describe("port ranges", () => {
     const rest =
       Math.min(...order.when("mux", there(`rule/1/6/${port}`))) -
       Math.max(...order.when("mux", gone(`snat/1/6/${wanted}`)));
-    expect(rest, "and after its quarantine").toBeGreaterThan(119_000);
+    expect(rest, "and after its quarantine").toBeGreaterThan(SHORT_QUARANTINE_MS - 1_000);
   });
 });
 

@@ -12,7 +12,8 @@ const VIP = "203.0.113.10";
 
 it("ports are on every MUX before the first packet uses them; replies come back through MUXes", async () => {
   const site = await WholeSite.start(
-    { name: "ports before packets", hosts: [["10.0.1.1"], ["10.0.2.1"]] },
+    // Below level 7 there is no standing reserve, so packets wait for their ports.
+    { name: "ports before packets", hosts: [["10.0.1.1"], ["10.0.2.1"]], featureLevel: 6 },
     poolObject("web", ["10.0.1.1", "10.0.2.1"]),
     vipObject("web", VIP, { outbound: { pools: ["web"] } }),
   );

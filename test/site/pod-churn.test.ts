@@ -33,11 +33,13 @@ const runs = (...second: readonly string[]) =>
 
 /** The pool has "stays", and at the reused address `second`; without it, any machine there. */
 async function start(name: string, second?: string): Promise<void> {
-  site = await WholeSite.start({ name, hosts: [[STAYS, REUSED], [ELSEWHERE]], muxes: 1 }, poolObject("web", []));
+  const options = { name, hosts: [[STAYS, REUSED], [ELSEWHERE]], muxes: 1, featureLevel: LEVEL_OF.dipIdentity - 1 };
+  site = await WholeSite.start(options, poolObject("web", []));
   runs("first"); // the Managers take the identities when they have the level
   await site.advance(200);
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.dipIdentity; featureLevel++)
-    await site.managers.call(site.managers.leader()!, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
+  await site.managers.call(site.managers.leader()!, CLUSTER_RAISE_FEATURE_LEVEL, {
+    featureLevel: LEVEL_OF.dipIdentity,
+  });
   await until("the identities", () => identityAt(REUSED) === "first" && agent().status().standbyReplica !== null);
   const members = [
     { dip: STAYS, identity: "stays" },

@@ -24,10 +24,9 @@ const limit = async () => (await get()).vip?.outbound?.maxPorts;
 
 beforeEach(async () => {
   const world = new VirtualWorld({ seed: testSeed("port limits") });
-  managers = new VirtualManagers(world, { count: 3 });
+  managers = new VirtualManagers(world, { count: 3, overrides: { initialFeatureLevel: LEVEL_OF.portReserve - 1 } });
   await managers.startAll();
   await world.advance(1_000);
-  for (let level = 2; level < LEVEL_OF.portReserve; level++) await raise(level);
   await apply(poolObject("web", ["10.0.1.1"]), NEWER);
 });
 

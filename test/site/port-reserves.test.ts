@@ -2,8 +2,7 @@
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
 import type { FlowPlan } from "../../sandbox/flow-generator.js";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL, SNAT_ALLOCATE, SNAT_REGISTER } from "../../manager/api/methods.js";
+import { SNAT_ALLOCATE, SNAT_REGISTER } from "../../manager/api/methods.js";
 import { Call } from "./call.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
@@ -15,8 +14,6 @@ const pool = (members: readonly string[]) => poolObject("web", members, { maxMem
 /** Two hosts with a machine each. The VIP has no limit. */
 async function siteWith(name: string, members: readonly string[], hostsAtStart = 2): Promise<WholeSite> {
   const site = await WholeSite.start({ name, hosts: [[FIRST], [SECOND]], muxes: 2, hostsAtStart }, pool(members));
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.portReserve; featureLevel++)
-    await site.managers.call(site.managers.leader() ?? 1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await site.apply(vipObject("web", VIP, { outbound: { pools: ["web"] } }));
   await site.world.runUntil(() => site.nextHops(VIP) === 2, 5_000, "the routes");
   return site;

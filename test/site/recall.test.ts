@@ -1,7 +1,8 @@
 /**
  * A rule for a port that SNAT has granted, in a whole site on virtual time. A machine has long outbound connections,
  * and one of them uses a port of the range that the rule needs. No connection breaks, no new one uses the range, and
- * the rule is in force 120 s after the last connection on the range has closed.
+ * the rule is in force 120 s after the last connection on the range has closed. The site is at feature level 1, where a
+ * machine has no standing reserve and all ranges rest that long.
  */
 import { expect, it } from "vitest";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
@@ -33,7 +34,7 @@ it(
   { timeout: 120_000 },
   async () => {
     const world = new VirtualWorld({ seed: testSeed("recall"), logLevel: "info" });
-    const managers = new VirtualManagers(world, { count: 3 });
+    const managers = new VirtualManagers(world, { count: 3, overrides: { initialFeatureLevel: 1 } });
     const api = new ManagerApi(world.env("client"), managers.apiAddresses);
     const fabric = await site.startFabric(world);
     await managers.startAll();

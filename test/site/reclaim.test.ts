@@ -1,7 +1,5 @@
 /** SNAT ranges of a deleted VIP return only from hosts that have stopped using them. */
 import { expect, it } from "vitest";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../manager/api/methods.js";
 import { replicaName } from "./virtual-managers.js";
 import { poolObject, vipObject, WholeSite } from "./whole-site.js";
 
@@ -28,8 +26,6 @@ it.each([
     poolObject("web", [CONNECTED, CUT_OFF]),
   );
   const { managers, world } = site;
-  for (let featureLevel = 2; featureLevel <= LEVEL_OF.portReserve; featureLevel++)
-    await managers.call(managers.leader() ?? 1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await site.apply(WEB);
   await site.advance(5_000);
   const held = blocksOf(site, CUT_OFF);

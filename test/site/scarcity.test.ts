@@ -3,7 +3,7 @@
  * more ports than it still uses. Machines that are moving between hosts own most of the rest and cannot be asked for
  * theirs. A new machine requests ports and is told to wait. The first machine is asked for a number of ranges and
  * returns idle ones without breaking a connection. After a quarantine of 120 s the new machine's connections succeed.
- * The leader dies in the meantime.
+ * The leader dies in the meantime. The site is at feature level 1, where nothing is held back for new machines.
  */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
@@ -25,7 +25,7 @@ it(
   { timeout: 240_000 },
   async () => {
     const site = await WholeSite.start(
-      { name: "scarcity", hosts: [[BUSY], [NEW]], muxes: 2 },
+      { name: "scarcity", hosts: [[BUSY], [NEW]], muxes: 2, featureLevel: 1 },
       poolObject("web", [BUSY, ...MOVERS]),
       vipObject("web", VIP, { outbound: { pools: ["web"], maxPorts: 64_512 } }),
     );

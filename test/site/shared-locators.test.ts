@@ -3,7 +3,6 @@ import { afterEach, describe, expect, it } from "vitest";
 import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
 import type { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { operator } from "../../manager/api/methods.js";
 import { address, destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
@@ -33,7 +32,7 @@ afterEach(async () => {
 
 async function start(name: string, ...objects: readonly ReturnType<typeof web>[]): Promise<void> {
   const hosts = [node("10.0.0.1", ALONE, "fd00:1::1"), node("10.0.0.2", A, B, C, "fd00:2::1", "fd00:2::2")];
-  const options = { name: `shared locators: ${name}`, hosts, muxes: 3, featureLevel: LEVEL_OF.sharedLocators };
+  const options = { name: `shared locators: ${name}`, hosts, muxes: 3 };
   site = await WholeSite.start(options, ...objects);
 }
 const startWeb = (name: string, pool = web(PODS)) => start(name, pool, vipObject("web", VIP, RULES));

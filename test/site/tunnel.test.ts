@@ -130,7 +130,7 @@ describe("with default settings", () => {
         { name: `between hosts, no ${dropped}`, firewall: (packet) => formatOf(packet) === dropped },
         ...web(["10.0.2.1"]),
         poolObject("callers", ["10.0.1.1"]),
-        vipObject("caller", "203.0.113.20", { outbound: { pools: ["callers"] } }),
+        vipObject("caller", "203.0.113.20", { outbound: { pools: ["callers"], maxPorts: 1_024 } }),
       );
       await site.advance(7_000);
       await upload(site, site.machine(1));

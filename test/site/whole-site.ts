@@ -17,7 +17,7 @@ import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
 import type { Fabric } from "../../sandbox/fabric.js";
 import { FlowGenerator, type FlowPlan } from "../../sandbox/flow-generator.js";
 import type { RouterEvent, RouterPort } from "../../sandbox/router-model.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_DELETE } from "../../manager/api/methods.js";
+import { OPERATOR_DELETE } from "../../manager/api/methods.js";
 import type { MuxConfig } from "../../mux/config.js";
 import type { Mux } from "../../mux/mux.js";
 import type { DatagramSocket } from "../../lib/runtime/env.js";
@@ -37,7 +37,7 @@ export interface WholeSiteOptions extends SiteShape {
   readonly ipv4Muxes?: readonly number[];
   /** True gives the MUXes data folders. */
   readonly keepsMuxViews?: boolean;
-  /** Feature level that the site has before its MUXes and hosts start. Default: that of a new site. */
+  /** Feature level at which the site is founded. Default: the newest. */
   readonly featureLevel?: number;
   /** Number of hosts that are started at once. Default: all. */
   readonly hostsAtStart?: number;
@@ -77,7 +77,10 @@ export class WholeSite extends VirtualSite {
     this.world = new VirtualWorld({ seed: testSeed(options.name), logLevel: "info" });
     this.managers = new VirtualManagers(this.world, {
       count: this.apiAddresses.length,
-      overrides: { builtInNetwork: options.isBuiltIn === true ? 7_400 : null },
+      overrides: {
+        builtInNetwork: options.isBuiltIn === true ? 7_400 : null,
+        initialFeatureLevel: options.featureLevel,
+      },
     });
     if (options.hasIdentities === true) this.#identify();
     this.#api = new ManagerApi(this.world.env("operator"), this.managers.apiAddresses);
@@ -90,10 +93,6 @@ export class WholeSite extends VirtualSite {
     site.#fabric = await site.startFabric(world);
     site.#tapRouter();
     await site.managers.startAll();
-    for (let featureLevel = 2; featureLevel <= (options.featureLevel ?? 1); featureLevel++) {
-      const limits = { deadlineMs: 10_000, hedgeMs: 3_000 };
-      await world.run(site.#api.any(CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel }, limits));
-    }
     for (const n of plan.muxes.keys()) await site.#startMux(n);
     for (let host = 1; host <= (options.hostsAtStart ?? plan.hosts.length); host++) await site.startHost(host);
     await world.runUntil(

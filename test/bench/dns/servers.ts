@@ -3,8 +3,7 @@ import { spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { cluster, operator } from "../../../lib/client/methods.js";
-import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { operator } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { hex } from "../../../lib/core/hex.js";
 import { ManagerApi, type ApiObject } from "../../../sandbox/control/manager-api.js";
@@ -66,11 +65,9 @@ export async function startManager(options: ServerOptions, objects: readonly Api
   const api = new ManagerApi(env, [apiAddress]);
   const limits = { deadlineMs: READY_MS, hedgeMs: READY_MS };
   await api.apply(api.newSession(), [FIRST_VIP], limits); // waits for the start
-  const channel = env.network.connect(apiAddress);
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await channel.call(cluster.raiseFeatureLevel, { featureLevel }, { deadlineMs: READY_MS });
   await api.apply(api.newSession(), objects, limits);
   api.close();
+  const channel = env.network.connect(apiAddress);
   const lines: string[] = [];
   let page = "";
   do {

@@ -226,7 +226,7 @@ function poolsOf({ pools, dipsPerPool }: Load): readonly Pool[] {
         { metadata: { tenant: "default", name }, backendPool: { members: dips.map((dip) => ({ dip })) } },
         {
           metadata: { tenant: "default", name },
-          vip: { address: `203.0.113.${at + 11}`, outbound: { pools: [name] } },
+          vip: { address: `203.0.113.${at + 11}`, outbound: { pools: [name], maxPorts: 1_024 } },
         },
       ],
     };

@@ -1,6 +1,5 @@
 /** Adds to the site what the loads need: further VIPs, DNS servers, HAProxy, more clients, and a source of floods. */
 import { writeFileSync } from "node:fs";
-import { raiseLevel } from "../../lab/site/ananta.js";
 import { on, until } from "../../lab/site/commands.js";
 import { connect, makeServer } from "../../lab/site/network.js";
 import { apply, group, pool, vip } from "../../lab/site/objects.js";
@@ -34,7 +33,6 @@ export async function addServices(ways: readonly Way[]): Promise<void> {
 }
 
 async function addVips(): Promise<void> {
-  await raiseLevel();
   const [kernel, guarded, server] = [wayOf("kernel"), wayOf("guarded"), wayOf("server")];
   const vipOf = ({ address, machine: { name } }: Way, more = ""): string => vip(name, address, name, more);
   await apply([

@@ -31,7 +31,7 @@ const pool = (name: string, dips: readonly string[]): ApiObject =>
 /** Objects that outlast all visits. */
 export const visitObjects = (): readonly ApiObject[] => [
   pool(LASTING, []),
-  named(LASTING, { vip: { address: "203.0.113.40", outbound: { pools: [LASTING] } } }),
+  named(LASTING, { vip: { address: "203.0.113.40", outbound: { pools: [LASTING], maxPorts: 1_024 } } }),
 ];
 
 export class Visits {

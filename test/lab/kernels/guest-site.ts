@@ -86,7 +86,7 @@ export class GuestSite {
       vipOnly("web", vipOf(layout), rules, "  outbound: { pools: [web] }\n"),
     ];
     const manifests = join(guest.share, this.#write("web.yaml", objects.join("---")));
-    await until("the Manager", PATIENCE_SECONDS, () => ananta("cluster upgrade"));
+    await until("the Manager", PATIENCE_SECONDS, () => ananta("get vips"));
     await ananta(`apply -f ${manifests}`);
   }
 

@@ -2,7 +2,6 @@
 import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Settings } from "../../../cli/site/site-schema.js";
-import { until } from "../../kit/until.js";
 import { DEADLINE_SECONDS, on } from "./commands.js";
 import { ALL_MACHINES, BRIDGE, GATEWAY, inFolder, type Machine } from "./plan.js";
 import { signal, startProcess } from "./processes.js";
@@ -90,14 +89,6 @@ export function useMachines(n: number, machines: readonly Machine[]): void {
 /** Runs the `ananta` command. */
 export const ananta = (words: string): Promise<string> =>
   on("managers", `${connectionOfOperator()} ANANTA_TIMEOUT=${DEADLINE_SECONDS}s node ${program("cli")} ${words}`);
-
-/** Raises the cluster to the highest feature level. `run`: runs the `ananta` command of another site. */
-export async function raiseLevel(run = ananta): Promise<void> {
-  for (;;) {
-    const said = await until("the next feature level", () => run("cluster upgrade"));
-    if (said.includes("no higher one")) return;
-  }
-}
 
 export const isReady = (server: string): Promise<boolean> =>
   on(server, `curl -sf -m 2 http://${OPS_ADDRESS}/readyz`).then(

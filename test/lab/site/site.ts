@@ -1,7 +1,7 @@
 /** Starts the site and waits until it serves, and removes it completely. */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { Unreachable, until } from "../../kit/until.js";
-import { ananta, isReady, raiseLevel, startAgent, startManager, startMux } from "./ananta.js";
+import { ananta, isReady, startAgent, startManager, startMux } from "./ananta.js";
 import { makeMachine } from "./machines.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { apply, siteObjects } from "./objects.js";
@@ -63,7 +63,6 @@ async function untilServing({ muxes }: Size, { agents, manifests, vip }: Site): 
     const { length } = (await ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
     return length >= servers.length;
   });
-  await raiseLevel(); // before the objects, because their defaults depend on the level
   await apply(manifests);
   await running(`${muxes} next hops at the routers`, async () => {
     const { ipv4, ipv6 } = await nextHops(vip);

@@ -4,7 +4,7 @@
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { until } from "../../kit/until.js";
-import { program, raiseLevel } from "./ananta.js";
+import { program } from "./ananta.js";
 import { CommandError, on } from "./commands.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
@@ -136,9 +136,8 @@ export class SmallSite {
     });
   }
 
-  /** Raises the feature level, and applies manifests when all MUXes and agents have joined. */
+  /** Applies manifests when all MUXes and agents have joined. */
   async apply(manifests: readonly string[]): Promise<void> {
-    await raiseLevel((words) => this.#ananta(words));
     await until(`${this.#followers} MUXes and hosts at the Manager`, async () => {
       if (this.#ended().length > 0) return true;
       const { length } = (await this.#ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];

@@ -118,8 +118,6 @@ test.each(served.map((method) => [method.path, method] as const))("%s", async (p
   const managers = new VirtualManagers(world, { count: 1 });
   await managers.startAll();
   const origin = FITTING["origin"] as () => ananta.v1.Origin.$Properties;
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await managers.call(1, methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   const vip = vipObject("web", "203.0.113.1", {
     rules: [ruleObject("tcp/80 -> web:80")],
     outbound: { pools: ["web"] },

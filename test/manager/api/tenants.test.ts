@@ -4,7 +4,6 @@
  */
 import { beforeEach, describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { parseIdentity } from "../../../lib/core/identity.js";
 import { methodName } from "../../../manager/api/access/rights.js";
 import * as methods from "../../../manager/api/methods.js";
@@ -66,8 +65,6 @@ beforeEach(async () => {
   const global = { zone: "global.example", nameServers: [{ name: "ns.global.example", addresses: ["192.0.2.11"] }] };
   const dns = dnsConfigOf(dnsSettings.parse({ listen: ["127.0.0.1:53"], zone: "west.example", nameServers, global }));
   await new VirtualManagers(world, { count: 1, overrides: { dns } }).startAll();
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await as(OLGA, methods.CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   const spec = (pool: string) => ({ rules: [ruleObject(`tcp/80 -> ${pool}:80`)], outbound: { pools: [pool] } });
   await apply(
     OLGA,

@@ -2,6 +2,7 @@
  * Section "When a host or a MUX starts" of docs/messages.md: invalid settings of agents, MUXes and third-party clients.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { sharedAddressProblem } from "../../../manager/stages/feature-level-check.js";
 import type { Command, JoinMuxCommand, RegisterHostCommand } from "../../../manager/state/commands/commands.js";
 import { DIPS_MAX } from "../../../manager/state/apply/limits.js";
 import { LARGE, type Site, pool, smallSite, vip } from "../state/fixture.js";
@@ -56,6 +57,8 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
   },
   "outer address 192.0.2.1 belongs to the live MUX mux-1": () => mux("192.0.2.1"),
   "outer address 198.51.100.1 is the VIP default/web": () => mux("198.51.100.1"),
+  "address 10.0.0.1 for both a MUX and a DIP needs feature level 6, and the cluster is at level 1; raise it with: ananta cluster upgrade":
+    () => mux("10.0.0.1"),
   "outer address 10.0.0.1 is the locator of DIP default/10.0.0.1; that needs feature level 6": () => mux("10.0.0.1"),
   "MUX mux-9 forwards IPv4 only, and VIP 2001:db8::1 is an IPv6 address": (site) => {
     site.configure(vip("six", "2001:db8::1"));
@@ -71,5 +74,6 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
 
 provokeAll("When a host or a MUX starts", provocations, (provoke) => {
   const site = smallSite();
-  return [site.refused(provoke(site)).message];
+  const command = provoke(site);
+  return [sharedAddressProblem(command, site.machine)?.message ?? "", site.refused(command).message];
 });

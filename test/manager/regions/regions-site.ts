@@ -1,6 +1,5 @@
 /** Managers of one region on virtual time, with services in two regions that they check. */
-import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL, OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
+import { OPERATOR_APPLY, OPERATOR_GET } from "../../../manager/api/methods.js";
 import { wireApplyObject, type WireObject } from "../../../lib/documents/wire.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
 import type { ManagerOptions } from "../../../manager/config.js";
@@ -26,8 +25,6 @@ export async function startRegion(
   const managers = new VirtualManagers(world, { count, overrides });
   await managers.startAll();
   await world.advance(1_000);
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await managers.call(managers.leader() ?? 1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   return { world, managers };
 }
 

@@ -5,9 +5,8 @@
 import { createPublicKey, generateKeyPairSync } from "node:crypto";
 import { runCli } from "../../../cli/program.js";
 import { Client } from "../../../lib/client/client.js";
-import { cluster, enrolment, servers } from "../../../lib/client/methods.js";
+import { enrolment, servers } from "../../../lib/client/methods.js";
 import { nodeId } from "../../../lib/core/brands.js";
-import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import type { Role } from "../../../lib/core/identity.js";
 import { SERVER_ROLES } from "../../../lib/core/join-token.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
@@ -44,8 +43,6 @@ export class JoinedSite {
     const replicas = [{ nodeId: 1, raftAddress: "10.0.0.1:7100", apiAddress: "10.0.0.1:7400" }];
     this.#enrolments.set(1, { id: 1, replicas: replicas.map((one) => new ananta.v1.EnrolledReplica(one)) });
     await this.start(1);
-    for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-      await this.call(cluster.raiseFeatureLevel, { featureLevel });
     await this.call(servers.registerFounder, {});
     await this.token(TOKEN_ID);
     for (let n = 2; n <= count; n++) await this.add(n);

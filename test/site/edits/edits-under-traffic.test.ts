@@ -4,11 +4,9 @@
  * no row.
  */
 import { describe, expect, it } from "vitest";
-import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { SERVER_PORT } from "../../../sandbox/site.js";
 import type { Port } from "../../../lib/core/brands.js";
 import { identityEcho, IdentityServer } from "../../../sandbox/endpoints/identity-server.js";
-import { CLUSTER_RAISE_FEATURE_LEVEL } from "../../../manager/api/methods.js";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
 import { SCHEMAS } from "../../../lib/documents/schema.js";
 import { WholeSite } from "../whole-site.js";
@@ -42,9 +40,6 @@ const vipOf = (n: number): string => `203.0.113.${10 + n}`;
 
 async function start(name: string, hosts: readonly (readonly string[])[], rows: readonly Row[]): Promise<WholeSite> {
   const site = await WholeSite.start({ name, hosts, muxes: 3, clients: 6, clientsIpv6: 0 }, NOBODY, LEFT, RIGHT);
-  const leader = site.managers.leader() ?? 0;
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await site.managers.call(leader, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel });
   await site.apply(...rows.flatMap(({ before }) => before));
   for (const machine of hosts.flatMap((dips, host) => dips.map((_, n) => site.machine(host + 1, n + 1)))) {
     machine.listen(8_081 as Port, new IdentityServer());

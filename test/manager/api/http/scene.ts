@@ -1,7 +1,5 @@
 /** Three Managers on virtual time, and calls to the HTTP API of one that does not lead. */
-import { FEATURE_LEVEL_MAX } from "../../../../lib/core/feature-level.js";
 import { parseIdentity } from "../../../../lib/core/identity.js";
-import { cluster } from "../../../../manager/api/methods.js";
 import { httpCall, type HttpOptions, VirtualHttpCall } from "../../../kit/virtual-http.js";
 import { testSeed, VirtualWorld } from "../../../kit/virtual-world.js";
 import { VirtualManagers } from "../../../site/virtual-managers.js";
@@ -22,8 +20,6 @@ export async function httpScene(name: string) {
   const managers = new VirtualManagers(world, { count: 3 });
   await managers.startAll();
   await world.advance(500);
-  for (let featureLevel = 2; featureLevel <= FEATURE_LEVEL_MAX; featureLevel++)
-    await managers.call(managers.leader() ?? 0, cluster.raiseFeatureLevel, { featureLevel });
   const id = managers.leader() === 1 ? 2 : 1;
   const address = `manager-${id}:7400`;
   return {
