@@ -3,50 +3,21 @@
  * A line names something that exists, so a compatible change only adds lines. A part that a build lacks gives none.
  */
 import { execFileSync } from "node:child_process";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { pathToFileURL } from "node:url";
 import type { Command } from "commander";
 import protobuf from "protobufjs";
 import type { z } from "zod";
+import { Build, captures, labelled } from "./build.js";
+import { httpApi } from "./http-lines.js";
+import { chart, clusterNames, customResources } from "./kubernetes-lines.js";
 import { type JsonSchema, schemaLines } from "./schema-lines.js";
-
-/** A checkout with its dist/. Of several paths, the first that exists counts: releases have other folders. */
-class Build {
-  readonly folder: string;
-  readonly require: NodeJS.Require;
-
-  constructor(folder: string) {
-    this.folder = folder;
-    this.require = createRequire(join(folder, "package.json"));
-  }
-
-  #find(paths: readonly string[]): string | undefined {
-    return paths.map((path) => join(this.folder, path)).find(existsSync);
-  }
-
-  text(...paths: readonly string[]): string {
-    const path = this.#find(paths);
-    return path === undefined ? "" : readFileSync(path, "utf8");
-  }
-
-  async module<Exports>(...paths: readonly string[]): Promise<Partial<Exports>> {
-    const path = this.#find(paths);
-    return path === undefined ? {} : ((await import(pathToFileURL(path).href)) as Exports);
-  }
-}
-
-const captures = (text: string, pattern: RegExp): readonly string[] =>
-  [...text.matchAll(pattern)].map(([, captured = ""]) => captured);
-const labelled = (label: string, names: readonly (string | number)[]): readonly string[] =>
-  names.map((name) => `${label} ${name}`);
 
 export async function interfaceOf(folder: string): Promise<readonly string[]> {
   const build = new Build(folder);
+  const parts = [programs, commands, codes, settings, protocol, objects, metrics, client, httpApi];
   const lines: string[] = [];
-  for (const part of [programs, commands, codes, settings, protocol, objects, metrics, client])
-    lines.push(...(await part(build)));
+  for (const part of [...parts, chart, clusterNames, customResources]) lines.push(...(await part(build)));
   return lines;
 }
 
@@ -105,13 +76,19 @@ async function codes(build: Build): Promise<readonly string[]> {
 async function settings(build: Build): Promise<readonly string[]> {
   const { toJSONSchema } = build.require("zod") as typeof z;
   const lines: string[] = [];
-  for (const role of ["manager", "mux", "agent"]) {
+  const schemaNames = {
+    manager: "managerSettings",
+    mux: "muxSettings",
+    agent: "agentSettings",
+    kubernetes: "controllerSettings",
+  };
+  for (const [role, schemaName] of Object.entries(schemaNames)) {
+    const schema = (await build.module<Record<string, z.ZodType>>(`dist/${role}/settings.js`))[schemaName];
+    if (schema === undefined) continue;
     const main = join(build.folder, "dist", role, "main.js");
     const help = execFileSync(process.execPath, [main, "--help"], { encoding: "utf8" });
     lines.push(...labelled(`option ananta-${role}`, captures(help, /^ *(--[\w-]+)/gm)));
     lines.push(...labelled(`variable ananta-${role}`, captures(help, /\b(ANANTA_\w+)/g)));
-    const schema = (await build.module<Record<string, z.ZodType>>(`dist/${role}/settings.js`))[`${role}Settings`];
-    if (schema === undefined) continue;
     const described = toJSONSchema(schema, { io: "input", unrepresentable: "any" }) as JsonSchema;
     lines.push(...labelled("setting", schemaLines(described, described, role)));
   }
