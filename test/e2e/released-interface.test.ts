@@ -3,18 +3,16 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
-import { type ListName, readList } from "../released/lists.js";
+import { promised } from "../released/lists.js";
 import { resolveModules } from "../released/resolve-modules.js";
 
 const ROOT = join(import.meta.dirname, "../..");
 const output = (program: string, ...args: readonly string[]): string =>
   execFileSync(program, args, { cwd: ROOT, encoding: "utf8", stdio: "pipe", maxBuffer: 2 ** 26 });
-const promised = (name: ListName): readonly string[] =>
-  [...readList(ROOT, name)].flatMap(([item, reason]) => (reason === null ? [item] : []));
 
 test("no part of the released interface has disappeared", () => {
   const present = new Set(output(process.execPath, "dist/test/released/main.js").split("\n"));
-  const released = promised("interface");
+  const released = promised(ROOT, "interface");
   expect(released.length).toBeGreaterThan(2_000);
   expect(released.filter((line) => !present.has(line))).toEqual([]);
 });
@@ -47,7 +45,7 @@ describe("the package", () => {
   });
 
   test("has the module behind each released path", () => {
-    const modules = resolveModules(ROOT, promised("modules"));
+    const modules = resolveModules(ROOT, promised(ROOT, "modules"));
     const forwardedTo = modules.flatMap((module) =>
       matches(module, /^export \* from "(\..+)";$/gm).map((path) => posix.join(posix.dirname(module), path)),
     );

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-export type ListName = "interface" | "modules";
+export type ListName = "interface" | "modules" | "outputs";
 
 const pathOf = (root: string, name: ListName): string => join(root, "test", "released", `${name}.txt`);
 
@@ -12,6 +12,10 @@ export function readList(root: string, name: ListName): ReadonlyMap<string, stri
   const lines = existsSync(path) ? readFileSync(path, "utf8").trimEnd().split("\n") : [];
   return new Map(lines.map((line) => line.split(" # ")).map(([item = "", reason = null]) => [item, reason]));
 }
+
+/** The items that were not given up. */
+export const promised = (root: string, name: ListName): readonly string[] =>
+  [...readList(root, name)].flatMap(([item, reason]) => (reason === null ? [item] : []));
 
 export function addToList(root: string, name: ListName, items: readonly string[]): void {
   const list = new Map([...items.map((item) => [item, null] as const), ...readList(root, name)]);
