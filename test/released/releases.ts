@@ -11,3 +11,5 @@ export const RELEASES: readonly Release[] = [
   { version: "0.2.0", commit: "40a5dd36c9aa6db996a846181b5debb2aee4695a", featureLevel: 5 },
   { version: "0.3.0", commit: "75b0eeb535b02bd84f224af97bb5a34317da1184", featureLevel: 8 },
 ];
+
+export const NEWEST_RELEASE = RELEASES.at(-1)!; // the list is not empty

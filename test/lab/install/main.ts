@@ -14,10 +14,11 @@ import { fetchImage } from "./debian-image.js";
 import { figures } from "./figures.js";
 import { removeLan, saveJournals, systemNamed, SYSTEMS } from "./lan.js";
 import { debianPackage } from "./packages.js";
+import { recordRelease } from "./record.js";
 import { PACKAGES, whatKernelLacks } from "./requirements.js";
 import { given, leaves } from "./sites.js";
 
-const VERBS = ["up", "check", "off", "boot", "down", "packages"] as const;
+const VERBS = ["up", "check", "off", "boot", "down", "record", "packages"] as const;
 const OPTIONS = ["--short", "--all"];
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
@@ -70,6 +71,12 @@ async function up(): Promise<void> {
   say(`the shell of the client: ip netns exec ${SITE}-client bash`);
 }
 
+async function record(): Promise<void> {
+  await prepare();
+  print(await recordRelease());
+  await down();
+}
+
 async function power(wantsOn: boolean): Promise<void> {
   const system = rest.length === 1 ? systemNamed(rest[0] ?? "") : undefined;
   if (system === undefined) end(2, "name one system: web1, web2 or web3");
@@ -95,7 +102,7 @@ async function checkAndRemove(): Promise<boolean> {
 
 const wrong = words.find((word) => word.startsWith("-"));
 if (wrong !== undefined) end(2, `unknown option ${wrong}; --help lists all`);
-if (rest.length > 0 && (verb === "up" || verb === "down" || verb === "packages")) end(2, `${verb} takes no arguments`);
+if (rest.length > 0 && ["up", "down", "record", "packages"].includes(verb ?? "")) end(2, `${verb} takes no arguments`);
 if (verb === "packages") {
   print(missingPackages(PACKAGES).join(" "));
   process.exit(0);
@@ -104,7 +111,7 @@ const problem = whyNot(PACKAGES, {}) ?? whatKernelLacks();
 if (problem !== null) end(3, problem);
 try {
   if (verb === null || verb === "check") process.exit((await (verb === null ? checkAndRemove() : check())) ? 0 : 1);
-  await { up, down, off: () => power(false), boot: () => power(true) }[verb]();
+  await { up, down, record, off: () => power(false), boot: () => power(true) }[verb]();
   process.exit(0);
 } catch (caught) {
   const { message, cause } = caught as Error;

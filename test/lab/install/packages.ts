@@ -1,20 +1,26 @@
-/** Packages of the present sources, made by `npm run package` when a check first needs them. */
+/** Packages of the present sources and of the newest release, made by `npm run package` when a check first needs them. */
+import { NEWEST_RELEASE } from "../../released/releases.js";
 import { shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import type { System } from "./system.js";
 
 const BUILD_SECONDS = 600;
 
-function made(format: "deb" | "tar", revision: number): () => Promise<string> {
-  const options = `--fast --format ${format} --revision ${revision} --out '${inFolder("packages")}'`;
+/** `script` prints the path of the package as its last line. */
+function madeBy(script: string): () => Promise<string> {
+  const make = async (): Promise<string> =>
+    (await shell(`'${process.execPath}' ${script}`, BUILD_SECONDS)).trim().split("\n").at(-1) ?? "";
   let path: Promise<string> | null = null;
-  return () =>
-    (path ??= shell(`'${process.execPath}' scripts/package.mjs ${options}`, BUILD_SECONDS).then((line) => line.trim()));
+  return () => (path ??= make());
 }
+
+const made = (format: "deb" | "tar", revision: number): (() => Promise<string>) =>
+  madeBy(`scripts/package.mjs --fast --format ${format} --revision ${revision} --out '${inFolder("packages")}'`);
 
 export const debianPackage = made("deb", 1);
 export const newerDebianPackage = made("deb", 2);
 export const archive = made("tar", 1);
+export const releasedPackage = madeBy(`scripts/old-commit.mjs ${NEWEST_RELEASE.commit} --deb`);
 
 export const install = async (system: System, file = debianPackage): Promise<string> =>
   system.run(`dpkg -i ${system.receive(await file())}`);

@@ -66,7 +66,7 @@ export async function typeCommands(servers: readonly System[], initOptions = "")
   return outputs;
 }
 
-async function buildSite(servers: readonly System[], initOptions = ""): Promise<void> {
+export async function buildSite(servers: readonly System[], initOptions = ""): Promise<void> {
   await typeCommands(servers, initOptions);
   await untilServedBy(servers);
 }

@@ -125,9 +125,14 @@ export class System {
 
   /** Copies a file of this machine to the home folder of root, and returns its path for commands. */
   receive(file: string): string {
-    const [pid] = readFileSync(this.#processesOfInit, "utf8").split("\n");
-    copyFileSync(file, `/proc/${Number(pid)}/root/root/${basename(file)}`);
+    copyFileSync(file, this.pathOf(basename(file)));
     return `./${basename(file)}`;
+  }
+
+  /** Returns the path by which this machine reaches a file in the home folder of root. */
+  pathOf(name: string): string {
+    const [pid] = readFileSync(this.#processesOfInit, "utf8").split("\n");
+    return `/proc/${Number(pid)}/root/root/${name}`;
   }
 
   /** Returns the journal of all boots, also of a system that is off. */

@@ -1,7 +1,8 @@
 /**
- * Every later build must open data that a release stored. Each folder belongs to replica 1 of a site that ran the
- * release with `snapshotEveryEntries` 100, so that it has a snapshot and a log after it. expected.json has the digest,
- * objects and grants that the release itself gives at `appliedIndex`.
+ * Every later build must open data that a release stored. These are the releases before `ananta init`, and
+ * stored-server.test.ts has the others. Each folder belongs to replica 1 of a site with `snapshotEveryEntries` 100, so
+ * that it has a snapshot and a log after it. expected.json has the digest, objects and grants that the release itself
+ * gives at `appliedIndex`.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -28,16 +29,16 @@ interface Expected {
 
 const FIRST_KINDS = ["BackendPool", "SecurityGroup", "Tenant", "Vip"];
 const FOLDERS = [
-  { commit: "2831563", level: 1, snapshotFormat: 3, kinds: FIRST_KINDS },
-  { commit: "40a5dd36", level: 5, snapshotFormat: 7, kinds: [...FIRST_KINDS, "GlobalEndpoint", "MirrorSession"] },
+  { version: "0.1.0", level: 1, snapshotFormat: 3, kinds: FIRST_KINDS },
+  { version: "0.2.0", level: 5, snapshotFormat: 7, kinds: [...FIRST_KINDS, "GlobalEndpoint", "MirrorSession"] },
 ];
 
 const copies = mkdtempSync(join(tmpdir(), "ananta-stored-"));
 afterAll(() => rmSync(copies, { recursive: true, force: true }));
 
-test.each(FOLDERS)("the data folder of commit $commit opens completely: objects, grants, sessions", async (row) => {
-  const stored = fileURLToPath(new URL(`stored-by-${row.commit}`, import.meta.url));
-  const folder = join(copies, row.commit);
+test.each(FOLDERS)("the data folder of release $version opens completely: objects, grants, sessions", async (row) => {
+  const stored = fileURLToPath(new URL(`stored/${row.version}`, import.meta.url));
+  const folder = join(copies, row.version);
   cpSync(stored, folder, { recursive: true });
   const expected = JSON.parse(readFileSync(join(stored, "expected.json"), "utf8")) as Expected;
   const storage = new LevelStorage({
