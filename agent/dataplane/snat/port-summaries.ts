@@ -3,7 +3,7 @@ import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { RecordTable } from "../../../lib/dataplane/record-table.js";
+import type { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
 import type { PortSet } from "./port-set.js";
