@@ -1,13 +1,13 @@
 /** Installs Ananta in the lab's cluster, and makes the plain manifests from the chart. */
 import { on, shell } from "../site/commands.js";
-import { apply, HELM, kubectl } from "./cluster.js";
+import { apply, HELM, kubectl, TIMEOUT } from "./cluster.js";
 import { ANANTA_IMAGE } from "./images.js";
 
 const CHART = "kubernetes/chart";
 export const NAMESPACE = "ananta";
 
-/** Life of certificates. It is short, so that every whole run renews them. */
-export const CERTIFICATE_SECONDS = 240;
+/** Life of certificates. Pods renew them after half of it, which is within the deadline of a wait. */
+const CERTIFICATE_SECONDS = 240;
 
 const VALUES = {
   image: ANANTA_IMAGE,
@@ -56,9 +56,15 @@ export async function upgrade(values: object): Promise<void> {
   await rolledOut();
 }
 
+/** Takes the last upgrade back. */
+export async function rollBack(): Promise<void> {
+  await on("ctl", `${HELM} rollback ananta --namespace ${NAMESPACE}`);
+  await rolledOut();
+}
+
 export async function uninstall(): Promise<void> {
   await on("ctl", `${HELM} uninstall ananta --namespace ${NAMESPACE}`);
-  await kubectl(`wait pod --all --namespace ${NAMESPACE} --for delete --timeout 120s`);
+  await kubectl(`wait pod --all --namespace ${NAMESPACE} --for delete ${TIMEOUT}`);
 }
 
 export const rolledOut = (): Promise<string> =>
@@ -71,7 +77,7 @@ export async function withoutController(work: () => Promise<unknown>): Promise<v
   await kubectl(`scale ${controller} --replicas 0`);
   try {
     await kubectl(
-      `wait pod -l app.kubernetes.io/component=controller --namespace ${NAMESPACE} --for delete --timeout 60s`,
+      `wait pod -l app.kubernetes.io/component=controller --namespace ${NAMESPACE} --for delete ${TIMEOUT}`,
     );
     await work();
   } finally {

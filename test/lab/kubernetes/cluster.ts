@@ -1,10 +1,11 @@
 /** Kubernetes in the lab's namespaces: a control plane on ctl, and nodes with containerd, kubelet and kube-proxy. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { on, shell, until } from "../site/commands.js";
+import { Unreachable, until } from "../../kit/until.js";
+import { DEADLINE_SECONDS, on, shell } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { FOLDER, inFolder, SITE } from "../site/plan.js";
-import { startProcess, stopProcess } from "../site/processes.js";
+import { lastLines, pidOf, startProcess, stopProcess } from "../site/processes.js";
 import { controlPlane, flags } from "./control-plane.js";
 import { buildImages, WORKLOAD_IMAGE } from "./images.js";
 import { CONTROL, createNetwork, NODE_NUMBERS, nodeAddresses, POD_NETWORKS, podNetworksOf } from "./network.js";
@@ -18,7 +19,11 @@ const CERTIFICATE = inFolder("api.crt");
 export const KUBECTL = `kubectl --kubeconfig '${KUBECONFIG}' --cache-dir '${inFolder("cache")}'`;
 export const HELM = `env HOME='${inFolder("cache")}' helm --kubeconfig '${KUBECONFIG}'`;
 
-export const kubectl = (words: string, seconds = 200): Promise<string> => on("ctl", `${KUBECTL} ${words}`, seconds);
+/** Option of kubectl for the deadline of all waits. */
+export const TIMEOUT = `--timeout ${DEADLINE_SECONDS}s`;
+
+export const kubectl = (words: string, seconds = DEADLINE_SECONDS + 20): Promise<string> =>
+  on("ctl", `${KUBECTL} ${words}`, seconds);
 export const read = async <Resource>(what: string): Promise<Resource> =>
   JSON.parse(await kubectl(`get ${what} -o json`)) as Resource;
 export const apply = (...items: readonly object[]): Promise<string> =>
@@ -43,7 +48,7 @@ export async function startCluster(say: (line: string) => void): Promise<void> {
   startProcess("kube-apiserver", "ctl", apiServer);
   await buildImages();
   say("images");
-  await until("the API server", 180, () => kubectl("get --raw /readyz"));
+  await whileRunning("kube-apiserver", "to be ready", () => kubectl("get --raw /readyz"));
   const common = { kubeconfig: KUBECONFIG, "leader-elect": false, "secure-port": 0 };
   const own = { "root-ca-file": CERTIFICATE, "flex-volume-plugin-dir": inFolder("flex") };
   startProcess("kube-controller-manager", "ctl", ["kube-controller-manager", ...flags({ ...common, ...own })]);
@@ -60,20 +65,27 @@ export async function startNode(n: number): Promise<void> {
   for (const [file, content] of Object.entries(nodeFiles(n, folder)))
     writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
   startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
-  await kubectl(`wait node/${name} --for create --timeout 180s`);
+  await whileRunning(name, "to register", () => kubectl(`get node ${name}`));
   await kubectl(
     `patch node ${name} -p '${JSON.stringify({ spec: { podCIDRs: podNetworksOf(n), podCIDR: podNetworksOf(n)[0] } })}'`,
   );
-  await kubectl(`wait node/${name} --for condition=Ready --timeout 180s`);
+  await whileRunning(name, "to be ready", () => kubectl(`wait node/${name} --for condition=Ready --timeout 5s`));
 }
+
+/** Waits for a state of a process. If it ends, the error has its log. */
+const whileRunning = (name: string, what: string, probe: () => Promise<string>): Promise<string> =>
+  until(`${name} ${what}`, () => {
+    if (pidOf(name) === null) throw new Unreachable(`${name} has ended:\n${lastLines(name)}`);
+    return probe();
+  });
 
 /** All processes of a node end with its first one. */
 export async function stopNode(n: number): Promise<void> {
   const name = `node${n}`;
   await stopProcess(name, "SIGKILL");
   if (!existsSync(inFolder(name, "cgroups"))) return;
-  const remove = `unshare --mount bash '${NODE_SCRIPT}' remove '${inFolder(name)}' ${SITE}-${name}`;
-  await until(`the end of all processes of ${name}`, 60, () => shell(remove));
+  const remove = `bash '${NODE_SCRIPT}' remove '${inFolder(name)}' ${SITE}-${name}`;
+  await until(`the end of all processes of ${name}`, () => shell(remove));
 }
 
 /** The logs stay. */

@@ -4,18 +4,21 @@
  */
 import "./own-site.js";
 import { spawnSync } from "node:child_process";
-import { existsSync, writeFileSync } from "node:fs";
-import type { Check } from "../checks/check.js";
-import { missingPackages, type Packages, whyNot } from "../requirements.js";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { createRandom } from "../../../lib/core/random.js";
+import { shuffled } from "../../chaos/faults/fault.js";
+import { defer, type Check } from "../checks/check.js";
+import { missingPackages, whyNot, type Packages } from "../requirements.js";
 import { runChecks } from "../runner.js";
-import { CommandError, shell } from "../site/commands.js";
+import { CommandError } from "../site/commands.js";
 import { inFolder, SITE } from "../site/plan.js";
 import { createVolumes, install, manifests, NAMESPACE } from "./chart.js";
 import { ALL_CHECKS, SHORT_CHECKS } from "./checks/index.js";
 import { recordNetworks } from "./checks/installation.js";
 import { cgroupProblem, CNI_PLUGINS, KUBECTL, kubectl, removeCluster, startCluster } from "./cluster.js";
 import { figures } from "./figures.js";
-import { clearUp } from "./workloads.js";
+import { CLUSTER_STATE } from "./state.js";
+import { clearUp, COMMON_PODS, pods } from "./workloads.js";
 
 const VERBS = ["up", "check", "down", "manifests", "packages"] as const;
 const OPTIONS = ["--short", "--all"];
@@ -62,11 +65,13 @@ function end(code: number, problem: string): never {
 const args = process.argv.slice(2);
 const verb = VERBS.find((known) => known === args[0]) ?? null;
 const rest = args.slice(verb === null ? 0 : 1);
+const shuffle = rest.includes("--shuffle") ? (rest.splice(rest.indexOf("--shuffle"), 2)[1] ?? "") : null;
 const words = rest.filter((word) => !OPTIONS.includes(word));
 const isShort = rest.includes("--short");
-const checks = (isShort ? SHORT_CHECKS : ALL_CHECKS).filter(
+const chosen = (isShort ? SHORT_CHECKS : ALL_CHECKS).filter(
   ({ title }) => words.length === 0 || words.some((word) => title.includes(word)),
 );
+const checks = shuffle === null ? chosen : shuffled(createRandom(Number(shuffle)), chosen);
 
 /** Logs of pods disappear with their node. */
 async function savePodLogs(name: string): Promise<string> {
@@ -76,31 +81,40 @@ async function savePodLogs(name: string): Promise<string> {
   return `the state of the cluster and the logs of its pods are in ${file}`;
 }
 
-/** Each check begins without the objects of others, and saves the logs if it fails. */
+/** Each check deletes its workloads at its end, and saves the logs if it fails. */
 const isolated = (check: Check, index: number): Check => ({
   ...check,
-  run: () =>
-    clearUp()
-      .then(() => check.run())
-      .catch(async (cause: unknown) => {
-        throw new Error(await savePodLogs(`check${index + 1}`), { cause });
-      }),
+  run() {
+    if (check.usesUpSite !== true) defer(clearUp);
+    return check.run().catch(async (cause: unknown) => {
+      throw new Error(await savePodLogs(`check${index + 1}`), { cause });
+    });
+  },
 });
 
-async function up(): Promise<void> {
+async function build(): Promise<void> {
   await removeCluster();
-  await shell(`rm -rf '${inFolder("logs")}'`);
   await startCluster(say);
   await Promise.all([recordNetworks(), createVolumes()]);
   await install(isShort ? SMALL : {}).catch(async (caught: unknown) => {
     say(await savePodLogs("install"));
     throw caught;
   });
+  await pods(...COMMON_PODS);
   say(`Ananta is installed. Its kubectl: ip netns exec ${SITE}-ctl ${KUBECTL}`);
 }
 
+async function up(): Promise<void> {
+  await removeCluster();
+  rmSync(inFolder("logs"), { recursive: true, force: true });
+  await build();
+}
+
 async function check(): Promise<boolean> {
-  const { passed, failed } = await runChecks(checks.map(isolated));
+  const { passed, failed } = await runChecks(checks.map(isolated), {
+    site: { ...CLUSTER_STATE, rebuild: build },
+    siteStays: verb === "check",
+  });
   print(`${passed} passed, ${failed} failed`);
   print(`RESULT ${JSON.stringify({ passed, failed, ...figures })}`);
   return failed === 0;
@@ -127,6 +141,8 @@ const wrong = words.find((word) => word.startsWith("-"));
 if (wrong !== undefined) end(2, `unknown option ${wrong}; --help lists all`);
 if ((verb === "up" ? words : rest).length > 0 && verb !== null && verb !== "check")
   end(2, `${verb} takes no arguments`);
+if (shuffle !== null && !/^\d{1,10}$/.test(shuffle)) end(2, `--shuffle needs a whole number, not "${shuffle}"`);
+if (shuffle !== null && verb !== null && verb !== "check") end(2, `${verb} runs no checks; --shuffle belongs to check`);
 if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
 if (verb === "packages") {
   print(missingPackages(PACKAGES).join(" "));

@@ -3,10 +3,15 @@
 # processes, keeps its files in memory, and cannot write any setting of the kernel except those of its network.
 #
 #   node.sh run FOLDER CGROUP      inside the node's network namespace; FOLDER has its settings and gets its logs
-#   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended; needs its own mount namespace
+#   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended
 set -euo pipefail
 verb=$1 folder=$2 cgroup=$3
 name=$(basename "$folder")
+
+# All mounts below are made in a private copy of the caller's, from which nothing reaches the machine.
+case $verb in
+  run | remove) exec unshare --mount --propagation private bash "$0" "$verb-privately" "$folder" "$cgroup" ;;
+esac
 
 # One line for each hierarchy: its mount options ("-" for cgroup v2), and the cgroup below which the node's are made.
 # In v2 a cgroup with processes cannot pass controllers on, so the node's are below the root.
@@ -28,7 +33,7 @@ mount_hierarchies() {
   done <"$folder/cgroups"
 }
 
-if [ "$verb" = remove ]; then
+if [ "$verb" = remove-privately ]; then
   [ -e "$folder/cgroups" ] || exit 0
   mount_hierarchies
   while read -r options path; do
@@ -38,7 +43,7 @@ if [ "$verb" = remove ]; then
   exec rm "$folder/cgroups"
 fi
 
-if [ "$verb" = run ]; then
+if [ "$verb" = run-privately ]; then
   # Moves into new cgroups, which then become the root of all that the node sees.
   hierarchies >"$folder/cgroups"
   mount_hierarchies
@@ -48,7 +53,10 @@ if [ "$verb" = run ]; then
     [ "$options" != cpuset ] || for file in cpuset.{cpus,mems}; do cat "$parent/$file" >"$parent/$cgroup/$file"; done
     echo $$ >"$parent/$cgroup/cgroup.procs"
   done <"$folder/cgroups"
-  while mountpoint -q /sys/fs/cgroup; do umount -R /sys/fs/cgroup; done
+  # The node must find no other mount of cgroups. Those below a /sys that is covered by another one have no path, so
+  # each /sys goes as a whole.
+  while mountpoint -q /sys; do umount --lazy /sys; done
+  mount -t sysfs sysfs /sys
   exec unshare --cgroup bash "$0" enter "$folder" "$cgroup"
 fi
 
@@ -81,10 +89,21 @@ mount --make-rshared /
 # Volumes of the Managers.
 mkdir -m 777 -p /var/lib/volumes/{0,1,2}
 
-containerd --config "$folder/containerd.toml" >"$folder/containerd.log" 2>&1 &
+# start PROGRAM ARGUMENT...: when the program ends, so does the node, and its own log has the program's last lines.
+start() {
+  {
+    "$@" >"$folder/$1.log" 2>&1 && code=0 || code=$?
+    tail -n 10 "$folder/$1.log"
+    echo "$1 has ended with exit code $code"
+    kill $$
+  } &
+}
+trap 'exit 1' TERM
+
+start containerd --config "$folder/containerd.toml"
 until ctr version >/dev/null 2>&1; do sleep 0.2; done
 for image in "$folder"/../images/*.tar; do ctr --namespace k8s.io images import "$image"; done
-kubelet --config "$folder/kubelet.json" --kubeconfig "$folder/../kubeconfig" --node-ip "$(cat "$folder/addresses")" \
-  >"$folder/kubelet.log" 2>&1 &
-kube-proxy --config "$folder/kube-proxy.json" >"$folder/kube-proxy.log" 2>&1 &
+start kubelet --config "$folder/kubelet.json" --kubeconfig "$folder/../kubeconfig" \
+  --node-ip "$(cat "$folder/addresses")"
+start kube-proxy --config "$folder/kube-proxy.json"
 wait

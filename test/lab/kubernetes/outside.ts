@@ -1,9 +1,9 @@
 /** Servers outside the cluster that pods call, and the EgressAddresses with which they do. */
 import { resolve } from "node:path";
+import { until } from "../../kit/until.js";
 import { on, Program } from "../site/commands.js";
-import { apply, kubectl } from "./cluster.js";
+import { apply, kubectl, TIMEOUT } from "./cluster.js";
 import { CLIENT } from "./network.js";
-import { eventually } from "./workloads.js";
 
 export const OUTSIDE_PORT = 8_000;
 export const OUTSIDE = `${CLIENT}:${OUTSIDE_PORT}`;
@@ -12,7 +12,7 @@ export const OUTSIDE = `${CLIENT}:${OUTSIDE_PORT}`;
 export async function outsideServer(ports: readonly number[] = [OUTSIDE_PORT]): Promise<Program> {
   const program = resolve("dist/test/lab/programs/outside-server.js");
   const server = new Program("client", `${process.execPath} ${program} ${ports.join(" ")}`);
-  await eventually("the server outside", () => on("client", `ss -Hltn sport = ${ports.at(-1)} | grep -q .`));
+  await until("the server outside", () => on("client", `ss -Hltn sport = ${ports.at(-1)} | grep -q .`));
   return server;
 }
 
@@ -25,7 +25,5 @@ export async function egressAddress(namespace: string, spec: object = {}): Promi
     metadata: { name: namespace },
     spec: { namespaceSelector, ...spec },
   });
-  return kubectl(
-    `wait egressaddress ${namespace} --for condition=Ready --timeout 60s -o jsonpath={.status.addresses[0]}`,
-  );
+  return kubectl(`wait egressaddress ${namespace} --for condition=Ready ${TIMEOUT} -o jsonpath={.status.addresses[0]}`);
 }

@@ -1,12 +1,10 @@
 /** Pods and Services for the checks, and calls to them with curl and dig. */
-import { type RawService, readService, type Service } from "../../../kubernetes/translate/resources.js";
-import { type Check, expect } from "../checks/check.js";
-import { CommandError, on, until } from "../site/commands.js";
-import { apply, kubectl, read } from "./cluster.js";
+import { readService, type RawService, type Service } from "../../../kubernetes/translate/resources.js";
+import { until } from "../../kit/until.js";
+import { expect, type Check } from "../checks/check.js";
+import { CommandError, on } from "../site/commands.js";
+import { apply, kubectl, read, TIMEOUT } from "./cluster.js";
 import { WORKLOAD_IMAGE } from "./images.js";
-
-/** Time in s for a change to reach the kube-proxies and the probes, also on a busy machine. */
-const CHANGE_SECONDS = 60;
 
 export const HTTP = { name: "http", protocol: "TCP", port: 80, targetPort: "http" };
 export const DNS = { name: "dns", protocol: "UDP", port: 53, targetPort: "dns" };
@@ -48,7 +46,7 @@ export async function pods(...names: readonly string[]): Promise<void> {
       };
     }),
   );
-  await kubectl(`wait pod ${names.join(" ")} --for condition=Ready --timeout 120s`);
+  await kubectl(`wait pod ${names.join(" ")} --for condition=Ready ${TIMEOUT}`);
 }
 
 export const podAddress = (name: string): Promise<string> => kubectl(`get pod ${name} -o jsonpath={.status.podIP}`);
@@ -60,7 +58,7 @@ export const serviceNamed = async (name: string): Promise<Service> =>
   readService(await read<RawService>(`service ${name}`));
 
 async function inForce(name: string): Promise<Service> {
-  const text = await kubectl(`wait service ${name} --for condition=ananta/Ready --timeout ${CHANGE_SECONDS}s -o json`);
+  const text = await kubectl(`wait service ${name} --for condition=ananta/Ready ${TIMEOUT} -o json`);
   return readService(JSON.parse(text) as RawService);
 }
 
@@ -107,13 +105,16 @@ export const checkWith = (services: Services, check: ServiceCheck): Check => ({
   run: () => check.run(services),
 });
 
-/** Deletes what earlier checks have made. The pods that many of them use stay. */
+/** Pods that belong to the cluster, because many checks use them. */
+export const COMMON_PODS = ["web-1a", "web-2a", "caller-1a", "caller-2a"];
+
+/** Deletes the workloads and Services that a check has made. */
 export async function clearUp(): Promise<void> {
   const kinds = `service,deployment,daemonset${(await kubectl("get crd -o name")) === "" ? "" : ",egressaddress"}`;
-  await kubectl(`delete ${kinds} --field-selector metadata.name!=kubernetes --timeout 120s`);
+  await kubectl(`delete ${kinds} --field-selector metadata.name!=kubernetes ${TIMEOUT}`);
   await Promise.all([
-    kubectl("delete pod -l 'app notin (web, caller)' --timeout 120s"),
-    kubectl("delete namespace -l lab=check --timeout 120s"),
+    kubectl(`delete pod -l 'app notin (web, caller)' ${TIMEOUT}`),
+    kubectl(`delete namespace -l lab=check ${TIMEOUT}`),
   ]);
 }
 
@@ -151,10 +152,7 @@ export const podsIn = (answers: readonly Answer[]): readonly string[] =>
 
 /** A single node that is not programmed yet would go unnoticed with one call. */
 export const reachesBoth = (address: string): Promise<unknown> =>
-  eventually(`both pods at ${address}`, async () => podsIn(await calls(address, 20)).length === 2);
-
-export const eventually = <T>(what: string, test: () => Promise<T | false>): Promise<T> =>
-  until(what, CHANGE_SECONDS, test);
+  until(`both pods at ${address}`, async () => podsIn(await calls(address, 20)).length === 2);
 
 /** Waits until the call fails twice in a row. `how` matches what the command prints then. */
 export async function stopsWorking(what: string, call: () => Promise<unknown>, how = /./): Promise<void> {
@@ -163,5 +161,5 @@ export async function stopsWorking(what: string, call: () => Promise<unknown>, h
       () => false,
       (caught: unknown) => caught instanceof CommandError && how.test(caught.output),
     );
-  await eventually(`the end of ${what}`, async () => (await fails()) && fails());
+  await until(`the end of ${what}`, async () => (await fails()) && fails());
 }

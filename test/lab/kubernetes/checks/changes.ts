@@ -1,14 +1,25 @@
 /** Traffic during rollouts, failures and upgrades. */
 import { resolve } from "node:path";
-import { type Check, expect } from "../../checks/check.js";
+import { until } from "../../../kit/until.js";
+import { expect, type Check } from "../../checks/check.js";
 import { on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
 import { ananta, NAMESPACE, rolledOut, upgrade } from "../chart.js";
-import { apply, KUBECTL, kubectl, read, startNode, stopNode } from "../cluster.js";
+import { apply, KUBECTL, kubectl, read, startNode, stopNode, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { egressAddress, OUTSIDE, OUTSIDE_PORT, outsideServer } from "../outside.js";
-import { ALL_SERVICES, callFromPod, calls, eventually, LOCAL, pods, podsIn, podTemplate } from "../workloads.js";
-import { reachesBoth, type ServiceCheck, viaNodes } from "../workloads.js";
+import {
+  ALL_SERVICES,
+  callFromPod,
+  calls,
+  LOCAL,
+  pods,
+  podsIn,
+  podTemplate,
+  reachesBoth,
+  viaNodes,
+  type ServiceCheck,
+} from "../workloads.js";
 
 const UPDATES = 10;
 const DOWNLOADS = 100;
@@ -45,9 +56,9 @@ export const ROLLOUTS: ServiceCheck = {
       template: podTemplate("rolling", 5),
     };
     await apply({ apiVersion: "apps/v1", kind: "Deployment", metadata: { name: "rolling" }, spec });
-    const finished = (): Promise<string> => kubectl("rollout status deployment rolling --timeout 180s");
+    const finished = (): Promise<string> => kubectl(`rollout status deployment rolling ${TIMEOUT}`);
     const [address] = await Promise.all([services.expose("rolling", "rolling", LOCAL), finished()]);
-    const old = await eventually("both pods", async () => {
+    const old = await until("both pods", async () => {
       const seen = podsIn(await calls(address, 30));
       return seen.length === 2 && seen;
     });
@@ -61,7 +72,7 @@ export const ROLLOUTS: ServiceCheck = {
     }
     const podCount = async (): Promise<number> =>
       (await kubectl("get pods -l app=rolling -o name")).trim().split("\n").length;
-    await eventually("the end of the old pods", async () => (await podCount()) === spec.replicas);
+    await until("the end of the old pods", async () => (await podCount()) === spec.replicas);
     const summary = await wrk.stop();
     const errors = summary.match(/(?<=(connect|read|write|timeout|responses:) )\d+/g) ?? [];
     const failed = errors.reduce((sum, count) => sum + Number(count), 0);
@@ -92,8 +103,8 @@ async function kill(pod: string): Promise<void> {
     `for pid in $(${inPod}); do grep -qs settings.json /proc/$pid/cmdline && kill -KILL $pid && exit; done; exit 1`,
   );
   const restarted = `jsonpath={.status.containerStatuses[0].restartCount}=${restartCount + 1}`;
-  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for '${restarted}' --timeout 120s`);
-  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for condition=Ready --timeout 120s`);
+  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for '${restarted}' ${TIMEOUT}`);
+  await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for condition=Ready ${TIMEOUT}`);
 }
 
 const podOf = (part: string, node: string): Promise<string> =>
@@ -113,7 +124,7 @@ async function progress(filter: string, counter: "received" | "acked"): Promise<
 async function goOn(what: string, count: number, read: () => ReturnType<typeof progress>): Promise<void> {
   const before = await read();
   expect(before.size === count, `${before.size} ${what}`);
-  await eventually(`all ${what}`, async () => {
+  await until(`all ${what}`, async () => {
     const now = await read();
     return [...before].every(([ends, bytes]) => (now.get(ends) ?? 0) > bytes + 16_000);
   });
@@ -121,6 +132,7 @@ async function goOn(what: string, count: number, read: () => ReturnType<typeof p
 
 const downloads: Check = {
   title: "100 downloads of each kind outlive a new node, the deaths of MUXes, controller and leader, and an upgrade",
+  usesUpSite: true,
   run: async () => {
     await pods("web-1a", "web-2a");
     for (const services of ALL_SERVICES) {
@@ -130,7 +142,7 @@ const downloads: Check = {
       new Program("client", `curl -s ${all} 'http://${address}/slow?[1-${DOWNLOADS}]'`);
     }
     const [count, read] = [DOWNLOADS * ALL_SERVICES.length, () => progress("dport = 80", "received")];
-    await eventually("all downloads", async () => (await read()).size === count);
+    await until("all downloads", async () => (await read()).size === count);
     const outlive = async (event: string, happen: () => Promise<unknown>): Promise<void> => {
       await happen();
       await rolledOut();
@@ -155,13 +167,14 @@ const downloads: Check = {
 };
 
 async function addThirdNode(): Promise<void> {
-  if (!(await kubectl("get nodes")).includes("node3")) await startNode(3);
-  for (const part of ["agent", "mux"]) await eventually(`the ${part} of node3`, () => podOf(part, "node3"));
+  await startNode(3);
+  for (const part of ["agent", "mux"]) await until(`the ${part} of node3`, () => podOf(part, "node3"));
   await rolledOut();
 }
 
 const deadNode: Check = {
   title: "when a node dies, outbound connections of the others go on, and it leaves the site when it is deleted",
+  usesUpSite: true,
   run: async () => {
     await Promise.all([addThirdNode(), outsideServer()]);
     const callers = ["far-1a", "far-2a", "far-3a"];
@@ -169,13 +182,13 @@ const deadNode: Check = {
     const address = await viaNodes.expose("dying", "web");
     const egress = await egressAddress("default", { podSelector: { matchLabels: { app: "far" } } });
     const open = async (pod: string): Promise<void> => {
-      await eventually(`${pod} as ${egress}`, async () => (await callFromPod(pod, OUTSIDE))[0]?.caller === egress);
+      await until(`${pod} as ${egress}`, async () => (await callFromPod(pod, OUTSIDE))[0]?.caller === egress);
       const ten = `for n in 0 1 2 3 4 5 6 7 8 9; do wget -qO/dev/null http://${OUTSIDE}/slow & done`;
       await kubectl(`exec ${pod} -- sh -c '{ ${ten}; } >/dev/null 2>&1'`);
     };
     const read = (): ReturnType<typeof progress> => progress(`sport = ${OUTSIDE_PORT} dst ${egress}`, "acked");
     const opened = (count: number): ReturnType<typeof progress> =>
-      eventually(`${count} connections`, () => read().then((all) => all.size === count && all));
+      until(`${count} connections`, () => read().then((all) => all.size === count && all));
     await Promise.all([open("far-1a"), open("far-2a")]);
     const staying = await opened(20);
     await open("far-3a");
@@ -187,10 +200,10 @@ const deadNode: Check = {
       20,
       async () => new Map([...(await read())].filter(([ends]) => staying.has(ends))),
     );
-    await eventually("100 inbound connections in a row", () => calls(address, 100));
+    await until("100 inbound connections in a row", () => calls(address, 100));
     await kubectl("delete node node3");
     await kubectl("delete pod --all-namespaces --field-selector spec.nodeName=node3 --force --ignore-not-found");
-    await eventually("a healthy site without node3", async () => !(await ananta("status")).includes("node3"));
+    await until("a healthy site without node3", async () => !(await ananta("status")).includes("node3"));
     return "all 20, and the site is healthy again";
   },
 };

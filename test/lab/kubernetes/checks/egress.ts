@@ -1,15 +1,28 @@
 /** Egress addresses, and all that stays the kernel's on a node whose pods have them. */
 import { STARTUP_TAINT } from "../../../../kubernetes/reconcile/startup-taints.js";
-import { type Check, expect } from "../../checks/check.js";
+import { until } from "../../../kit/until.js";
+import { defer, expect, type Check } from "../../checks/check.js";
+import { addTable } from "../../checks/undone.js";
 import { on } from "../../site/commands.js";
-import { ananta, upgrade, withoutController } from "../chart.js";
-import { apply, kubectl } from "../cluster.js";
+import { ananta, rollBack, upgrade, withoutController } from "../chart.js";
+import { apply, kubectl, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { WORKLOAD_IMAGE } from "../images.js";
 import { CLIENT, CLIENT_IPV6, nodeAddresses, OTHER_CLIENT } from "../network.js";
 import { egressAddress, OUTSIDE, OUTSIDE_PORT, outsideServer } from "../outside.js";
-import { callFromPod, calls, DNS, eventually, HTTP, podAddress, pods, query, reachesBoth } from "../workloads.js";
-import { serviceNamed, viaNodes, viaPods } from "../workloads.js";
+import {
+  callFromPod,
+  calls,
+  DNS,
+  HTTP,
+  podAddress,
+  pods,
+  query,
+  reachesBoth,
+  serviceNamed,
+  viaNodes,
+  viaPods,
+} from "../workloads.js";
 
 const WEB = { "web-1a": nodeAddresses(1)[0], "web-2a": nodeAddresses(2)[0] };
 const ONLY_WEB = { podSelector: { matchLabels: { app: "web" } } };
@@ -18,7 +31,7 @@ const callerOf = async (pod: string, target: string): Promise<string> =>
   (await callFromPod(pod, target))[0]?.caller ?? "";
 
 const leavesWith = (pod: string, target: string, address: string): Promise<unknown> =>
-  eventually(`${pod} to call ${target} as ${address}`, async () => (await callerOf(pod, target)) === address);
+  until(`${pod} to call ${target} as ${address}`, async () => (await callerOf(pod, target)) === address);
 
 export const EGRESS_CHECK: Check = {
   title: "egress: pods of both nodes leave with an EgressAddress, and snat who and flow why name them",
@@ -28,11 +41,11 @@ export const EGRESS_CHECK: Check = {
     for (const pod of Object.keys(WEB)) {
       await leavesWith(pod, `${OUTSIDE}/${pod}`, address);
       const call = new RegExp(`^${address} (\\d+) /${pod}`, "m");
-      const port = await eventually("the server's line", () => Promise.resolve(call.exec(server.output)?.[1] ?? false));
+      const port = await until("the server's line", () => Promise.resolve(call.exec(server.output)?.[1] ?? false));
       for (const question of [`snat who ${address}:${port}/tcp`, `flow why tcp ${address}:${port} ${OUTSIDE}`])
-        await eventually(`${question} to name ${pod}`, async () => (await ananta(question)).includes(`default/${pod}`));
+        await until(`${question} to name ${pod}`, async () => (await ananta(question)).includes(`default/${pod}`));
     }
-    await kubectl("delete egressaddress default --timeout 60s");
+    await kubectl(`delete egressaddress default ${TIMEOUT}`);
     for (const [pod, node] of Object.entries(WEB)) await leavesWith(pod, OUTSIDE, node);
     return `${address}, and that of their node once it is deleted`;
   },
@@ -52,10 +65,7 @@ const asBefore: Check = {
     for (const [pod, node] of Object.entries(WEB)) {
       await leavesWith(pod, OUTSIDE, egress);
       const inner = "inner.default.svc.cluster.local";
-      await Promise.all([
-        eventually(inner, () => callFromPod(pod, inner)),
-        eventually(node, () => calls(`${node}:${http}`)),
-      ]);
+      await Promise.all([until(inner, () => callFromPod(pod, inner)), until(node, () => calls(`${node}:${http}`))]);
       const own = await podAddress(pod);
       const expected = {
         [inner]: own,
@@ -126,17 +136,16 @@ const churn: Check = {
       })),
     );
     const [red, blue] = await Promise.all([egressAddress("red"), egressAddress("blue")]);
-    await on(
+    await addTable(
       "client",
-      `nft 'add table ip calls; delete table ip calls; table ip calls {
-        counter wrong { }
+      "ip calls",
+      `counter wrong { }
         chain in {
           type filter hook input priority 0
           tcp dport ${PORTS.red} ip saddr != ${red} counter name wrong
           tcp dport ${PORTS.blue} ip saddr != ${blue} counter name wrong
           tcp dport ${PORTS.plain} ip saddr { ${red}, ${blue} } counter name wrong
-        }
-      }'`,
+        }`,
     );
     const both = (name: string, count: number, insist: boolean): Promise<unknown> =>
       Promise.all([runPods("red", name, count, insist), runPods("blue", name, count, insist)]);
@@ -151,7 +160,7 @@ const churn: Check = {
     const [ofRed, ofBlue] = await Promise.all([addressesIn("red"), addressesIn("blue")]);
     const reused = new Set(ofRed.filter((address) => ofBlue.includes(address))).size;
     for (const address of [red, blue])
-      await eventually(`the return of all ports of ${address}`, async () => {
+      await until(`the return of all ports of ${address}`, async () => {
         return !(await ananta(`snat list --vip ${address}`)).includes("owned");
       });
     const seen = `${through} got through, ${reused} addresses were in both namespaces, and all ports have returned`;
@@ -163,10 +172,11 @@ const startupTaint: Check = {
   title: "egress: a node with a ready agent loses its startup taint",
   run: async () => {
     await upgrade({ startupTaint: true });
+    defer(rollBack);
     await kubectl(`taint node node2 ${STARTUP_TAINT}:NoSchedule other:PreferNoSchedule`);
+    defer(() => kubectl("taint node node2 other-"));
     const taints = (): Promise<string> => kubectl("get node node2 -o 'jsonpath={.spec.taints[*].key}'");
-    await eventually("the removal of the taint", async () => (await taints()).trim() === "other");
-    await kubectl("taint node node2 other-");
+    await until("the removal of the taint", async () => (await taints()).trim() === "other");
     return "and keeps its other one";
   },
 };

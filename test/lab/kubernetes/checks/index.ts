@@ -1,4 +1,4 @@
-/** All checks in their order, and the few of the short form. */
+/** All checks, and the few of the short form. Those that use up the cluster come last, which saves time. */
 import type { Check } from "../../checks/check.js";
 import { ALL_SERVICES, checkWith, type ServiceCheck } from "../workloads.js";
 import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";

@@ -1,17 +1,18 @@
-/** Other ways to install, and the way out. These checks come last, because each leaves another installation. */
+/** Other ways to install, and the way out. */
 import { X509Certificate } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
-import { type Check, expect } from "../../checks/check.js";
-import { on, Program, shell, sleep, until } from "../../site/commands.js";
+import { until } from "../../../kit/until.js";
+import { expect, type Check } from "../../checks/check.js";
+import { on, Program, shell, sleep } from "../../site/commands.js";
 import { inFolder } from "../../site/plan.js";
 import { startProcess } from "../../site/processes.js";
-import { ananta, CERTIFICATE_SECONDS, install, manifests, NAMESPACE, rolledOut, uninstall, upgrade } from "../chart.js";
-import { kubectl } from "../cluster.js";
+import { ananta, install, manifests, NAMESPACE, rolledOut, uninstall, upgrade } from "../chart.js";
+import { kubectl, TIMEOUT } from "../cluster.js";
 import { ANANTA_IMAGE } from "../images.js";
 import { nodeAddresses, OUTSIDE_SITE, ROUTER } from "../network.js";
 import { egressAddress, OUTSIDE, outsideServer } from "../outside.js";
-import { callFromPod, calls, clearUp, eventually, LOCAL, pods, reachesBoth, viaNodes, viaPods } from "../workloads.js";
+import { callFromPod, calls, clearUp, LOCAL, pods, reachesBoth, viaNodes, viaPods } from "../workloads.js";
 
 const NODES = ["node1", "node2"];
 
@@ -50,7 +51,7 @@ async function serves(name: string): Promise<string> {
     egressAddress("default", { ipFamilies: ["IPv4"] }),
   ]);
   await Promise.all([reachesBoth(address), reachesBoth(other)]);
-  await eventually(`a call as ${egress}`, async () => (await callFromPod("web-1a", OUTSIDE))[0]?.caller === egress);
+  await until(`a call as ${egress}`, async () => (await callFromPod("web-1a", OUTSIDE))[0]?.caller === egress);
   await server.stop();
   return address;
 }
@@ -69,17 +70,18 @@ const renewal: Check = {
   run: async () => {
     const names = "{range .items[?(@.status.certificate)]}{.metadata.generateName} {end}";
     const running = (await kubectl(`get pods --namespace ${NAMESPACE} -o name`)).match(/ananta-(?!keeper).*/g) ?? [];
-    await until("a second certificate of each pod", CERTIFICATE_SECONDS, async () => {
+    await until("a second certificate of each pod", async () => {
       const signed = (await kubectl(`get csr -o jsonpath='${names}'`)).split(" ");
       return running.every((pod) => signed.filter((name) => name === `${pod}-`).length >= 2);
     });
-    await eventually("a healthy site", () => ananta("status"));
+    await until("a healthy site", () => ananta("status"));
     return expect(running.length > 0, `all ${running.length} that ask the keeper`);
   },
 };
 
 const bgp: Check = {
   title: "the MUXes announce addresses over BGP",
+  usesUpSite: true,
   run: async () => {
     const sessions = [1, 2].map(
       (n) => `protocol bgp node${n} { local as 64512; neighbor ${nodeAddresses(n)[0]} as 64513; error wait time 1, 3;
@@ -96,7 +98,7 @@ const bgp: Check = {
       mux: { routes: { kind: "bgp", asn: 64_513, routers: [{ asn: 64_512 }] } },
     });
     const address = await serves("routed");
-    await eventually(
+    await until(
       "two next hops",
       async () => (await on("router", `ip route show ${address}`)).match(/nexthop/g)?.length === 2,
     );
@@ -107,6 +109,7 @@ const bgp: Check = {
 
 export const REMOVAL_CHECK: Check = {
   title: "uninstalling leaves the network of the nodes as it was",
+  usesUpSite: true,
   run: async () => {
     await uninstall();
     return expectNetworksAsBefore();
@@ -125,7 +128,9 @@ function manifest(verb: string, name: string, example: string, value: string): P
 
 const plain: Check = {
   title: "the plain manifest installs the site again, on the volumes that it had",
+  usesUpSite: true,
   run: async () => {
+    await uninstall();
     const inside = ["inside", "192.0.2.10-192.0.2.19", "10.20.0.200-10.20.0.209"] as const;
     await manifest("apply", ...inside);
     await rolledOut();
@@ -139,12 +144,15 @@ const plain: Check = {
 
 const outside: Check = {
   title: "nodes join a site outside the cluster with tokens, renew their certificates, and leave it",
+  usesUpSite: true,
   run: async () => {
+    await uninstall();
+    await kubectl(`delete namespace ${NAMESPACE} ${TIMEOUT}`);
     const folder = inFolder("outside");
     mkdirSync(folder, { recursive: true });
     const program = resolve("dist/test/lab/programs/outside-site.js");
     startProcess("outside-site", "lb", [process.execPath, program, folder, OUTSIDE_SITE, "10.20.0.210-10.20.0.219"]);
-    await eventually("the site", () => shell(`[ -s '${folder}/host' ]`));
+    await until("the site", () => shell(`[ -s '${folder}/host' ]`));
     await kubectl(`create namespace ${NAMESPACE}`);
     for (const role of ["host", "operator"])
       await kubectl(`create secret generic ananta-${role}-token -n ${NAMESPACE} --from-file 'token=${folder}/${role}'`);
@@ -169,7 +177,7 @@ const outside: Check = {
     await expectNetworksAsBefore();
     const cli = `${process.execPath} ${resolve("dist/cli/main.js")}`;
     const list = `ANANTA_SERVER_FOLDER='${folder}/server' ${cli} server list`;
-    await eventually("a site without the nodes", async () => !(await on("lb", list)).includes("node"));
+    await until("a site without the nodes", async () => !(await on("lb", list)).includes("node"));
     return `${address} is served by the MUX of the site`;
   },
 };

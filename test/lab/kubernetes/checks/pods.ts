@@ -1,10 +1,11 @@
 /** Properties that only pods as DIPs have. */
-import { type Check, expect } from "../../checks/check.js";
+import { until } from "../../../kit/until.js";
+import { expect, type Check } from "../../checks/check.js";
 import { on } from "../../site/commands.js";
 import { withoutController } from "../chart.js";
-import { apply, kubectl } from "../cluster.js";
+import { apply, kubectl, TIMEOUT } from "../cluster.js";
 import { CLIENT, OTHER_CLIENT } from "../network.js";
-import { calls, eventually, podAddress, pods, podsIn, podTemplate, reachesBoth, viaPods } from "../workloads.js";
+import { calls, podAddress, pods, podsIn, podTemplate, reachesBoth, viaPods } from "../workloads.js";
 
 const policy: Check = {
   title: "a rule of netfilter for a pod, as of a NetworkPolicy, holds for connections through a VIP",
@@ -43,14 +44,14 @@ const gate: Check = {
         metadata: { ...metadata, name: "gated" },
         spec: { ...spec, readinessGates },
       });
-      await kubectl("wait pod gated --for condition=ContainersReady --timeout 120s");
+      await kubectl(`wait pod gated --for condition=ContainersReady ${TIMEOUT}`);
       await kubectl("wait pod gated --for condition=Ready=false --timeout 0");
     });
-    await kubectl("wait pod gated --for condition=Ready --timeout 120s");
+    await kubectl(`wait pod gated --for condition=Ready ${TIMEOUT}`);
     expect(podsIn(await calls(address, 20)).join() === "gated", "another pod");
     await kubectl("delete pod gated");
     const isRefused = (): Promise<string> => on("client", `curl -sS -m 2 http://${address}/ 2>&1 | grep "^curl: (7)"`);
-    await eventually("a refusal without pods", isRefused);
+    await until("a refusal without pods", isRefused);
     return "it is not ready without the controller, and answers as soon as it is";
   },
 };

@@ -1,10 +1,22 @@
 /** Parts of the contract of a Service that Kubernetes' own tests leave out. */
-import { type Check, expect } from "../../checks/check.js";
+import { until } from "../../../kit/until.js";
+import { expect, type Check } from "../../checks/check.js";
 import { on } from "../../site/commands.js";
 import { kubectl } from "../cluster.js";
 import { CLIENT, CLIENT_IPV6 } from "../network.js";
-import { callFromPod, calls, DNS, eventually, HTTP, LOCAL, pods, podsIn, query } from "../workloads.js";
-import { type ServiceCheck, serviceNamed, viaNodes } from "../workloads.js";
+import {
+  callFromPod,
+  calls,
+  DNS,
+  HTTP,
+  LOCAL,
+  pods,
+  podsIn,
+  query,
+  serviceNamed,
+  viaNodes,
+  type ServiceCheck,
+} from "../workloads.js";
 
 export const EVEN_SPREAD: ServiceCheck = {
   title: "one pod on one node and three on the other get equal shares, and see the client's address",
@@ -12,7 +24,7 @@ export const EVEN_SPREAD: ServiceCheck = {
     const names = ["even-1a", "even-2a", "even-2b", "even-2c"];
     await pods(...names);
     const address = await services.expose("even", "even", services.backends === "nodes" ? LOCAL : {});
-    await eventually("all pods", async () => podsIn(await calls(address, 60)).length === names.length);
+    await until("all pods", async () => podsIn(await calls(address, 60)).length === names.length);
     const answers = await calls(address, 4_000);
     expect(answers.length === 4_000 && answers.every(({ caller }) => caller === CLIENT), "other callers");
     const shares = names.map((name) => answers.filter(({ pod }) => pod === name).length / 40);
@@ -30,13 +42,13 @@ export const DUAL_STACK: ServiceCheck = {
     await services.expose("dual", "web", { ...LOCAL, ipFamilyPolicy: "RequireDualStack", ports: [HTTP, DNS] });
     const [ipv4 = "", ipv6 = ""] = (await serviceNamed("dual")).ingress.map(({ ip }) => ip);
     for (const [target, client] of Object.entries({ [ipv4]: CLIENT, [`\\[${ipv6}\\]`]: CLIENT_IPV6 })) {
-      await eventually(`both pods at ${target}`, async () => {
+      await until(`both pods at ${target}`, async () => {
         const answers = await calls(target, 20);
         return podsIn(answers).length === 2 && answers.every(({ caller }) => caller === client);
       });
     }
-    await eventually(`DNS at ${ipv4}`, () => query(ipv4));
-    await eventually(`DNS at ${ipv6}`, () => on("client", `dig +tries=1 +time=1 @${ipv6} who TXT`));
+    await until(`DNS at ${ipv4}`, () => query(ipv4));
+    await until(`DNS at ${ipv6}`, () => on("client", `dig +tries=1 +time=1 @${ipv6} who TXT`));
     return `${ipv4} and ${ipv6}`;
   },
 };
@@ -50,10 +62,10 @@ const sharing: ServiceCheck = {
     await services.expose("share-http", "web", {}, annotations);
     await services.expose("share-dns", "web", { ports: [DNS] }, annotations);
     await services.create("share-late", "web", {}, annotations);
-    await eventually("HTTP", () => calls(address));
-    await eventually("DNS", () => query(address));
+    await until("HTTP", () => calls(address));
+    await until("DNS", () => query(address));
     const told = /Warning +SharingConflict .* (Service .*)/;
-    return eventually("an Event", async () => told.exec(await kubectl("describe service share-late"))?.[1] ?? false);
+    return until("an Event", async () => told.exec(await kubectl("describe service share-late"))?.[1] ?? false);
   },
 };
 
@@ -62,11 +74,11 @@ const sctp: ServiceCheck = {
   run: async (services) => {
     await pods("web-1a", "web-2a");
     await services.create("mixed", "web", { ports: [HTTP, { name: "signals", protocol: "SCTP", port: 9 }] });
-    const { ingress, conditions } = await eventually("a condition", async () => {
+    const { ingress, conditions } = await until("a condition", async () => {
       const service = await serviceNamed("mixed");
       return service.conditions[0]?.reason === "UnsupportedProtocol" && service;
     });
-    await eventually("HTTP", () => calls(ingress[0]?.ip ?? ""));
+    await until("HTTP", () => calls(ingress[0]?.ip ?? ""));
     return conditions[0]?.message ?? "";
   },
 };
@@ -79,7 +91,7 @@ export const NODE_CHECKS: readonly Check[] = [
     run: async () => {
       await pods("web-1a", "web-2a", "caller-1a", "caller-2a");
       const address = await viaNodes.expose("proxy", "web", {}, { "ananta/ip-mode": "Proxy" });
-      await eventually("the client", () => calls(address, 20));
+      await until("the client", () => calls(address, 20));
       for (let round = 0; round < 6; round++)
         await Promise.all(["caller-1a", "caller-2a"].map((pod) => callFromPod(pod, address)));
       return "12 calls from both nodes";
@@ -91,8 +103,7 @@ export const NODE_CHECKS: readonly Check[] = [
       await pods("web-1a", "web-2a");
       const label = "label node node1 node.kubernetes.io/exclude-from-external-load-balancers";
       const address = await viaNodes.expose("excluded", "web", LOCAL);
-      const reaches = (names: string) =>
-        eventually(names, async () => podsIn(await calls(address, 30)).join() === names);
+      const reaches = (names: string) => until(names, async () => podsIn(await calls(address, 30)).join() === names);
       await reaches("web-1a,web-2a");
       await kubectl(`${label}=`);
       await reaches("web-2a").finally(() => kubectl(`${label}-`));

@@ -2,9 +2,10 @@
  * The 19 cases of Kubernetes' own tests of load balancers (test/e2e/network/loadbalancer.go), in their order. Most use
  * the pods web-1a and web-2a, one on each node.
  */
+import { until } from "../../../kit/until.js";
 import { expect } from "../../checks/check.js";
 import { on, Program } from "../../site/commands.js";
-import { apply, kubectl } from "../cluster.js";
+import { apply, kubectl, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { LARGE_BYTES } from "../images.js";
 import { CLIENT, nodeAddresses, OTHER_CLIENT } from "../network.js";
@@ -15,13 +16,19 @@ import {
   calls,
   change,
   DNS,
-  eventually,
   HTTP,
   LOCAL,
   podAddress,
+  pods,
+  podsIn,
+  podTemplate,
+  query,
+  reachesBoth,
+  serviceNamed,
+  stopsWorking,
+  type ServiceCheck,
+  type Services,
 } from "../workloads.js";
-import { pods, podsIn, podTemplate, query, reachesBoth, serviceNamed, stopsWorking } from "../workloads.js";
-import type { ServiceCheck, Services } from "../workloads.js";
 
 const BOTH = ["web-1a", "web-2a"];
 const [NODE1, NODE2] = [nodeAddresses(1)[0], nodeAddresses(2)[0]];
@@ -44,7 +51,7 @@ const upstream = (title: string, run: ServiceCheck["run"]): ServiceCheck => {
 const changesOfType = (port: typeof HTTP, call: (target: string) => Promise<unknown>, nodePort: number): ServiceCheck =>
   upstream(`a ${port.protocol} Service changes its type, its ports and its pods`, async (services) => {
     const name = `type-${port.name}`;
-    const answers = (target: string): Promise<unknown> => eventually(target, () => call(target));
+    const answers = (target: string): Promise<unknown> => until(target, () => call(target));
     await services.create(name, "web", { type: "ClusterIP", loadBalancerClass: undefined, ports: [port] });
     await change(name, { type: "NodePort", ports: [{ ...port, nodePort }] });
     await answers(`${NODE1}:${nodePort}`);
@@ -74,7 +81,7 @@ const sourceRanges = upstream("source ranges admit and shut out clients and pods
   const first = [() => calls(address, 5), () => callFromPod("web-1a", address)];
   const second = [() => calls(address, 1, `-m 1 --interface ${OTHER_CLIENT}`), () => callFromPod("web-2a", address)];
   const only = async (open: typeof first, closed: typeof first): Promise<void> => {
-    await Promise.all(open.map((call) => eventually("an admitted caller", call)));
+    await Promise.all(open.map((call) => until("an admitted caller", call)));
     await Promise.all(closed.map((call) => stopsWorking("another caller", call)));
   };
   await only(first, second);
@@ -86,7 +93,7 @@ const sourceRanges = upstream("source ranges admit and shut out clients and pods
 });
 
 const sticks = (address: string): Promise<unknown> =>
-  eventually("one pod for 40 connections", async () => podsIn(await calls(address, 40)).length === 1);
+  until("one pod for 40 connections", async () => podsIn(await calls(address, 40)).length === 1);
 
 const affinity = POLICIES.flatMap((externalTrafficPolicy) => {
   const name = externalTrafficPolicy.toLowerCase();
@@ -116,14 +123,14 @@ const affinity = POLICIES.flatMap((externalTrafficPolicy) => {
 
 const finalizer = upstream("the finalizer comes and goes with the type", async (services) => {
   const has = (count: number): Promise<unknown> =>
-    eventually(`${count} finalizers`, async () => (await serviceNamed("final")).finalizers.length === count);
+    until(`${count} finalizers`, async () => (await serviceNamed("final")).finalizers.length === count);
   await services.create("final", "web");
   await has(1);
   await change("final", { type: "ClusterIP", loadBalancerClass: null, ports: [HTTP] });
   await has(0);
   await change("final", LOAD_BALANCER);
   await has(1);
-  await kubectl("delete service final --timeout 60s");
+  await kubectl(`delete service final ${TIMEOUT}`);
   return "and the Service can be deleted";
 });
 
@@ -135,7 +142,7 @@ const withoutNodePorts = upstream("a Service works without node ports, and when 
   const sizes = await on("client", `curl -sSf -m 20 -H 'Connection: close' 'http://${address}/large?[1-6]' | wc -c`);
   expect(Number(sizes) === 6 * LARGE_BYTES, `${sizes.trim()} bytes in six downloads`);
   await change("bare", { allocateLoadBalancerNodePorts: true });
-  await eventually("a node port", async () => (await nodePort()) ?? false);
+  await until("a node port", async () => (await nodePort()) ?? false);
   await reachesBoth(address);
   return "also with six large downloads";
 });
@@ -144,7 +151,7 @@ const replacedPod = (where: string, app: string, node: number): ServiceCheck =>
   upstream(`a UDP client with a fixed port reaches a new pod on ${where} node`, async (services) => {
     const [old, heir] = [`${app}-1a`, `${app}-${node}b`];
     const [address] = await Promise.all([services.expose(app, app, { ports: [DNS] }), pods(old)]);
-    const reaches = (pod: string) => eventually(pod, async () => (await query(address, `-b ${CLIENT}#54321`)) === pod);
+    const reaches = (pod: string) => until(pod, async () => (await query(address, `-b ${CLIENT}#54321`)) === pod);
     await reaches(old);
     await pods(heir);
     await kubectl(`delete pod ${old} --wait=false`);
@@ -159,7 +166,7 @@ const rollingUpdate = (externalTrafficPolicy: string): ServiceCheck =>
       const name = `roll-${externalTrafficPolicy.toLowerCase()}`;
       const spec = { selector: { matchLabels: { app: name } }, template: podTemplate(name, 2) };
       await apply({ apiVersion: "apps/v1", kind: "DaemonSet", metadata: { name }, spec });
-      const rolledOut = (): Promise<string> => kubectl(`rollout status daemonset ${name} --timeout 180s`);
+      const rolledOut = (): Promise<string> => kubectl(`rollout status daemonset ${name} ${TIMEOUT}`);
       const [address] = await Promise.all([services.expose(name, name, { externalTrafficPolicy }), rolledOut()]);
       await reachesBoth(address);
       const curl = `curl -s -m 1 --rate 50/s -H Connection:close -w '%{stderr}=%{http_code}=' 'http://${address}/[1-99999]'`;
@@ -173,7 +180,7 @@ const rollingUpdate = (externalTrafficPolicy: string): ServiceCheck =>
   );
 
 const seesOnly = (caller: string, call: () => ReturnType<typeof calls>): Promise<string> =>
-  eventually(`only ${caller}`, async () => (await call()).every((answer) => answer.caller === caller) && caller);
+  until(`only ${caller}`, async () => (await call()).every((answer) => answer.caller === caller) && caller);
 
 const local = [
   upstream("with the policy Local, pods see the client's address", async (services) => {
@@ -192,8 +199,8 @@ const local = [
     const health = `curl -s -m 2 -o /dev/null -o /dev/null -w '%{http_code} ' http://{${NODE1},${NODE2}}:${healthCheckNodePort}/`;
     for (const [pod, codes] of Object.entries({ "moving-1a": "200 503 ", "moving-2a": "503 200 " })) {
       await pods(pod);
-      await eventually(`the codes ${codes}`, async () => (await on("client", health)) === codes);
-      await eventually(`only ${pod}`, async () => podsIn(await calls(address, 20)).join() === pod);
+      await until(`the codes ${codes}`, async () => (await on("client", health)) === codes);
+      await until(`only ${pod}`, async () => podsIn(await calls(address, 20)).join() === pod);
       await kubectl(`delete pod ${pod} --wait=false`);
     }
     return "node1, then node2";
@@ -212,7 +219,7 @@ const local = [
     await change("policy", { externalTrafficPolicy: "Cluster" });
     await addressOf("policy");
     const isKept = services.backends === "pods";
-    await eventually(isKept ? "the client as the caller" : "nodes as callers", async () =>
+    await until(isKept ? "the client as the caller" : "nodes as callers", async () =>
       (await calls(address, 20)).every(({ caller }) => (caller === CLIENT) === isKept),
     );
     await change("policy", LOCAL);
