@@ -48,9 +48,10 @@ export class BulkCheck {
     const destination = { address: vip, port: BULK_PORT };
     const plan = { source, destination, bytes: BULK_BYTES };
     const transfer = new BulkTransfer(plan, env.random.fork(), () => env.clock.nowMs());
-    await site.until("the bytes to arrive", 60_000, () =>
-      transfer.result === null && transfer.failure === null ? "no answer yet" : null,
-    );
+    await site.wait.until("the bytes to arrive", () => {
+      if (transfer.result !== null || transfer.failure !== null) return null;
+      return { text: `${transfer.bytesLeft} are left`, count: transfer.bytesLeft };
+    });
     const { result } = transfer;
     if (result === null) return transfer.failure;
     this.#results.set(vip, result);

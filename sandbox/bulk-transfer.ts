@@ -64,6 +64,8 @@ export class BulkTransfer {
   failure: string | null = null;
   readonly #sentHash: string;
   readonly #sentBytes: number;
+  readonly #connection: TcpHandle;
+  #isConnected = false;
 
   constructor(plan: BulkPlan, random: Random, nowMs: () => number) {
     const bytes = randomBytes(plan.bytes, random);
@@ -72,11 +74,12 @@ export class BulkTransfer {
     const startedMs = nowMs();
     const reader = new LineReader();
     const { address, port } = plan.destination;
-    plan.source.connect(
+    this.#connection = plan.source.connect(
       address,
       port,
       {
         connected: (connection) => {
+          this.#isConnected = true;
           connection.send(bytes);
           connection.close(); // closes this side only: the answer follows our last byte
         },
@@ -89,6 +92,11 @@ export class BulkTransfer {
       },
       startedMs,
     );
+  }
+
+  /** Number of bytes that have not arrived yet. */
+  get bytesLeft(): number {
+    return this.#isConnected ? this.#connection.unacknowledgedBytes() : this.#sentBytes;
   }
 
   #answered(text: string, elapsedMs: number): void {

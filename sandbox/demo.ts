@@ -12,7 +12,7 @@ import { BulkCheck } from "./bulk-check.js";
 import { countsText } from "./data-path.js";
 import type { ApiObject, OwnedPorts, ReplicaView } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
-import { finalOwnership } from "./final-ownership.js";
+import { finalOwnership, listPorts } from "./final-ownership.js";
 import { FlowGenerator, type FlowStatistics } from "./flow-generator.js";
 import { GrantWorkload } from "./grant-workload.js";
 import { hostDies } from "./host-death.js";
@@ -55,9 +55,9 @@ const OPENING_MAX = 20;
 /** Requests per second of all flows together, and the shortest interval in ms of one flow. */
 const REQUESTS_PER_SECOND = 250;
 const REQUEST_INTERVAL_MIN_MS = 2_000;
-/** Time in ms that grants are observed after the leader was killed; much longer than the expected gap. */
-const LEADER_WATCH_MS = 4_000;
-const MUX_WATCH_MS = 4_000;
+/** Times in ms that grants are observed: at first, and after a kill. Both are much longer than the expected gap. */
+const GRANTS_WATCH_MS = 2_000;
+const KILL_WATCH_MS = 4_000;
 
 export class Demo {
   readonly #site: EmbeddedSite;
@@ -170,7 +170,7 @@ export class Demo {
 
   async #start(): Promise<void> {
     const site = this.#site;
-    await site.whenReady(60_000);
+    await site.whenReady();
     const { status } = site.watch;
     const leader = leaderOf(status);
     this.#say(
@@ -179,15 +179,10 @@ export class Demo {
   }
 
   async #apply(): Promise<void> {
-    const { changes, inForce } = await this.#site.apply([
-      ...exampleObjects(this.#site.plan),
-      ...grantObjects(),
-      ...bulkObjects(),
-    ]);
+    const changes = await this.#site.apply([...exampleObjects(this.#site.plan), ...grantObjects(), ...bulkObjects()]);
     for (const change of changes) this.#say(change);
-    if (!inForce) throw new StepFailed("the VIPs are not in force on all MUXes");
     const { fabric, plan, env } = this.#site;
-    await this.#site.until("all MUXes to announce the VIP", 10_000, () => {
+    await this.#site.wait.until("all MUXes to announce the VIP", () => {
       const announcing = fabric.router
         .routes(env.clock.nowMs())
         .filter((route) => [...DEMO_VIPS, ...this.#bulk.vips].every((vip) => route.vips.includes(vip))).length;
@@ -202,12 +197,12 @@ export class Demo {
     fabric.add(this.#outbound);
     fabric.add(this.#udp);
     const { flows } = this.#options;
-    await this.#site.until("all flows to be answered", 60_000, () => {
+    await this.#site.wait.until("all flows to be answered", () => {
       const [inbound, outbound] = [this.#inbound.statistics(), this.#outbound.statistics()];
       this.#throwIfBroken();
-      return inbound.answeredOnce === flows && outbound.answeredOnce === flows
-        ? null
-        : `inbound ${inbound.answeredOnce} of ${flows}, outbound ${outbound.answeredOnce} of ${flows} answered`;
+      const count = 2 * flows - inbound.answeredOnce - outbound.answeredOnce;
+      const text = `inbound ${inbound.answeredOnce} of ${flows}, outbound ${outbound.answeredOnce} of ${flows} answered`;
+      return count === 0 ? null : { text, count };
     });
     const spread = (statistics: FlowStatistics): string =>
       [...statistics.spread]
@@ -224,14 +219,24 @@ export class Demo {
   }
 
   async #startGrants(): Promise<void> {
-    await this.#grants.start();
-    await this.#site.pause(2_000);
+    const { wait, env } = this.#site;
+    await wait.answer("the third-party client to be registered", () => this.#grants.start());
+    const startedMs = env.clock.nowMs();
+    await this.#observeGrants(startedMs, GRANTS_WATCH_MS);
     const { length } = this.#grants.answeredMs;
-    if (length === 0) throw new StepFailed(`no grant in 2 s (${this.#refusals()})`);
     this.#say(
-      `${GRANT_DIPS.length} requesters of a third-party client, ${length} grants in 2 s, through all ${this.#site.api.endpoints.length} replicas`,
+      `${GRANT_DIPS.length} requesters of a third-party client, ${length} grants in ${ms(env.clock.nowMs() - startedMs)}, through all ${this.#site.api.endpoints.length} replicas`,
     );
-    this.#ownedBefore = (await this.#site.api.snatList({ endpoint: null, stale: false })).blocks;
+    this.#ownedBefore = (await listPorts(this.#site, null)).blocks;
+  }
+
+  /** Waits for a grant after `sinceMs`, and until `forMs` have passed since then. */
+  async #observeGrants(sinceMs: number, forMs: number): Promise<void> {
+    const { wait, env } = this.#site;
+    await wait.until("grants", () => {
+      if ((this.#grants.answeredMs.at(-1) ?? 0) <= sinceMs) return `none has come (${this.#refusals()})`;
+      return env.clock.nowMs() < sinceMs + forMs ? "they are being observed" : null;
+    });
   }
 
   async #killLeader(): Promise<ReplicaView> {
@@ -243,27 +248,25 @@ export class Demo {
     const killedMs = clock.nowMs();
     site.supervisor.killAndHold(name);
     this.#say(`${name}, pid ${leader.pid}, gets SIGKILL`);
-    await site.until("a new leader", 15_000, async () => {
-      const next = leaderOf(await site.watch.refresh(false));
+    await site.wait.until("a new leader", async () => {
+      const next = leaderOf(await site.watch.ask());
       return next !== null && next.term > leader.term ? null : "none is elected";
     });
     this.#electionMs = clock.nowMs() - killedMs;
     const next = leaderOf(site.watch.status);
-    await site.pause(Math.max(0, LEADER_WATCH_MS - (clock.nowMs() - killedMs)));
+    await this.#observeGrants(clock.nowMs(), KILL_WATCH_MS - this.#electionMs);
     this.#leaderKillGapMs = longestGapMs(this.#grants.answeredMs, killedMs - 100, clock.nowMs());
     this.#say(
       `manager-${next?.nodeId ?? 0} leads in term ${next?.term ?? 0}; longest time without a grant ${ms(this.#leaderKillGapMs)}`,
     );
-    const since = this.#grants.answeredMs.filter((time) => time > killedMs).length;
-    if (since === 0) throw new StepFailed(`no grant since the leader's death (${this.#refusals()})`);
     return leader;
   }
 
   /** Waits for a leader: there is none for a moment if a busy machine has delayed its heartbeats. */
   async #leader(): Promise<ReplicaView> {
     let leader: ReplicaView | null = null;
-    await this.#site.until("a leader", 15_000, async () => {
-      leader = leaderOf(await this.#site.watch.refresh(false));
+    await this.#site.wait.until("a leader", async () => {
+      leader = leaderOf(await this.#site.watch.ask());
       return leader === null ? "none is elected" : null;
     });
     return leader!; // `until` has found it
@@ -275,14 +278,15 @@ export class Demo {
     const startedMs = clock.nowMs();
     const manager = site.plan.managers.find(({ nodeId }) => nodeId === killed.nodeId);
     if (manager === undefined) throw new StepFailed(`replica ${killed.nodeId} is not in the plan`);
-    const target = leaderOf(await site.watch.refresh(false))?.commitIndex ?? 0;
+    const target = (await this.#leader()).commitIndex;
     site.supervisor.start(manager.name);
-    await site.until(`${manager.name} to catch up`, 30_000, async () => {
-      const status = await site.watch.refresh(false);
+    await site.wait.until(`${manager.name} to catch up`, async () => {
+      const status = await site.watch.ask();
       const back = status.replicas.find((replica) => replica?.nodeId === killed.nodeId) ?? null;
       if (back === null) return "it does not answer yet";
       if (back.pid === killed.pid) return "the old process answers";
-      return back.appliedIndex >= target ? null : `applied ${back.appliedIndex} of ${target}`;
+      const count = target - back.appliedIndex;
+      return count <= 0 ? null : { text: `applied ${back.appliedIndex} of ${target}`, count };
     });
     this.#catchUpMs = clock.nowMs() - startedMs;
     this.#say(`${manager.name} is back and has caught up to index ${target} after ${ms(this.#catchUpMs)}`);
@@ -295,16 +299,11 @@ export class Demo {
     const killedMs = clock.nowMs();
     site.supervisor.killAndHold(victim.name);
     this.#say(`${victim.name} gets SIGKILL`);
-    await site.until("the router to notice", 10_000, () =>
+    await site.wait.until("the router to notice", () =>
       site.fabric.router.routes(clock.nowMs()).some((route) => route.mux === victim.name) ? "its routes stand" : null,
     );
     this.#say(`the router took its routes away after ${ms(clock.nowMs() - killedMs)}`);
-    await site.until("grants to go on", 20_000, () => {
-      const { answeredMs } = this.#grants;
-      // not empty
-      return answeredMs.length > 0 && answeredMs.at(-1)! > killedMs + 500 ? null : `no grant (${this.#refusals()})`;
-    });
-    await site.pause(Math.max(500, MUX_WATCH_MS - (clock.nowMs() - killedMs)));
+    await this.#observeGrants(clock.nowMs(), KILL_WATCH_MS - (clock.nowMs() - killedMs));
     this.#muxKillGapMs = longestGapMs(this.#grants.answeredMs, killedMs - 100, clock.nowMs());
     this.#say(`longest time without a grant ${ms(this.#muxKillGapMs)}`);
     await this.#everyFlowTalks();
@@ -316,8 +315,8 @@ export class Demo {
     const { clock } = site.env;
     const startedMs = clock.nowMs();
     site.supervisor.start(name);
-    await site.until(`${name} to be live and announce again`, 20_000, async () => {
-      const mux = muxesOf(await site.watch.refresh(false)).find((candidate) => candidate.name === name);
+    await site.wait.until(`${name} to be live and announce again`, async () => {
+      const mux = muxesOf(await site.watch.ask()).find((candidate) => candidate.name === name);
       if (mux?.state !== "live") return `it is ${mux?.state ?? "not known"}`;
       return site.fabric.router.routes(clock.nowMs()).some((route) => route.mux === name)
         ? null
@@ -330,8 +329,12 @@ export class Demo {
   /** Waits until every open flow was answered again, after the routes of the killed MUX are gone. */
   async #everyFlowTalks(): Promise<void> {
     const before = [this.#inbound.statistics().answers, this.#outbound.statistics().answers];
-    await this.#site.pause(this.#requestIntervalMs * 1.3);
-    this.#throwIfBroken();
+    const sinceMs = this.#site.env.clock.nowMs();
+    await this.#site.wait.until("all flows to go on", () => {
+      this.#throwIfBroken();
+      const count = this.#inbound.unansweredSince(sinceMs) + this.#outbound.unansweredSince(sinceMs);
+      return count === 0 ? null : { text: `${count} have no new answer yet`, count };
+    });
     const after = [this.#inbound.statistics().answers, this.#outbound.statistics().answers];
     this.#say(
       `all flows go on: ${after[0]! - before[0]!} inbound and ${after[1]! - before[1]!} outbound answers meanwhile`,
@@ -342,9 +345,9 @@ export class Demo {
     await this.#grants.stop();
     const spreadMs = this.#requestIntervalMs / 2;
     for (const flows of [this.#inbound, this.#outbound]) flows.finish(spreadMs);
-    await this.#site.until("all flows to end", spreadMs + 45_000, () => {
+    await this.#site.wait.until("all flows to end", () => {
       const open = this.#inbound.statistics().open + this.#outbound.statistics().open;
-      return open === 0 ? null : `${open} are open`;
+      return open === 0 ? null : { text: `${open} are open`, count: open };
     });
     this.#throwIfBroken();
   }

@@ -14,12 +14,15 @@ import { ManagerApi, type ApiObject } from "./control/manager-api.js";
 import { Fabric } from "./fabric.js";
 import { type DataFolder, LauncherError, type Site } from "./launcher/data-folder.js";
 import { firstPortInUse } from "./launcher/ports.js";
+import { processorWaits } from "./launcher/processor-waits.js";
 import { createSiteCertificates } from "./launcher/site-certificates.js";
 import { Supervisor, type ChildEvent } from "./launcher/supervisor.js";
 import { routerEventText } from "./live-view.js";
 import type { EcmpMode } from "./router-model.js";
 import { childPlans, type LocatorFamily, planSite, portsOf, type SitePlan } from "./site.js";
 import { connectedHosts, leaderOf, muxesOf, SiteWatch, type SiteStatus } from "./site-status.js";
+import { type Missing, Waiter } from "./waiter.js";
+import { WorkingTime } from "./working-time.js";
 
 export interface SiteOptions {
   /** Data folder, locked by the caller. */
@@ -27,6 +30,8 @@ export interface SiteOptions {
   readonly portBase: number;
   /** True: dead children are started again after 2 s. */
   readonly restart: boolean;
+  /** True: waits fail when a child ends by itself also after the start. */
+  readonly needsAllChildren?: boolean;
   readonly ecmp: EcmpMode;
   /** Address family of the outer headers; default "ipv4". */
   readonly locators?: LocatorFamily;
@@ -40,13 +45,12 @@ export interface SiteOptions {
 
 /** Name of the folder with the certificates. */
 const CERTIFICATES = "certificates";
-/** Pause in ms between two checks while waiting. */
-const POLL_MS = 200;
 /**
  * Shortest retransmission time-out in ms. With less, a machine that is busy while processes start would send most
  * packets twice.
  */
 const RTO_MIN_MS = 500;
+/** Limits of one attempt. */
 const APPLY_LIMITS = { deadlineMs: 20_000, hedgeMs: 3_000 };
 
 export class EmbeddedSite {
@@ -56,14 +60,13 @@ export class EmbeddedSite {
   readonly supervisor: Supervisor;
   readonly api: ManagerApi;
   readonly watch: SiteWatch;
+  readonly work: WorkingTime;
+  readonly wait: Waiter;
   readonly folder: DataFolder;
   #site: Site;
   readonly #childPlans: typeof childPlans;
   readonly #dnsZone: string | null;
-  /** Reason why the start failed, as reported by a child. */
-  #failure: LauncherError | null = null;
   #starting = true;
-  #stopping = false;
 
   private constructor(
     env: Env,
@@ -99,12 +102,11 @@ export class EmbeddedSite {
     );
     this.fabric.onRouterEvent = (event) => options.onEvent(routerEventText(event));
     this.watch.onLeader = ({ nodeId, term }) => options.onEvent(`manager-${nodeId} leads, term ${term}`);
-    this.supervisor.onEvent = (event) => this.#report(event, options.onEvent);
-    this.supervisor.onStartFailed = (name, reason) => {
-      const text = `${name} did not start: ${reason}`;
-      if (this.#starting) this.#failure ??= new LauncherError(`${text} (log: ${this.folder.logPath(name)})`);
-      else options.onEvent(text);
-    };
+    const pids = (): number[] => [process.pid, ...this.supervisor.list().flatMap(({ pid }) => pid ?? [])];
+    this.work = new WorkingTime(env.clock, () => processorWaits(pids()));
+    const logs = join(this.folder.path, "log");
+    this.wait = new Waiter({ clock: env.clock, work: this.work, say: options.onEvent, logs });
+    this.supervisor.onEvent = (event) => this.#report(event, options);
   }
 
   /** Starts the site. Throws a LauncherError with one clear line when it cannot. */
@@ -136,48 +138,41 @@ export class EmbeddedSite {
    * Resolves when a leader is elected, all MUXes are live and all hosts are connected. Throws when a child cannot
    * start.
    */
-  async whenReady(timeoutMs: number): Promise<void> {
-    const missing = (status: SiteStatus): string | null => {
-      if (leaderOf(status) === null) return "no leader";
-      const live = muxesOf(status).filter((mux) => mux.state === "live");
-      if (live.length < this.plan.muxes.length) return `${live.length} of ${this.plan.muxes.length} MUXes live`;
-      const hosts = connectedHosts(status);
-      return this.plan.hosts.every((host) => hosts.has(host.name))
-        ? null
-        : `${hosts.size} of ${this.plan.hosts.length} hosts connected`;
+  async whenReady(): Promise<void> {
+    const { managers, muxes, hosts } = this.plan;
+    const missing = (status: SiteStatus): Missing => {
+      const connected = connectedHosts(status);
+      const silent = status.replicas.filter((replica) => replica === null).length;
+      const noLeader = leaderOf(status) === null ? 1 : 0;
+      const notLive = Math.max(0, muxes.length - muxesOf(status).filter((mux) => mux.state === "live").length);
+      const away = hosts.filter((host) => !connected.has(host.name)).length;
+      if (noLeader + notLive + away === 0) return null;
+      const parts = [
+        `${managers.length - silent} of ${managers.length} Managers answer`,
+        noLeader === 1 ? "none leads" : "one leads",
+        `${muxes.length - notLive} of ${muxes.length} MUXes are live`,
+        `${hosts.length - away} of ${hosts.length} hosts are connected`,
+      ];
+      return { text: parts.join(", "), count: silent + noLeader + notLive + away };
     };
-    await this.until("the site to be ready", timeoutMs, async () => missing(await this.watch.refresh(false)));
+    await this.wait.until("the site to be ready", async () => missing(await this.watch.ask()));
     this.#starting = false;
   }
 
-  /** Applies objects through the public API. The cluster then counts as formed. */
-  async apply(
-    objects: readonly ApiObject[],
-  ): Promise<{ readonly changes: readonly string[]; readonly inForce: boolean }> {
-    const result = await this.api.apply(this.api.newSession(), objects, APPLY_LIMITS);
+  /** Applies objects through the public API, and waits until they are in force. Returns the changes. */
+  async apply(objects: readonly ApiObject[]): Promise<readonly string[]> {
+    const session = this.api.newSession();
+    const { changes } = await this.wait.answer(
+      "the objects to be applied",
+      () => this.api.apply({ ...session }, objects, APPLY_LIMITS),
+      ({ inForce }) => (inForce ? null : "they are not yet in force on all MUXes"),
+    );
     if (!this.#site.formed) {
       this.#site = { ...this.#site, formed: true };
       this.folder.writeSite(this.#site);
       this.#writeConfigs(); // from now on an empty folder of a replica is a loss
     }
-    return result;
-  }
-
-  /** Waits until `missing` returns null. Its text says what is missing. */
-  async until(what: string, timeoutMs: number, missing: () => Promise<string | null> | string | null): Promise<void> {
-    const { clock } = this.env;
-    const endMs = clock.nowMs() + timeoutMs;
-    for (;;) {
-      if (this.#failure !== null && this.#starting) throw this.#failure;
-      if (this.#stopping) return new Promise(() => undefined); // the site stops: nothing may continue
-      const still = await missing();
-      if (still === null) return;
-      if (clock.nowMs() >= endMs)
-        throw new LauncherError(
-          `waited ${Math.round(timeoutMs / 1_000)} s for ${what}: ${still} (logs: ${join(this.folder.path, "log")})`,
-        );
-      await this.pause(POLL_MS);
-    }
+    return changes;
   }
 
   pause(delayMs: number): Promise<void> {
@@ -187,7 +182,7 @@ export class EmbeddedSite {
   }
 
   async stop(): Promise<void> {
-    this.#stopping = true;
+    this.wait.stop();
     this.watch.stop();
     await this.supervisor.stop();
     this.api.close();
@@ -213,12 +208,18 @@ export class EmbeddedSite {
     }));
   }
 
-  #report(event: ChildEvent, say: (text: string) => void): void {
+  #report(event: ChildEvent, { onEvent: say, needsAllChildren = false }: SiteOptions): void {
     if (event.kind === "started") {
       say(`${event.name} started, pid ${event.pid}`);
       return;
     }
-    if (this.#failure !== null) return; // reported as the reason of the failed start
+    if (event.kind === "not-started" || (!event.isHeld && (this.#starting || needsAllChildren))) {
+      const what = event.kind === "not-started" || this.#starting ? "did not start" : "died";
+      const text = `${event.name} ${what}: ${event.reason} (log: ${this.folder.logPath(event.name)})`;
+      this.wait.fail(text);
+      if (!this.#starting) say(text);
+      return;
+    }
     const stays = event.next === "stays-down";
     const next = stays ? "it stays down; this starts it again:" : "starting it again in 2 s";
     say(`${event.name} (pid ${event.pid}) ended: ${event.reason}; ${next}`);

@@ -1,5 +1,5 @@
 /** Check at the end of the demo: every granted port still has its owner, and only one, on every replica. */
-import type { OwnedPorts } from "./control/manager-api.js";
+import type { OwnedPorts, SnatListing } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
 import { changedOwners, doublyOwned, type GrantLedger } from "./ownership.js";
 
@@ -11,6 +11,10 @@ export interface FinalOwnership {
   readonly failure: string | null;
 }
 
+/** Lists the owners of all ranges in the state of one replica; `endpoint` null: in the committed state. */
+export const listPorts = (site: EmbeddedSite, endpoint: number | null): Promise<SnatListing> =>
+  site.wait.answer("the list of SNAT ports", () => site.api.snatList({ endpoint, stale: endpoint !== null }));
+
 /** `before`: ports that were owned at an earlier time and never returned. */
 export async function finalOwnership(
   site: EmbeddedSite,
@@ -20,15 +24,15 @@ export async function finalOwnership(
   const doubled = new Set(ledger.conflicts);
   let lost: readonly string[] = ["the state could not be read"];
   try {
-    const final = await site.api.snatList({ endpoint: null, stale: false });
-    await site.until("all replicas to have applied everything", 15_000, async () => {
-      const { replicas } = await site.watch.refresh(false);
+    const final = await listPorts(site, null);
+    await site.wait.until("all replicas to have applied everything", async () => {
+      const { replicas } = await site.watch.ask();
       const behind = replicas.filter((replica) => replica === null || replica.appliedIndex < final.index).length;
-      return behind === 0 ? null : `${behind} are behind index ${final.index}`;
+      return behind === 0 ? null : { text: `${behind} are behind index ${final.index}`, count: behind };
     });
     lost = [...ledger.lost(final.blocks), ...changedOwners(before, final.blocks)];
     for (const [endpoint] of site.api.endpoints.entries()) {
-      const listing = await site.api.snatList({ endpoint, stale: true });
+      const listing = await listPorts(site, endpoint);
       for (const range of doublyOwned(listing.blocks)) doubled.add(range);
       for (const range of changedOwners(final.blocks, listing.blocks))
         doubled.add(`replica ${endpoint + 1} differs: ${range}`);

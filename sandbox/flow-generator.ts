@@ -85,6 +85,8 @@ interface Flow {
   handle: TcpHandle | null;
   /** Time in ms since which an answer is outstanding; null: none is. */
   waitingSinceMs: number | null;
+  /** Time in ms of the last answer; null: there was none. */
+  answeredMs: number | null;
   sequence: number;
   nextRequestMs: number;
   by: string | null;
@@ -178,6 +180,11 @@ export class FlowGenerator {
     };
   }
 
+  /** Returns the number of open flows without an answer after `sinceMs`. */
+  unansweredSince(sinceMs: number): number {
+    return [...this.#flows].filter(({ answeredMs }) => answeredMs === null || answeredMs <= sinceMs).length;
+  }
+
   /** Returns the longest wait since the last call, for a table by steps. */
   takeLongestStallMs(): number {
     const { longestStallMs } = this.statistics();
@@ -200,6 +207,7 @@ export class FlowGenerator {
       reader: new LineReader(),
       handle: null,
       waitingSinceMs: this.#nowMs,
+      answeredMs: null,
       sequence: 0,
       nextRequestMs: this.#nowMs,
       by: null,
@@ -266,6 +274,7 @@ export class FlowGenerator {
 
   #count(flow: Flow, by: string, saw: string): void {
     this.#answers++;
+    flow.answeredMs = this.#nowMs;
     if (flow.sequence === 1) this.#answeredOnce++;
     const key = this.#plan.direction === "inbound" ? by : saw.slice(0, saw.lastIndexOf(":"));
     this.#spread.set(key, (this.#spread.get(key) ?? 0) + 1);

@@ -2,13 +2,16 @@
 import type { IpAddress, Port } from "../lib/core/brands.js";
 import type { EmbeddedSite } from "./embedded-site.js";
 import { FlowGenerator } from "./flow-generator.js";
-import { connectedHosts } from "./site-status.js";
+import { connectedHosts, leaderOf } from "./site-status.js";
 
-/** Time in ms from the death until the first connection that counts. The Managers wait 2 s for the host's answer. */
+/**
+ * Time in ms from the death until the first connection that counts. The Managers wait 2 s for the host's answer. A busy
+ * machine gets up to as much working time.
+ */
 const NOTICED_MS = 4_000;
 const CONNECTIONS = 300;
 const OPENS_PER_SECOND = 100;
-/** Time in ms without an answer after which a connection has failed. */
+/** Working time in ms without an answer after which a connection has failed. */
 const ANSWERED_MS = 10_000;
 
 /** Returns the number of failed connections. Resolves when the host is back. */
@@ -21,7 +24,12 @@ export async function hostDies(
   const { name } = plan.hosts.at(-1)!; // the plan has three
   supervisor.killAndHold(name);
   say(`${name} gets SIGKILL`);
-  await site.pause(NOTICED_MS);
+  const noticed = site.wait.atMost(NOTICED_MS, `the death of ${name} to be noticed`, async () => {
+    const leader = leaderOf(await site.watch.ask());
+    if (!leader?.hosts.some((host) => host.name === name && host.silent !== "")) return "the Managers have not yet";
+    return leader.muxSafeIndex >= leader.appliedIndex ? null : "the MUXes have not yet";
+  });
+  await Promise.all([site.pause(NOTICED_MS), noticed]);
   const connections = new FlowGenerator(
     {
       direction: "inbound",
@@ -36,15 +44,17 @@ export async function hostDies(
     env.random.fork(),
   );
   fabric.add(connections);
-  const endMs = env.clock.nowMs() + (CONNECTIONS / OPENS_PER_SECOND) * 1_000 + ANSWERED_MS;
-  while (connections.statistics().answeredOnce < CONNECTIONS && env.clock.nowMs() < endMs) await site.pause(100);
+  await site.wait.atMost((CONNECTIONS / OPENS_PER_SECOND) * 1_000 + ANSWERED_MS, "the connections", () => {
+    const { answeredOnce } = connections.statistics();
+    return answeredOnce === CONNECTIONS ? null : `${answeredOnce} of ${CONNECTIONS} are answered`;
+  });
   fabric.remove(connections);
   const { answeredOnce, longestStallMs } = connections.statistics();
   const failed = CONNECTIONS - answeredOnce;
   say(`${failed} of ${CONNECTIONS} later connections failed; the slowest waited ${Math.round(longestStallMs)} ms`);
   supervisor.start(name);
-  await site.until(`${name} to be back`, 20_000, async () =>
-    connectedHosts(await site.watch.refresh(false)).has(name) ? null : "it is not connected",
+  await site.wait.until(`${name} to be back`, async () =>
+    connectedHosts(await site.watch.ask()).has(name) ? null : "it is not connected",
   );
   return failed;
 }

@@ -21,8 +21,6 @@ import { clockText, LiveView, type SiteEvent, type ViewModel } from "./live-view
 import { DEMO_VIP, exampleObjects, IPV6_VIP, PORT_BASE_DEFAULT, SERVER_PORT } from "./site.js";
 import { UdpProber } from "./udp-prober.js";
 
-/** Time limit in ms of a cold start, which takes a few seconds on a busy machine with two cores. */
-const READY_TIMEOUT_MS = 60_000;
 const EVENTS_KEPT = 50;
 const STATUS_INTERVAL_MS = 400;
 const HTTP = 80 as Port;
@@ -53,7 +51,16 @@ async function runDemo(env: Env, args: Arguments, folder: DataFolder, interrupte
   const onEvent = (text: string): void => {
     if (!isOver) print(`[${clockText(elapsedMs())}]        ${text}`);
   };
-  const site = await EmbeddedSite.start(env, { folder, portBase, restart: false, ecmp, locators, dnsZone, onEvent });
+  const site = await EmbeddedSite.start(env, {
+    folder,
+    portBase,
+    restart: false,
+    needsAllChildren: true,
+    ecmp,
+    locators,
+    dnsZone,
+    onEvent,
+  });
   const demo = new Demo(site, {
     flows: args.flows,
     print,
@@ -162,12 +169,11 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
 
 /** Starts the site and waits until it is ready. The first time it also applies the example. */
 async function begin(site: EmbeddedSite, onEvent: (text: string) => void): Promise<void> {
-  await site.whenReady(READY_TIMEOUT_MS);
+  await site.whenReady();
   onEvent("a leader is elected, all MUXes are live, all hosts are connected; try: npx ananta status");
   if (site.formed) return;
-  const { changes, inForce } = await site.apply(exampleObjects(site.plan));
-  for (const change of changes) onEvent(`applied: ${change}`);
-  onEvent(inForce ? "in force on all MUXes" : "not yet in force on all MUXes");
+  for (const change of await site.apply(exampleObjects(site.plan))) onEvent(`applied: ${change}`);
+  onEvent("in force on all MUXes");
 }
 
 async function main(): Promise<number> {

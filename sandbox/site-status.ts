@@ -18,6 +18,8 @@ export interface SiteStatus {
 
 /** Deadline in ms of one question: well above the usual time on a busy machine, and below two redraws. */
 const STATUS_DEADLINE_MS = 800;
+/** The same for waits, which need an answer however late it is. */
+const ASK_DEADLINE_MS = 20_000;
 
 export class SiteWatch {
   status: SiteStatus;
@@ -53,9 +55,14 @@ export class SiteWatch {
     this.#timer?.cancel();
   }
 
-  async refresh(withObjects: boolean): Promise<SiteStatus> {
+  /** Asks the replicas now, and waits also for slow ones. */
+  ask(): Promise<SiteStatus> {
+    return this.refresh(false, ASK_DEADLINE_MS);
+  }
+
+  async refresh(withObjects: boolean, deadlineMs = STATUS_DEADLINE_MS): Promise<SiteStatus> {
     const replicas = await Promise.all(
-      this.#api.endpoints.map((_, endpoint) => this.#api.status(endpoint, STATUS_DEADLINE_MS).catch(() => null)),
+      this.#api.endpoints.map((_, endpoint) => this.#api.status(endpoint, deadlineMs).catch(() => null)),
     );
     let { vips, snat, dataPaths } = this.status;
     if (withObjects) dataPaths = await scrapeDataPaths(this.#pages);

@@ -104,8 +104,10 @@ function writeLayouts() {
   const exports = Object.entries(kernelLayouts()).map(
     ([name, layouts]) => `export const ${name} = ${JSON.stringify(layouts)} as const;`,
   );
-  writeFileSync(path, [LAYOUTS_HEADER, ...exports].join("\n\n"));
-  execFileSync(process.execPath, [join(root, "node_modules", "oxfmt", "bin", "oxfmt"), path], { cwd: root });
+  const format = [join(root, "node_modules", "oxfmt", "bin", "oxfmt"), "--stdin-filepath", path];
+  const input = [LAYOUTS_HEADER, ...exports].join("\n\n");
+  const text = execFileSync(process.execPath, format, { cwd: root, input, encoding: "utf8" });
+  if (text !== readFileSync(path, "utf8")) writeFileSync(path, text); // a newer file would cause a new build
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {

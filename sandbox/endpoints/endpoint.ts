@@ -37,6 +37,8 @@ export interface TcpHandle {
   readonly tuple: Tuple;
   /** Sends bytes. Returns false when this side is closed. */
   send(payload: Uint8Array): boolean;
+  /** Number of bytes that were given to `send`, and that the peer has not acknowledged yet. */
+  unacknowledgedBytes(): number;
   close(): void;
   /** Resets the connection. The application gets the end "reset". */
   abort(): void;
@@ -261,6 +263,7 @@ export class Endpoint {
         this.#flush(connection);
         return taken;
       },
+      unacknowledgedBytes: () => state.unacked.length,
       close: () => {
         const opening = state.state === "syn-sent";
         tcp.close(state);

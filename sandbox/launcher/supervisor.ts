@@ -25,12 +25,15 @@ export interface ChildSpec {
 
 export type ChildEvent =
   | { readonly kind: "started"; readonly name: string; readonly pid: number }
+  | { readonly kind: "not-started"; readonly name: string; readonly reason: string }
   /** `reason` is the child's last log message, or the signal that ended it. */
   | {
       readonly kind: "ended";
       readonly name: string;
       readonly pid: number;
       readonly reason: string;
+      /** True: `killAndHold` or `endAndHold` has ended it. */
+      readonly isHeld: boolean;
       readonly next: "restart" | "stays-down";
     };
 
@@ -40,7 +43,6 @@ type State =
       readonly kind: "running" | "stopping";
       readonly process: ChildProcess;
       readonly pid: number;
-      readonly sinceMs: number;
       readonly logFrom: number;
     }
   | { readonly kind: "waiting"; readonly timer: NodeJS.Timeout };
@@ -53,16 +55,12 @@ interface Child {
 }
 
 const RESTART_AFTER_MS = 2_000;
-/** A child that ends within this time in ms most likely has a problem with its configuration, a port or its storage. */
-const STARTUP_MS = 8_000;
 const KILL_AFTER_MS = 5_000;
 /** Part of a log that is read for the last message: enough for an error with its stack. */
 const LOG_TAIL_BYTES = 16_384;
 
 export class Supervisor {
   onEvent: (event: ChildEvent) => void = () => undefined;
-  /** Called when a child ended by itself soon after its start, so that a restart is unlikely to help. */
-  onStartFailed: (name: string, reason: string) => void = () => undefined;
   readonly #children = new Map<string, Child>();
   readonly #restart: boolean;
   readonly #tether: string;
@@ -183,8 +181,9 @@ export class Supervisor {
 
   #spawn(child: Child): void {
     const { spec } = child;
+    const notStarted = (reason: string): void => this.onEvent({ kind: "not-started", name: spec.name, reason });
     if (!existsSync(spec.program)) {
-      this.onStartFailed(spec.name, `${spec.program} is missing: build first (npm run build)`);
+      notStarted(`${spec.program} is missing: build first (npm run build)`);
       return;
     }
     const log = openSync(spec.logFile, "a");
@@ -202,13 +201,12 @@ export class Supervisor {
     started.stdio[3]?.on("error", () => undefined); // the child has ended, which is reported below
     const { pid } = started;
     if (pid === undefined) {
-      started.once("error", (error) => this.onStartFailed(spec.name, error.message));
+      started.once("error", (error) => notStarted(error.message));
       return;
     }
-    const sinceMs = Date.now();
-    child.state = { kind: "running", process: started, pid, sinceMs, logFrom };
+    child.state = { kind: "running", process: started, pid, logFrom };
     void giveWay(pid);
-    started.once("exit", (code, signal) => this.#ended(child, { pid, sinceMs, logFrom, code, signal }));
+    started.once("exit", (code, signal) => this.#ended(child, { pid, logFrom, code, signal }));
     this.onEvent({ kind: "started", name: spec.name, pid });
   }
 
@@ -216,7 +214,6 @@ export class Supervisor {
     child: Child,
     end: {
       readonly pid: number;
-      readonly sinceMs: number;
       readonly logFrom: number;
       readonly code: number | null;
       readonly signal: NodeJS.Signals | null;
@@ -228,16 +225,12 @@ export class Supervisor {
     if (wasStopping) return;
     const reason =
       end.signal === null ? lastLogMessage(logFile, end.logFrom, `exit code ${end.code ?? 0}`) : `signal ${end.signal}`;
-    if (end.code !== null && end.code !== 0 && Date.now() - end.sinceMs < STARTUP_MS && !child.held) {
-      this.onStartFailed(name, reason);
-      if (this.#stopping) return;
-    }
     const next = this.#restart && !child.held ? "restart" : "stays-down";
     if (next === "restart") {
       const timer = setTimeout(() => this.#spawn(child), RESTART_AFTER_MS);
       child.state = { kind: "waiting", timer };
     }
-    this.onEvent({ kind: "ended", name, pid: end.pid, reason, next });
+    this.onEvent({ kind: "ended", name, pid: end.pid, reason, isHeld: child.held, next });
   }
 }
 

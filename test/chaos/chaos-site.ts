@@ -26,7 +26,6 @@ import { shopObjects, steadyObjects } from "./shop.js";
 import { SmallDisk } from "./small-disk.js";
 import { WorkClock } from "./work-clock.js";
 
-const READY_MS = 60_000;
 /** Time limit in ms until everything serves after a fault. */
 const REPAIRED_MS = 60_000;
 /** Interval in ms at which this program reads which hosts are silent. */
@@ -97,7 +96,7 @@ export class ChaosSite {
     const tell = site.supervisor.onEvent;
     site.supervisor.onEvent = (event) => {
       if (event.kind === "ended") mesh.processEnded(event.name);
-      else mesh.processStarted(event.name);
+      else if (event.kind === "started") mesh.processStarted(event.name);
       tell(event);
     };
     const started = new ChaosSite({ env, site, mesh, dataDisk, logDisk, diskOwner, say: onEvent }, () => {
@@ -105,7 +104,7 @@ export class ChaosSite {
       folder.unlock();
       temporary.remove();
     });
-    await site.whenReady(READY_MS);
+    await site.whenReady();
     void started.#watch();
     return started;
   }
@@ -123,10 +122,7 @@ export class ChaosSite {
     this.promises = new Promises(() => env.clock.nowMs());
     this.traffic = new Traffic(site, env.random.fork());
     this.operator = new Operator(site);
-    this.work = new WorkClock(env.clock, () => [
-      process.pid,
-      ...site.supervisor.list().flatMap(({ pid }) => (pid === null ? [] : [pid])),
-    ]);
+    this.work = new WorkClock(env.clock, site.work);
     this.processes = new Processes(site, this);
   }
 
@@ -134,7 +130,7 @@ export class ChaosSite {
   async configure(objects: readonly ApiObject[]): Promise<void> {
     const { site, operator } = this;
     const first = [...steadyObjects(site.plan), ...shopObjects(site.plan, operator.shop), ...objects];
-    if (!(await site.apply(first)).inForce) throw new Error("the VIPs are not in force on all MUXes");
+    await site.apply(first);
   }
 
   /** Sets the name of the fault in progress. Broken promises are attributed to it. */

@@ -36,22 +36,20 @@ it("a service that stops gets no new connections from either MUX, and gets them 
   const path = mkdtempSync(join(tmpdir(), "ananta-health-"));
   const folder = new DataFolder(path);
   folder.lock();
-  const events: string[] = [];
   const env = createNodeEnv({ name: "fabric", dataFolder: path, logTo: folder.logPath("fabric") });
-  const onEvent = (text: string): void => void events.push(text);
+  const onEvent = (): void => undefined;
   const site = await EmbeddedSite.start(env, { folder, portBase: 18_400, restart: false, ecmp: "plain", onEvent });
   try {
-    await site.whenReady(60_000);
+    await site.whenReady();
     const [machine, ...others] = site.fabric.machines.filter(({ address }) => !address.includes(":")).slice(0, 3);
     const dipOf = ({ address }: { readonly address: IpAddress }): string => address;
     const dip = dipOf(machine!);
     const rules = [{ name: "http", protocol: 6, port: 80, pool: "probed", backendPort: BACKEND_PORT }];
     const members = [machine!, ...others].map((one) => ({ dip: dipOf(one) }));
-    const applied = await site.apply([
+    await site.apply([
       { metadata: { name: "probed" }, backendPool: { members, probe: PROBE } },
       { metadata: { name: "probed" }, vip: { address: VIP, rules } },
     ]);
-    expect(applied.inForce, events.join("\n")).toBe(true);
 
     const endpoints = site.plan.managers.map(({ api }) => api).join(",");
     // Asynchronous, because the machines and the router run in this process and must not be blocked.

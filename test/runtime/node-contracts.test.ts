@@ -33,7 +33,7 @@ describe.each([
       client: clientEnv,
       anyAddress: "127.0.0.1:0",
       run: (promise) => promise,
-      until: async (predicate) => void (await until(predicate)),
+      until: (predicate) => until(predicate).then(() => undefined),
       pass: (ms) => sleep(ms),
       dispose: () => {
         env.tls?.store.stop();

@@ -94,6 +94,7 @@ function namedServer(name: () => string): IdentityServer {
               .replace(/by=\S+/, `by=${name()}`),
           ),
         ),
+      unacknowledgedBytes: () => connection.unacknowledgedBytes(),
       close: () => connection.close(),
       abort: () => connection.abort(),
     };

@@ -17,7 +17,6 @@ import { planMoves } from "./moves.js";
 import { ObjectsLoad, objectsOfLevel, specsOf } from "./objects-load.js";
 import { parseOptions, type Options } from "./options.js";
 
-const REFUSED_MS = 300_000;
 const DIPS = Array.from({ length: 8 }, (_, at) => `10.9.0.${at + 1}`);
 const GRANTS = { name: "upgrade-client", vip: "203.0.113.90" };
 
@@ -136,8 +135,8 @@ async function refusedReplica(mixed: MixedSite): Promise<readonly string[]> {
   await mixed.replace(name, OLD);
   const refusal = /at feature level \d|command batch of format \d|snapshot format \d/;
   const isTold = (): boolean => refusal.test(mixed.logOf(name).slice(before));
-  const problem = await mixed.site
-    .until("the old build to be refused", REFUSED_MS, () => (isTold() ? null : "it says nothing"))
+  const problem = await mixed.site.wait
+    .until("the old build to be refused", () => (isTold() ? null : "it says nothing"))
     .then(
       () => [],
       (caught: unknown) => [String(caught)],

@@ -22,9 +22,6 @@ export type Role = "manager" | "mux" | "agent";
 
 export const OLD: Form = { build: "old", tls: "off" };
 
-/** Time limits in ms for conditions that never hold. On a busy machine processes stand still for minutes. */
-const READY_MS = 600_000;
-const END_MS = 300_000;
 const OWN_BUILD = fileURLToPath(new URL("../..", import.meta.url));
 const PROGRAMS: Readonly<Record<Role, string>> = {
   manager: "manager/main.js",
@@ -98,7 +95,7 @@ export class MixedSite {
         temporary.remove();
       },
     );
-    await site.whenReady(READY_MS);
+    await site.whenReady();
     return mixed;
   }
 
@@ -131,7 +128,7 @@ export class MixedSite {
     supervisor.endAndHold(name);
     const child = (): ReturnType<typeof supervisor.list>[number] | undefined =>
       supervisor.list().find((other) => other.name === name);
-    await this.site.until(`${name} to end`, END_MS, () => (child()?.pid === null ? null : "it runs"));
+    await this.site.wait.until(`${name} to end`, () => (child()?.pid === null ? null : "it runs"));
     this.#writeSettings(name, form.tls);
     supervisor.useProgram(name, join(this.#builds[form.build], PROGRAMS[child()?.role ?? "manager"]));
     this.#running.set(name, form);
@@ -156,15 +153,15 @@ export class MixedSite {
   /** Waits until all members answer, all MUXes are live and all hosts are connected. */
   async whenWell(): Promise<void> {
     const { site } = this;
-    await site.until("all replicas to follow a leader", READY_MS, async () => {
+    await site.wait.until("all replicas to follow a leader", async () => {
       const answers = await Promise.all(
         site.plan.managers.map((_, at) => site.api.status(at, 1_000).catch(() => null)),
       );
       const silent = answers.findIndex((answer) => answer === null || answer.leader === 0);
       return silent < 0 ? null : `replica ${silent + 1} does not`;
     });
-    await site.whenReady(READY_MS);
-    await site.until("`ananta status` to exit 0", READY_MS, async () => {
+    await site.whenReady();
+    await site.wait.until("`ananta status` to exit 0", async () => {
       const { code, output } = await this.ananta("status");
       return code === 0 ? null : `it exits ${code}: ${output}`;
     });
@@ -173,7 +170,7 @@ export class MixedSite {
   /** Waits until the metrics of no Manager report a connection in plain text. */
   async whenEncrypted(): Promise<void> {
     const { site } = this;
-    await site.until("all connections to be encrypted", READY_MS, async () => {
+    await site.wait.until("all connections to be encrypted", async () => {
       for (const { name, ops } of site.plan.managers) {
         const text = await (await fetch(`http://${ops}/metrics`)).text();
         const count = /^ananta_accepted_connections\{encryption="none"\} (\d+)$/m.exec(text)?.[1];

@@ -37,7 +37,6 @@ export interface Victim {
 }
 
 export const OWN_BUILD = fileURLToPath(new URL("../../..", import.meta.url));
-const READY_MS = 60_000;
 const BACK_MS = 30_000;
 const POLL_MS = 50;
 const BLOCKS_KEPT = 10;
@@ -73,10 +72,9 @@ export class AnantaSite {
     const forget = atExit(() => {
       for (const { pid } of site.supervisor.list()) if (pid !== null) process.kill(pid, "SIGKILL");
     });
-    await site.whenReady(READY_MS);
+    await site.whenReady();
     const pools = poolsOf(load);
-    const { inForce } = await site.apply([...exampleObjects(site.plan), ...pools.flatMap(({ objects }) => objects)]);
-    assert(inForce, "the VIPs are in force on all MUXes");
+    await site.apply([...exampleObjects(site.plan), ...pools.flatMap(({ objects }) => objects)]);
     const grants = new GrantWorkload(env, site.api, {
       host: "benchmark",
       dips: pools.flatMap(({ dips }) => dips),

@@ -1,0 +1,15 @@
+/** Reader of the time that processes have waited for a processor: the second field of /proc/PID/schedstat. */
+import { readFileSync } from "node:fs";
+
+/** Returns the wait in ms of each main thread since its start, by pid. It is empty on other systems than Linux. */
+export function processorWaits(pids: readonly number[]): ReadonlyMap<number, number> {
+  const waits = new Map<number, number>();
+  for (const pid of pids) {
+    try {
+      waits.set(pid, Number(readFileSync(`/proc/${pid}/schedstat`, "latin1").split(" ")[1]) / 1e6);
+    } catch {
+      // it has ended
+    }
+  }
+  return waits;
+}
