@@ -7,7 +7,7 @@ import { shrink } from "./shrink.js";
 import { drawPlan, type WorldPlan } from "./world-plan.js";
 
 describe("one seed, one world", () => {
-  test("the same seed gives the same trace, line for line", { timeout: 120_000 }, async () => {
+  test("the same seed gives the same trace, line for line", async () => {
     const seed = testSeed("determinism");
     const lines: string[][] = [[], []];
     const first = await runWorld(drawPlan(seed), (line) => lines[0]?.push(line));
@@ -18,7 +18,7 @@ describe("one seed, one world", () => {
     expect(lines[0]?.length).toBeGreaterThan(50);
   });
 
-  test("another seed gives another trace", { timeout: 120_000 }, async () => {
+  test("another seed gives another trace", async () => {
     const [a, b] = [testSeed("this"), testSeed("that")];
     const plan = (seed: number): WorldPlan => ({ ...drawPlan(seed), faultMs: 300, faults: [] });
     expect((await runWorld(plan(a))).traceHash).not.toBe((await runWorld(plan(b))).traceHash);

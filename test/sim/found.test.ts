@@ -15,19 +15,11 @@ function planOf(name: string): WorldPlan {
 }
 
 describe("worlds that once violated an invariant", () => {
-  test(
-    "a leader that joined after a replica fell behind: the replica waits for its address",
-    { timeout: 120_000 },
-    async () => {
-      expect((await runWorld(planOf("found-113"))).violation).toBeNull();
-    },
-  );
+  test("a leader that joined after a replica fell behind: the replica waits for its address", async () => {
+    expect((await runWorld(planOf("found-113"))).violation).toBeNull();
+  });
 
-  test(
-    "a broken link to the leader whose other end sends no close: the next link opens its own connection",
-    { timeout: 120_000 },
-    async () => {
-      expect((await runWorld(planOf("found-1387313742"))).violation).toBeNull();
-    },
-  );
+  test("a broken link to the leader whose other end sends no close: the next link opens its own connection", async () => {
+    expect((await runWorld(planOf("found-1387313742"))).violation).toBeNull();
+  });
 });

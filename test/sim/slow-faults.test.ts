@@ -22,7 +22,6 @@ const QUIET: WorldPlan = {
   raft: { tickMs: 40, heartbeatMs: 120, electionTimeoutMinMs: 600, electionTimeoutMaxMs: 1_000 },
   clients: { requesters: 1, pauseMs: 60, portsMax: 8, objects: 0, operatorPauseMs: 900, flows: 2 },
 };
-const TIME_LIMIT = { timeout: 120_000 };
 
 /** Returns a fault whose first draws, each below `bound`, are these. They choose its targets. */
 function fault(kind: FaultKind, atMs: number, forMs: number, bound = 1, draws: readonly number[] = []): Fault {
@@ -39,11 +38,11 @@ async function run(faults: readonly Fault[], faultMs = QUIET.faultMs): Promise<{
   return { grants, trace: lines.join("\n") };
 }
 
-describe("a slow fault has an effect", TIME_LIMIT, () => {
+describe("a slow fault has an effect", () => {
   let quietGrants = 0;
   beforeAll(async () => {
     quietGrants = (await run([])).grants;
-  }, TIME_LIMIT.timeout);
+  });
 
   test.each([
     fault("2 % of a core", 0, 2_999, 6, [0]), // all Managers
@@ -63,16 +62,12 @@ describe("a slow fault has an effect", TIME_LIMIT, () => {
   });
 });
 
-test(
-  "a host of which the leader hears nothing loses its name to a second clone, and sends on",
-  TIME_LIMIT,
-  async () => {
-    const faults = [
-      fault("cloned host", 0, 100, 2, [0]),
-      fault("partition, symmetric", 1_000, 7_000, 2, [0, 0, 0, 1, 1, 1, 0]), // both MUXes and host-1
-      fault("slow name look-ups", 1_500, 1), // breaks the leader's stream to the host
-      fault("cloned host", 4_000, 3_900, 2, [0]),
-    ];
-    expect((await run(faults, 8_000)).trace).toContain("clone > following a replica");
-  },
-);
+test("a host of which the leader hears nothing loses its name to a second clone, and sends on", async () => {
+  const faults = [
+    fault("cloned host", 0, 100, 2, [0]),
+    fault("partition, symmetric", 1_000, 7_000, 2, [0, 0, 0, 1, 1, 1, 0]), // both MUXes and host-1
+    fault("slow name look-ups", 1_500, 1), // breaks the leader's stream to the host
+    fault("cloned host", 4_000, 3_900, 2, [0]),
+  ];
+  expect((await run(faults, 8_000)).trace).toContain("clone > following a replica");
+});

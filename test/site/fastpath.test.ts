@@ -29,45 +29,41 @@ const sentDirectly = (site: WholeSite): readonly number[] =>
 const sum = (numbers: readonly number[]): number => numbers.reduce((total, one) => total + one, 0);
 
 describe("services that reach each other by their VIPs", () => {
-  it(
-    "send less than 1 % of their bytes through MUXes, and all of them once FastPath is off",
-    { timeout: 300_000 },
-    async () => {
-      const site = await WholeSite.start(
-        { name: "fastpath", hosts: [["10.0.1.1"], ["10.0.2.1"]] },
-        ...callers(["10.0.1.1"]),
-        poolObject("servers", ["10.0.2.1"]),
-        server(String(BULK_PORT), true),
+  it("send less than 1 % of their bytes through MUXes, and all of them once FastPath is off", async () => {
+    const site = await WholeSite.start(
+      { name: "fastpath", hosts: [["10.0.1.1"], ["10.0.2.1"]] },
+      ...callers(["10.0.1.1"]),
+      poolObject("servers", ["10.0.2.1"]),
+      server(String(BULK_PORT), true),
+    );
+    /** Number of bytes that MUXes received during an upload. */
+    const upload = async (): Promise<number> => {
+      const before = site.muxTraffic().bytes;
+      const transfer = new BulkTransfer(
+        { source: site.machine(1), destination: destination(SERVER_VIP, 80), bytes: BYTES },
+        createRandom(site.world.seed),
+        () => site.nowMs,
       );
-      /** Number of bytes that MUXes received during an upload. */
-      const upload = async (): Promise<number> => {
-        const before = site.muxTraffic().bytes;
-        const transfer = new BulkTransfer(
-          { source: site.machine(1), destination: destination(SERVER_VIP, 80), bytes: BYTES },
-          createRandom(site.world.seed),
-          () => site.nowMs,
-        );
-        await site.world.runUntil(() => transfer.result !== null || transfer.failure !== null, 60_000, "the upload");
-        expect(transfer.failure).toBeNull();
-        expect(transfer.result).toMatchObject({ isWhole: true, bytes: BYTES });
-        return site.muxTraffic().bytes - before;
-      };
+      await site.world.runUntil(() => transfer.result !== null || transfer.failure !== null, 60_000, "the upload");
+      expect(transfer.failure).toBeNull();
+      expect(transfer.result).toMatchObject({ isWhole: true, bytes: BYTES });
+      return site.muxTraffic().bytes - before;
+    };
 
-      const withFastpath = await upload();
-      await site.advance(500); // both FINs
-      const [fromCaller = 0, fromServer = 0] = sentDirectly(site);
-      expect(withFastpath / BYTES, "of all bytes").toBeLessThan(0.01);
-      expect(fromCaller * MSS, "data").toBeGreaterThan(BYTES * 0.99);
-      expect(fromServer, "and acknowledgements").toBeGreaterThan(100);
-      expect(site.agents.map((agent) => agent.dataplane.fastpath().fellBack)).toEqual([0, 0]);
+    const withFastpath = await upload();
+    await site.advance(500); // both FINs
+    const [fromCaller = 0, fromServer = 0] = sentDirectly(site);
+    expect(withFastpath / BYTES, "of all bytes").toBeLessThan(0.01);
+    expect(fromCaller * MSS, "data").toBeGreaterThan(BYTES * 0.99);
+    expect(fromServer, "and acknowledgements").toBeGreaterThan(100);
+    expect(site.agents.map((agent) => agent.dataplane.fastpath().fellBack)).toEqual([0, 0]);
 
-      // The traffic moves from the hosts back to the MUXes, as their counters show.
-      await site.apply(server(String(BULK_PORT), false));
-      expect(await upload()).toBeGreaterThan(BYTES);
-      expect(sentDirectly(site)).toEqual([fromCaller, fromServer]);
-      await site.stop();
-    },
-  );
+    // The traffic moves from the hosts back to the MUXes, as their counters show.
+    await site.apply(server(String(BULK_PORT), false));
+    expect(await upload()).toBeGreaterThan(BYTES);
+    expect(sentDirectly(site)).toEqual([fromCaller, fromServer]);
+    await site.stop();
+  });
 
   it("keep their connections when FastPath ends for them on a MUX that never saw them, in a pool that has changed", async () => {
     const hosts = [["10.0.1.1", "10.0.1.2"], ["10.0.2.1"], ["10.0.3.1"], ["10.0.4.1"], ["10.0.5.1"]];

@@ -11,7 +11,7 @@ const HOSTS = [0, 1, 2, 3, 4].map((host) => DIPS.filter((_, at) => at % 5 === ho
 const FLOWS = 200;
 const web = (count: number) => poolObject("web", DIPS.slice(0, count));
 
-test("every connection keeps its machine, also when its MUX dies afterwards", { timeout: 120_000 }, async () => {
+test("every connection keeps its machine, also when its MUX dies afterwards", async () => {
   const site = await WholeSite.start(
     {
       name: "large pool",

@@ -62,7 +62,7 @@ it("a burst of 5,000 lasting connections/s after a long rest does not wait, thou
   expect(waited(site, 1)).toBe(0);
   await site.managers.restart(leader);
   await site.stop();
-}, 120_000);
+});
 
 const IDLE = Array.from({ length: 27 }, (_, at) => `10.0.9.${at + 1}`);
 
@@ -108,4 +108,4 @@ it("after a greedy machine, a second one connects at once, and has its fair shar
   const cut = greedy.statistics().broken.filter(({ saw }) => saw !== null);
   expect(cut, "no open connection is cut").toEqual([]);
   await site.stop();
-}, 600_000);
+});

@@ -20,7 +20,7 @@ const statesOf = (site: WholeSite, dip: string): readonly string[] => [
 it.each([
   ["before the deletion", (): boolean => true],
   ["after it has acknowledged the deletion's first entry", (site: WholeSite) => site.vipIds().length === 0],
-])("a host that loses the Managers %s keeps its ranges until it is back", { timeout: 120_000 }, async (when, isDue) => {
+])("a host that loses the Managers %s keeps its ranges until it is back", async (when, isDue) => {
   const site = await WholeSite.start(
     { name: `reclaim ${when}`, hosts: [[CONNECTED], [CUT_OFF], [NEW]], muxes: 2 },
     poolObject("web", [CONNECTED, CUT_OFF]),

@@ -18,7 +18,7 @@ const decoder = new TextDecoder();
 const bytes = (value: string): Uint8Array => new TextEncoder().encode(value);
 
 describe("a TCP service", () => {
-  it("receives ten million random bytes unchanged", { timeout: 300_000 }, async () => {
+  it("receives ten million random bytes unchanged", async () => {
     const site = await WholeSite.start(
       { name: "ten million bytes", hosts: [["10.0.1.1"], ["10.0.2.1"]] },
       poolObject("stores", ["10.0.1.1", "10.0.2.1"]),
@@ -89,7 +89,7 @@ describe("a TCP service", () => {
     await site.stop();
   });
 
-  it("sends replies directly: MUXes carry less than 3 % of a download's bytes", { timeout: 300_000 }, async () => {
+  it("sends replies directly: MUXes carry less than 3 % of a download's bytes", async () => {
     const site = await WholeSite.start(
       { name: "a download", hosts: [["10.0.1.1"]] },
       poolObject("films", ["10.0.1.1"]),

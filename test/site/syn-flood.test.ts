@@ -208,75 +208,63 @@ class Site {
 }
 
 describe("a SYN flood on one VIP", () => {
-  it(
-    "is isolated within five seconds; other VIPs lose nothing, no MUX dies, and the VIP returns",
-    { timeout: 300_000 },
-    async () => {
-      const site = new Site("syn flood");
-      await site.start(CAPACITY);
-      for (let i = 0; i < 20; i++) await site.step(0);
-      const beganAtMs = site.world.nowMs;
-      let goneAtMs: number | null = null;
-      let backAtMs: number | null = null;
-      for (let i = 0; i < 400 && backAtMs === null; i++) {
-        await site.step(i < 80 ? FLOOD : 0);
-        if (goneAtMs === null && site.announcing(VICTIM) === 0) {
-          goneAtMs = site.world.nowMs;
-          expect(site.condition()).toMatch(/^overload: \d+ packets\/s on [1-8] overloaded MUXes/);
-          for (const other of OTHERS) expect(site.announcing(other)).toBe(MUXES);
-        } else if (goneAtMs !== null && site.announcing(VICTIM) === MUXES) backAtMs = site.world.nowMs;
-      }
-      const isolatedMs = (goneAtMs ?? Infinity) - beganAtMs;
-      const restoredMs = (backAtMs ?? Infinity) - (goneAtMs ?? 0);
-      expect(isolatedMs).toBeLessThanOrEqual(5_000);
-      expect(Math.round(restoredMs / 1_000)).toBe(RESTORE_SECONDS);
-      for (let i = 0; i < 20; i++) await site.step(0);
-      expect({ lostOfOthers: site.lostOfOthers, dead: site.dead }).toEqual({ lostOfOthers: 0, dead: 0 });
-      expect(site.condition()).toBe("announced");
-      console.info(
-        `flood isolated after ${isolatedMs} ms, restored ${restoredMs} ms later, 0 segments of other VIPs lost`,
-      );
-      await site.stop();
-    },
-  );
+  it("is isolated within five seconds; other VIPs lose nothing, no MUX dies, and the VIP returns", async () => {
+    const site = new Site("syn flood");
+    await site.start(CAPACITY);
+    for (let i = 0; i < 20; i++) await site.step(0);
+    const beganAtMs = site.world.nowMs;
+    let goneAtMs: number | null = null;
+    let backAtMs: number | null = null;
+    for (let i = 0; i < 400 && backAtMs === null; i++) {
+      await site.step(i < 80 ? FLOOD : 0);
+      if (goneAtMs === null && site.announcing(VICTIM) === 0) {
+        goneAtMs = site.world.nowMs;
+        expect(site.condition()).toMatch(/^overload: \d+ packets\/s on [1-8] overloaded MUXes/);
+        for (const other of OTHERS) expect(site.announcing(other)).toBe(MUXES);
+      } else if (goneAtMs !== null && site.announcing(VICTIM) === MUXES) backAtMs = site.world.nowMs;
+    }
+    const isolatedMs = (goneAtMs ?? Infinity) - beganAtMs;
+    const restoredMs = (backAtMs ?? Infinity) - (goneAtMs ?? 0);
+    expect(isolatedMs).toBeLessThanOrEqual(5_000);
+    expect(Math.round(restoredMs / 1_000)).toBe(RESTORE_SECONDS);
+    for (let i = 0; i < 20; i++) await site.step(0);
+    expect({ lostOfOthers: site.lostOfOthers, dead: site.dead }).toEqual({ lostOfOthers: 0, dead: 0 });
+    expect(site.condition()).toBe("announced");
+    console.info(
+      `flood isolated after ${isolatedMs} ms, restored ${restoredMs} ms later, 0 segments of other VIPs lost`,
+    );
+    await site.stop();
+  });
 
   // A repeated attacker gains nothing by a change of leader, because the number of withdrawals is in the log.
-  it(
-    "that returns after a change of leader causes a withdrawal of twice the duration",
-    { timeout: 300_000 },
-    async () => {
-      const site = new Site("flood after a change of leader");
-      await site.start(CAPACITY);
-      for (let attack = 1; attack <= 3; attack++) {
-        for (let i = 0; i < 100 && site.announcing(VICTIM) > 0; i++) await site.step(FLOOD);
-        expect(site.announcing(VICTIM)).toBe(0);
-        const goneAtMs = site.world.nowMs;
-        if (attack === 2) await site.changeLeader();
-        for (let i = 0; i < 400 && site.announcing(VICTIM) < MUXES; i++) await site.world.advance(500);
-        // Measured from outside, so it includes heartbeats of MUXes and this loop's step.
-        const seenMs = site.world.nowMs - goneAtMs;
-        const expectedMs = 2 ** (attack - 1) * RESTORE_SECONDS * 1_000;
-        expect(seenMs).toBeGreaterThanOrEqual(expectedMs - 1_000);
-        expect(seenMs).toBeLessThanOrEqual(expectedMs + 1_500);
-        if (attack === 1) await site.changeLeader();
-        for (let i = 0; i < 20; i++) await site.step(0);
-      }
-      await site.stop();
-    },
-  );
+  it("that returns after a change of leader causes a withdrawal of twice the duration", async () => {
+    const site = new Site("flood after a change of leader");
+    await site.start(CAPACITY);
+    for (let attack = 1; attack <= 3; attack++) {
+      for (let i = 0; i < 100 && site.announcing(VICTIM) > 0; i++) await site.step(FLOOD);
+      expect(site.announcing(VICTIM)).toBe(0);
+      const goneAtMs = site.world.nowMs;
+      if (attack === 2) await site.changeLeader();
+      for (let i = 0; i < 400 && site.announcing(VICTIM) < MUXES; i++) await site.world.advance(500);
+      // Measured from outside, so it includes heartbeats of MUXes and this loop's step.
+      const seenMs = site.world.nowMs - goneAtMs;
+      const expectedMs = 2 ** (attack - 1) * RESTORE_SECONDS * 1_000;
+      expect(seenMs).toBeGreaterThanOrEqual(expectedMs - 1_000);
+      expect(seenMs).toBeLessThanOrEqual(expectedMs + 1_500);
+      if (attack === 1) await site.changeLeader();
+      for (let i = 0; i < 20; i++) await site.step(0);
+    }
+    await site.stop();
+  });
 
   // Control experiment: it shows that the model can fail, and what the protection prevents.
-  it(
-    "kills one MUX after another if packets are not dropped and the VIP is not withdrawn",
-    { timeout: 300_000 },
-    async () => {
-      const site = new Site("cascade");
-      await site.start(0);
-      for (let i = 0; i < 20; i++) await site.step(0);
-      for (let i = 0; i < 60; i++) await site.step(FLOOD);
-      expect(site.dead).toBe(MUXES);
-      expect(site.lostOfOthers).toBeGreaterThan(0);
-      await site.stop();
-    },
-  );
+  it("kills one MUX after another if packets are not dropped and the VIP is not withdrawn", async () => {
+    const site = new Site("cascade");
+    await site.start(0);
+    for (let i = 0; i < 20; i++) await site.step(0);
+    for (let i = 0; i < 60; i++) await site.step(FLOOD);
+    expect(site.dead).toBe(MUXES);
+    expect(site.lostOfOthers).toBeGreaterThan(0);
+    await site.stop();
+  });
 });
