@@ -1,5 +1,5 @@
 /**
- * Records what the newest release stores on a server, for test/released/stored.test.ts. The release founds a site, gets
+ * Records what the newest release stores on a server, for stored-server.test.ts. The release founds a site, gets
  * objects of every kind and some connections, and is frozen as by a crash. The archive has the folders of web1, and in
  * `said/` what the release itself reports about them.
  */
