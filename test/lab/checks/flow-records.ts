@@ -3,7 +3,7 @@ import { rmSync } from "node:fs";
 import { eventually, until } from "../../kit/until.js";
 import { answerTo } from "../diagnosis/tool.js";
 import { ananta } from "../site/ananta.js";
-import { DEADLINE_SECONDS, labProgram, on, Program, sleep } from "../site/commands.js";
+import { labProgram, on, Program, sleep } from "../site/commands.js";
 import { vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, vipOf } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
@@ -19,10 +19,6 @@ const PORT = 7777;
 const IDLE_SECONDS = 5;
 /** A server that resets connections after some seconds without data, as many proxies do. */
 const RESETTING = `node -e "require('net').createServer((c) => setTimeout(() => c.resetAndDestroy(), ${IDLE_SECONDS * 1_000})).listen(${PORT})"`;
-
-/** Opens a connection from this port of the client that sends nothing, and waits for its end. */
-const idleCurl = (localPort: number, address: string): Promise<string> =>
-  new Program("client", `curl -s -m ${DEADLINE_SECONDS} --local-port ${localPort} telnet://${address}:7000`).ended();
 
 /**
  * Waits until the host has recorded what `wanted` describes, and returns the line of the answer that has it. The
@@ -150,7 +146,8 @@ export const flowRecords: readonly Check[] = [
 
       new Program(CONTAINER.name, RESETTING);
       await listening(CONTAINER.name, PORT);
-      await Promise.all([2, 3, 4, 5, 6, 7].map((n) => idleCurl(45_000 + n, address)));
+      for (let port = 45_002; port <= 45_007; port++)
+        new Program("client", `curl -s --local-port ${port} telnet://${vip}`); // it sends nothing
       const reset = await why(45_002, /^Result: +reset by the server after ([4-9]|\d\d+)\.\d s without data$/, vip);
       return `${silent}; ${reset}; ${await why(45_002, /^Pattern: .*a timer of the server, not of Ananta/, vip)}`;
     },

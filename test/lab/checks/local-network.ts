@@ -41,13 +41,17 @@ async function takeOver(): Promise<string> {
   const owner = await eventually(muxOfVip);
   const startMs = performance.now();
   await stopProcess(`mux${owner}`, "SIGKILL");
+  // The kernel of a killed MUX forwards for a while, so an answer alone does not show a successor.
+  const successor = await until("another MUX to answer for the VIP", async () => {
+    const now = await muxOfVip();
+    return now !== owner && now;
+  });
   await untilServed();
   const goneMs = performance.now() - startMs;
   const after = await downloads.alive();
-  const successor = await eventually(muxOfVip);
   await downloads.stop();
   return expect(
-    after === DOWNLOADS && successor !== owner,
+    after === DOWNLOADS,
     `mux${owner} answered for the VIP, and mux${successor} ${measured("layer2TakeOverMs", goneMs)} after its end; ` +
       `${after} of ${DOWNLOADS} open downloads went on`,
   );

@@ -144,7 +144,7 @@ export const sleep = (ms: number): Promise<void> =>
 
 /**
  * Repeats `test` until it returns something other than false, null or undefined, without an error. Throws after
- * `seconds`.
+ * `seconds`. Checks use `until` of the kit, unless the shared deadline is too short, as for an emulated guest.
  */
 export async function until<T>(
   what: string,

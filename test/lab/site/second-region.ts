@@ -3,7 +3,8 @@
  * shares nothing with the site of the lab, the region "west", but the file with the global endpoints.
  */
 import { rmSync, writeFileSync } from "node:fs";
-import { program, startManager } from "./ananta.js";
+import { until } from "../../kit/until.js";
+import { ananta, program, startManager } from "./ananta.js";
 import { on } from "./commands.js";
 import { removeNamespaces } from "./namespaces.js";
 import { connect, makeServer, useGateways } from "./network.js";
@@ -71,4 +72,5 @@ export async function removeEast(): Promise<void> {
 export async function restartManagerOfWest(isFront: boolean): Promise<void> {
   await stopProcess(`manager${WEST_MANAGER}`);
   startManager(WEST_MANAGER, isFront ? { dns: dnsOf("west"), healthAddress: `${WEST_DNS}:${HEALTH_PORT}` } : {});
+  await until("the Managers of the west", () => ananta("get vips")); // it may be the only one
 }
