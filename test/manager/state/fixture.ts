@@ -2,7 +2,7 @@
  * A state machine whose clock and log the test controls, with short functions for requests of operators, agents and
  * MUXes. Every command is encoded and decoded as in the real log.
  */
-import { expect, vi } from "vitest";
+import { expect } from "vitest";
 import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, Port } from "../../../lib/core/brands.js";
 import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
@@ -27,9 +27,6 @@ import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-p
 import type { VipRule, VipSpec } from "../../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult, CommandValue } from "../../../manager/state/commands/results.js";
 import { memberSpec, outboundSpec, poolSpec, ruleSpec, vipSpec } from "./specs.js";
-
-// Every step checks the whole state, which is slow when all ports of a VIP are owned.
-vi.setConfig({ testTimeout: 60_000 });
 
 export const HASH_KEY = "0123456789abcdef";
 
