@@ -25,6 +25,7 @@ interface RoleService {
 /** For processes that only use files and connections. V8 protects its code by memory keys. */
 const CALLS_ONLY = [
   "PrivateDevices=yes",
+  "RestrictRealtime=yes",
   "ProtectKernelTunables=yes",
   "SystemCallFilter=@system-service @pkey",
   "SystemCallErrorNumber=EPERM",
@@ -51,8 +52,8 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     title: "MUX",
     capabilities: MUX_CAPABILITIES,
     families: [...SERVICE_FAMILIES, "AF_PACKET", "AF_XDP"],
-    // The process that keeps the routes of VIPs raises its own priority.
-    lines: [...NETWORK_LINES, "LimitNICE=-10"],
+    // The process that keeps the routes of VIPs, and the thread for BFD, raise their own priority.
+    lines: [...NETWORK_LINES, "LimitNICE=-10", "LimitRTPRIO=1"],
   },
   host: {
     title: "Host Agent",
@@ -64,6 +65,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
       "KillSignal=SIGINT",
       "RestartKillSignal=SIGTERM",
       ...NETWORK_LINES,
+      "RestrictRealtime=yes",
     ],
   },
 };
@@ -82,7 +84,6 @@ const SANDBOX = [
   "ProtectKernelModules=yes",
   "LockPersonality=yes",
   "RestrictNamespaces=yes",
-  "RestrictRealtime=yes",
   "RestrictSUIDSGID=yes",
   "SystemCallArchitectures=native",
 ];

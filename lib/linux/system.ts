@@ -20,6 +20,11 @@ const SOCK_CLOEXEC = 0x8_0000;
 export const socket = (domain: number, type: number, protocol: number): number =>
   openSocket(domain, type | SOCK_CLOEXEC, protocol);
 export const close = self.func("int close(int)") as (fd: number) => number;
+export const schedSetScheduler = self.func("int sched_setscheduler(int, int, void*)") as (
+  thread: number,
+  policy: number,
+  priority: Bytes,
+) => number;
 export const bind = self.func("int bind(int, void*, uint32_t)") as (
   fd: number,
   address: Bytes,

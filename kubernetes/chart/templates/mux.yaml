@@ -3,7 +3,9 @@
 {{- $rules := dict "cluster" (include "ananta.requestRule" $) "namespace" (include "ananta.daemonSetRule" "mux") -}}
 {{ include "ananta.account" (merge $rules $mux) }}
 ---
-{{- $more := dict "capabilities" "NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK" "tolerations" .Values.mux.tolerations }}
+{{- $forBfd := ternary ", SYS_NICE" "" (kindIs "map" .Values.mux.routes.bfd) }}
+{{- $capabilities := print "NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK" $forBfd }}
+{{- $more := dict "capabilities" $capabilities "tolerations" .Values.mux.tolerations }}
 {{ include "ananta.daemonSet" (merge $more (dict "settings" (dict "routes" .Values.mux.routes)) $mux) }}
 ---
 {{- /* A budget for a DaemonSet can only name a number that must remain. */}}

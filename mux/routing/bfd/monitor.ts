@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { Worker } from "node:worker_threads";
 import { STOP, type BfdNeighbour, type BfdEvent, type BfdThreadData } from "./messages.js";
+import { scavengeWithoutHelpers } from "./priority.js";
 
 /** Interval in ms. The thread assumes that this event loop hangs after 8 missing heartbeats. */
 const HEARTBEAT_MS = 250;
@@ -22,6 +23,7 @@ export class BfdMonitor {
   constructor({ intervalMs, multiplier, onEvent }: BfdMonitorOptions) {
     const heartbeat = new Int32Array(new SharedArrayBuffer(4));
     const workerData: BfdThreadData = { intervalMs, multiplier, heartbeat };
+    scavengeWithoutHelpers();
     this.#thread = new Worker(new URL("thread.js", import.meta.url), { workerData });
     this.#thread.on("message", onEvent);
     this.#thread.on("error", ({ message }) => {

@@ -5,9 +5,9 @@
  */
 import { randomInt } from "node:crypto";
 import type { Socket } from "node:dgram";
-import { setPriority } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
 import { type BfdCommand, type BfdEvent, type BfdNeighbour, type BfdThreadData, STOP } from "./messages.js";
+import { raisePriority } from "./priority.js";
 import { BfdSession } from "./session.js";
 import { BFD_PORT, openReceiver, openSender, scoped } from "./socket.js";
 
@@ -16,8 +16,6 @@ const LOOP_SILENT_MS = 2_000;
 const LOOK_MS = 250;
 /** Interval in ms of attempts to open sockets. An address may come back, or another program may release the port. */
 const REOPEN_MS = 500;
-/** Priority of the thread, so that packets leave in time when all cores are busy. */
-const NICE = -10;
 
 const { intervalMs, multiplier, heartbeat } = workerData as BfdThreadData;
 const main = parentPort!; // this file runs as a worker only
@@ -147,11 +145,7 @@ function look(): void {
   lookAt(wakeAtMs);
 }
 
-try {
-  setPriority(0, NICE); // 0 means this thread only
-} catch {
-  // Without the permission, packets are sent with normal priority.
-}
+raisePriority();
 const reopening = setInterval(open, REOPEN_MS);
 
 main.on("message", (command: BfdCommand) => {

@@ -1,5 +1,6 @@
 /** The MUX's announcer, with BIRD, FRR and GoBGP as its routers, and with BIRD and FRR on the MUX's own server. */
 import { readFileSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { BgpRoutesConfig } from "../../../mux/config.js";
 import { Announcer, VIPS } from "../peers/announcer.js";
@@ -14,8 +15,8 @@ import {
   startGobgp,
   type Daemon,
 } from "../peers/daemons.js";
-import { ADDRESSES, makeEthernet, removeEthernet, signal } from "../peers/network.js";
-import { until } from "../site/commands.js";
+import { ADDRESSES, makeEthernet, onProcesses, removeEthernet, server, signal } from "../peers/network.js";
+import { Program, sleep, until } from "../site/commands.js";
 import { expect, type Check } from "./check.js";
 
 const ROUTERS: BgpRoutesConfig["routers"] = [
@@ -122,6 +123,28 @@ const silentRouters = onEthernet("BGP: a MUX notices a stopped router by BFD, an
   return expect(/BFD lost the router/.test(problems) && /hold time of 3 s/.test(problems), problems);
 });
 
+/** Number of busy processes for each processor. */
+const BUSY = 10;
+/** Time in ms under load. V8 collects the whole heap of a thread about 8 s after its start. */
+const BUSY_MS = 30_000;
+
+const busyServer: Check = {
+  ...onEthernet("BGP: BFD at 50 ms x 3 stays up on a busy server", async () => {
+    startBird("bird", 50);
+    const mux = new Announcer({ ...SPEAKER, routers: [ROUTERS[0]!], bfd: { intervalMs: 50, multiplier: 3 } });
+    await mux.until("BGP and BFD", ({ sessions }) => sessions.every(({ isUp, isBfdUp }) => isUp && isBfdUp === true));
+    await onProcesses("bird", "chrt --all-tasks --fifo --pid 1"); // a real router has processors of its own
+    // Each process is a session, which the kernel schedules like a control group.
+    for (let count = 0; count < BUSY * availableParallelism(); count++)
+      new Program(server("mux"), "setsid sh -c 'while :; do :; done'");
+    await sleep(BUSY_MS);
+    const { losses } = (await mux.send({ kind: "status" })).sessions[0]!;
+    return expect(losses === 0, `${losses} losses in ${BUSY_MS / 1_000} s`);
+  }),
+  // The host of a virtual machine may stop its processors for longer than 105 ms.
+  onlyWithAll: "needs an idle machine",
+};
+
 const refusals = onEthernet("BGP: a wrong AS and a wrong password are reported with a remedy", async () => {
   startBird("bird");
   await startFrr("frr");
@@ -161,4 +184,4 @@ const exported = (["BIRD", "FRR"] as const).map((beside) =>
   }),
 );
 
-export const bgpPeers: readonly Check[] = [speaks, failures, silentRouters, refusals, ...exported];
+export const bgpPeers: readonly Check[] = [speaks, failures, silentRouters, busyServer, refusals, ...exported];

@@ -38,10 +38,10 @@ export function removeFiles(): void {
 }
 
 /** BIRD writes a line to `log` for each route with the community of a graceful shutdown. */
-const BIRD_ROUTER = (log: string): string => `
+const BIRD_ROUTER = (log: string, bfdMs: number): string => `
 log "${log}" all;
 protocol device { }
-protocol bfd { interface "eth0" { min rx interval 200 ms; min tx interval 200 ms; multiplier 3; }; }
+protocol bfd { interface "eth0" { interval ${bfdMs} ms; multiplier 3; }; }
 filter vips { if (65535, 0) ~ bgp_community then print "draining ", net; accept; }
 protocol bgp mux {
   local as ${BIRD_ASN}; neighbor ${mux.ipv4} as ${MUX_ASN}; password "${PASSWORD}";
@@ -63,9 +63,9 @@ protocol bgp tor {
 }
 `;
 
-export function startBird(peer: "bird" | "mux"): Daemon & { readonly log: string } {
+export function startBird(peer: "bird" | "mux", bfdMs = 200): Daemon & { readonly log: string } {
   const log = inFolder("peers", peer, "bird.log");
-  const text = `router id ${ADDRESSES[peer].ipv4};\n${peer === "bird" ? BIRD_ROUTER(log) : BIRD_BESIDE_MUX}`;
+  const text = `router id ${ADDRESSES[peer].ipv4};\n${peer === "bird" ? BIRD_ROUTER(log, bfdMs) : BIRD_BESIDE_MUX}`;
   const file = fileOf(peer, "bird.conf", text);
   const control = inFolder("peers", peer, "bird.ctl");
   const ask = (question: string): Promise<string> => on(server(peer), `birdc -s ${control} "${question}"`);

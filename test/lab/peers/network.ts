@@ -37,6 +37,8 @@ export async function makeEthernet(): Promise<void> {
 export const removeEthernet = (): Promise<void> =>
   removeNamespaces([...PEERS, "switch" as const].map((peer) => `${SITE}-${server(peer)}`));
 
-/** Sends a signal to every process on this server. */
-export const signal = (peer: Peer, name: "STOP" | "CONT"): Promise<string> =>
-  shell(`ip netns pids ${SITE}-${server(peer)} | xargs kill -${name}`);
+/** Runs a command with the id of each process on this server. */
+export const onProcesses = (peer: Peer, command: string): Promise<string> =>
+  shell(`ip netns pids ${SITE}-${server(peer)} | xargs -n 1 ${command}`);
+
+export const signal = (peer: Peer, name: "STOP" | "CONT"): Promise<string> => onProcesses(peer, `kill -${name}`);
