@@ -4,7 +4,7 @@ import { createRandom } from "../../../lib/core/random.js";
 import { expect, measured, type Check } from "../checks/check.js";
 import { Downloads, NewConnections, useSmallWindows } from "../checks/open-connections.js";
 import { randomFile } from "../checks/tools.js";
-import { on, until } from "../site/commands.js";
+import { until } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import { VIP, type Addresses } from "../site/plan.js";
 import { logFile } from "../site/processes.js";
@@ -18,16 +18,11 @@ const DOWNLOADS = 100;
 const WORKING_MS = 3_000;
 /** Time in s after which a condition counts as never reached, however busy the machine is. */
 const PATIENCE_SECONDS = 30;
-/** TCP doubles its pause after each loss, so a download that met several outages may wait this long, in s. */
-const DOWNLOADS_SECONDS = 150;
-/**
- * Limits these pauses to 5 s, on Linux 6.15 and later. They reach two minutes otherwise, and one more lost packet then
- * looks like a dead connection.
- */
-const SHORT_PAUSES = "sysctl -qew net.ipv4.tcp_rto_max_ms=5000 net.ipv4.tcp_retries2=100";
-/** Prints the connections of a machine that have sent nothing for 10 s, or that repeat a packet again and again. */
+/** Time in s for which a download may pause without an outage: twice TCP's longest pause, and a margin. */
+const DOWNLOADS_SECONDS = 270;
+/** Prints some connections of a machine that have sent nothing for 10 s, or that repeat a packet again and again. */
 const STALLED =
-  "ss -HOtino state established sport = :8080 | grep -E 'lastsnd:[0-9]{5}|backoff:([3-9]|[0-9]{2})' || true";
+  "ss -HOtino state established sport = :8080 | grep -E 'lastsnd:[0-9]{5}|backoff:([3-9]|[0-9]{2})' | head -5";
 const MACHINES = ["web", "box"];
 /** Number of changes that a failure names. */
 const CHANGES_NAMED = 6;
@@ -65,7 +60,6 @@ async function start(network: Network): Promise<string> {
   for (const [at, { name }] of muxes.entries()) site.startMux(name, routes, at === 0 ? "auto" : "xdp");
   site.startAgent("web", onSwitch(network.web.n));
   site.startAgent("dock", BOX, BRIDGE.name);
-  for (const name of MACHINES) await on(site.server(name), SHORT_PAUSES);
   const file = await randomFile([site.startWeb("web", onSwitch(network.web.n)), site.startWeb("box", BOX)], 200);
   await site.apply(manifests(network));
   await untilRouted(network);
@@ -101,19 +95,36 @@ interface Step {
   readonly isOutage: boolean;
 }
 
-async function step(network: Network, change: Change, connections: NewConnections): Promise<Step> {
+interface Clients {
+  readonly connections: NewConnections;
+  readonly downloads: Downloads;
+}
+
+/** Waits until `ananta status` reports an outage, or is healthy after the last repair. */
+async function untilReported(network: Network, isOutage: boolean, wasBroken: boolean): Promise<void> {
+  const { site } = network;
+  const isReported = async (): Promise<boolean> => (await site.problems()).length > 0;
+  if (isOutage) await until("ananta status to report that a VIP has no path", PATIENCE_SECONDS, isReported);
+  else if (wasBroken && repairs(network).length === 0) await site.untilHealthy();
+}
+
+/** Waits until all VIPs with a path serve. Returns the time in ms until new connections worked. */
+async function untilServed(network: Network, isOutage: boolean, { connections, downloads }: Clients): Promise<number> {
+  const workingMs = await connections.untilWorking(reachableVips(network), PATIENCE_SECONDS);
+  // TCP doubles its pause after each loss. A download that still paused would meet the next outage too, and so on.
+  // Waiting during an outage would make that one longer.
+  await Promise.all([untilRouted(network), isOutage || downloads.untilFlowing(DOWNLOADS_SECONDS)]);
+  return workingMs;
+}
+
+async function step(network: Network, change: Change, clients: Clients): Promise<Step> {
   const wasBroken = repairs(network).length > 0;
   await change.make();
-  const workingMs = await connections.untilWorking(reachableVips(network), PATIENCE_SECONDS);
   const isOutage = services(network).some(({ host }) => !network.hasPathTo(host));
-  if (isOutage)
-    await until(
-      "ananta status to report that a VIP has no path",
-      PATIENCE_SECONDS,
-      async () => (await network.site.problems()).length > 0,
-    );
-  await untilRouted(network);
-  if (wasBroken && repairs(network).length === 0) await network.site.untilHealthy();
+  const [workingMs] = await Promise.all([
+    untilServed(network, isOutage, clients),
+    untilReported(network, isOutage, wasBroken),
+  ]);
   return { text: change.text, workingMs, isOutage };
 }
 
@@ -124,19 +135,21 @@ function* changesOf(network: Network, { seed, count }: Plan): Generator<Change> 
   yield* repairs(network);
 }
 
-async function walk(network: Network, plan: Plan, connections: NewConnections): Promise<readonly Step[]> {
+async function walk(network: Network, plan: Plan, clients: Clients): Promise<readonly Step[]> {
   const steps: Step[] = [];
   const log = (line: string): void => appendFileSync(logFile("changes"), `${new Date().toISOString()} ${line}\n`);
   for (const change of changesOf(network, plan)) {
     log(`${steps.length + 1}: ${change.text}`);
     try {
-      const done = await step(network, change, connections);
+      const done = await step(network, change, clients);
       log(`  new connections worked after ${Math.round(done.workingMs)} ms`);
       steps.push(done);
     } catch (caught) {
       const last = [...steps, change].map(({ text }, at) => `${at + 1}: ${text}`).slice(-CHANGES_NAMED);
       const status = await network.site.problems().catch((error: unknown) => [String(error)]);
-      throw new Error([...last, `ananta status: ${status.join("; ") || "healthy"}`].join("\n"), { cause: caught });
+      const stalled = await Promise.all(MACHINES.map((name) => network.site.on(name, STALLED)));
+      const lines = [...last, `ananta status: ${status.join("; ") || "healthy"}`, ...stalled];
+      throw new Error(lines.join("\n"), { cause: caught });
     }
   }
   return steps;
@@ -170,13 +183,10 @@ export const randomChanges = (plan: Plan): Check => ({
       const downloads = new Downloads({ client, addresses, path: "/200M", file, count: DOWNLOADS });
       const begun = await downloads.alive();
       expect(begun === DOWNLOADS, `${begun} of ${DOWNLOADS} downloads began`);
-      const steps = await walk(network, plan, connections);
+      const steps = await walk(network, plan, { connections, downloads });
       await site.untilHealthy();
       const survived = await downloads.alive(DOWNLOADS_SECONDS);
       const { open } = await downloads.progress();
-      const seen = `${survived} of ${open} open downloads went on; ${summary(steps)}`;
-      if (survived === DOWNLOADS) return seen;
-      const stalled = await Promise.all(MACHINES.map((name) => on(site.server(name), STALLED)));
-      throw new Error([seen, ...stalled].join("\n"));
+      return expect(survived === DOWNLOADS, `${survived} of ${open} open downloads went on; ${summary(steps)}`);
     }),
 });

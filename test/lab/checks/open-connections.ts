@@ -1,6 +1,6 @@
 /** Connections of the client that stay open during a check. */
 import type { Measured } from "../programs/new-connections.js";
-import { DEADLINE_SECONDS, labProgram, on, Program, sleep } from "../site/commands.js";
+import { DEADLINE_SECONDS, labProgram, on, Program, sleep, until } from "../site/commands.js";
 import { MACHINES, VIP } from "../site/plan.js";
 import { defer } from "./check.js";
 import { randomFile } from "./tools.js";
@@ -56,6 +56,13 @@ export async function startDownloads(count: number): Promise<Downloads> {
   return downloads;
 }
 
+/** See `programs/downloads.ts`. */
+interface Progress {
+  readonly open: number;
+  readonly moved: number;
+  readonly paused: readonly string[];
+}
+
 /** Slow downloads whose data is compared with the file. */
 export class Downloads {
   readonly #program: Program;
@@ -74,8 +81,16 @@ export class Downloads {
     this.#program = new Program(client, `${labProgram("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`);
   }
 
-  progress = (): Promise<{ readonly open: number; readonly moved: number }> =>
-    this.#program.ask() as Promise<{ readonly open: number; readonly moved: number }>;
+  progress = (): Promise<Progress> => this.#program.ask() as Promise<Progress>;
+
+  /** Waits until no download pauses. Throws after `seconds`. */
+  async untilFlowing(seconds: number): Promise<void> {
+    await until("all downloads to go on", seconds, async () => {
+      const { paused } = await this.progress();
+      if (paused.length > 0) throw new Error(`${paused.length} get no data from ${[...new Set(paused)].join(", ")}`);
+      return true;
+    });
+  }
 
   /** Returns the number of downloads that get new data from now on. It waits for all that are open. */
   async alive(seconds = DEADLINE_SECONDS): Promise<number> {

@@ -1,7 +1,8 @@
 /**
  * `downloads ADDRESSES PORT PATH COUNT FILE` keeps slow downloads of PATH open, and compares the received data with
  * FILE. They go to the addresses, which commas separate, in turn. For each line on stdin it prints one line of JSON,
- * `{ open, moved }`: how many are open, and how many of them got new data since the last line.
+ * `{ open, moved, paused }`: how many are open, how many of them got new data since the last line, and the address of
+ * each one to which no data is coming.
  */
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
@@ -10,6 +11,8 @@ import { createInterface } from "node:readline";
 /** Bytes that one download reads in each interval. */
 const BYTES = 16_384;
 const INTERVAL_MS = 250;
+/** Number of intervals in a row without data after which a download counts as paused. */
+const PAUSED_INTERVALS = 2;
 
 const [addresses = "", port = "", path = "", count = "", file = ""] = process.argv.slice(2);
 const expected = readFileSync(file);
@@ -19,10 +22,13 @@ class Download {
   received = 0;
   receivedBefore = 0;
   isOpen = true;
+  readonly host: string;
+  emptyIntervals = 0;
   #isInBody = false;
   readonly #socket: Socket;
 
   constructor(host: string) {
+    this.host = host;
     this.#socket = connect({ host, port: Number(port) });
     const end = (): void => {
       this.isOpen = false;
@@ -34,6 +40,7 @@ class Download {
   /** Reads a limited amount, so that a slow download makes the sender wait. */
   read(): void {
     const bytes = (this.#socket.read(BYTES) ?? this.#socket.read()) as Buffer | null;
+    this.emptyIntervals = bytes === null ? this.emptyIntervals + 1 : 0;
     if (bytes === null) return;
     const start = this.#isInBody ? 0 : bytes.indexOf("\r\n\r\n") + 4;
     this.#isInBody = true;
@@ -53,5 +60,6 @@ createInterface({ input: process.stdin }).on("line", () => {
   const open = downloads.filter(({ isOpen }) => isOpen);
   const moved = open.filter(({ received, receivedBefore }) => received > receivedBefore).length;
   for (const download of downloads) download.receivedBefore = download.received;
-  process.stdout.write(`${JSON.stringify({ open: open.length, moved })}\n`);
+  const paused = downloads.filter(({ emptyIntervals }) => emptyIntervals >= PAUSED_INTERVALS).map(({ host }) => host);
+  process.stdout.write(`${JSON.stringify({ open: open.length, moved, paused })}\n`);
 });
