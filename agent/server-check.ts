@@ -34,7 +34,7 @@ export function serverUse({ io, dips: listed, discovery, managers, dataFolder }:
       offloadFinding(link, driver, false),
       tunFinding(facts),
       ipFinding(facts),
-      ...(dips.some(({ routed }) => routed === true) ? [nftFinding(facts)] : []),
+      nftFinding(facts),
       dataFolderFinding(dataFolder),
     ],
     loadPrograms: async () => (await import("./kernel/load-programs.js")).loadPrograms(io, dips),

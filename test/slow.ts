@@ -25,6 +25,7 @@ export const SLOW: readonly string[] = [
   "linux/local-locators",
   "linux/mux-network",
   "linux/mux-own-server",
+  "linux/new-interfaces",
   "linux/paths",
   "linux/places",
   "linux/routed",

@@ -47,6 +47,7 @@ import {
 import { LoggedPackets } from "../kernel/logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
+import { Quarantine } from "./quarantine.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
 import { serverCards, SideWays } from "./side-ways.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
@@ -100,6 +101,7 @@ export class LinuxIo implements PacketIo {
   readonly #wire: WirePort;
   readonly #interfaces: ServedInterfaces;
   readonly #sideWays: SideWays;
+  readonly #quarantine: Quarantine;
   readonly #problems: InterfaceProblems;
   readonly #locators = new LocatorPublisher();
   readonly #taps = new MachineTaps();
@@ -160,6 +162,7 @@ export class LinuxIo implements PacketIo {
         if (dips !== undefined) this.#receive(batch);
       },
     );
+    this.#quarantine = new Quarantine(clock, log);
     this.#problems = new InterfaceProblems(log);
     this.#interfaces = new ServedInterfaces({
       programs,
@@ -217,7 +220,7 @@ export class LinuxIo implements PacketIo {
     try {
       this.#programs.routeFrom(this.#wire.index);
       this.#routeMaps.setTap(this.#wire.index);
-      this.#unwatch = this.#network.watch(() => this.#networkChanged());
+      this.#unwatch = this.#network.watch(() => this.#checkSoon());
       this.#check();
       if (this.#refusedSinceMs !== null) throw new AnantaError("FAILED_PRECONDITION", this.problem ?? "");
     } catch (caught) {
@@ -280,6 +283,7 @@ export class LinuxIo implements PacketIo {
     this.#unwatch = null;
     this.#next?.timer.cancel();
     this.#routes.stop();
+    this.#quarantine.stop();
     this.#sideWays.stop();
     this.#interfaces.stop();
     this.#routeMaps.setTap(0);
@@ -320,17 +324,6 @@ export class LinuxIo implements PacketIo {
 
   // ---- the server's network ----
 
-  #networkChanged(): void {
-    const { server } = this.#sideWays;
-    const uplink = server && this.#interfaces.linkOf(this.#options.config.interface);
-    try {
-      if (uplink) server.port.guard(uplink.index);
-    } catch {
-      // The check attaches programs too, and reports why it cannot.
-    }
-    this.#checkSoon();
-  }
-
   #checkSoon(): void {
     if (this.#next?.isSoon === true) return;
     this.#checkAfter(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.#checkTookMs * PAUSE_FACTOR)), true);
@@ -367,6 +360,8 @@ export class LinuxIo implements PacketIo {
     const wanted = wantedInterfaces(config.interface, wires, this.#dips);
     for (const [name, refusal] of this.#interfaces.keep(wanted)) refusals.set(name, refusal);
     attempt("bridges", "a bridge cannot be served", () => this.#sideWays.keepBridges(this.#interfaces.all, this.#dips));
+    // An agent whose start fails leaves no table.
+    if (!refusals.has(config.interface)) this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
     this.#connectAll();
     if (uplink !== null) this.#followUplink(uplink);
     this.#report(uplink, plan?.problem ?? null, refusals);

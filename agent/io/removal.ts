@@ -7,12 +7,13 @@ import { removeAddresses } from "../kernel/network/own-addresses.js";
 import { removeTable } from "../kernel/netfilter/nft-table.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { EGRESS_TABLE } from "./egress-rules.js";
+import { QUARANTINE_TABLE } from "./quarantine.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
 
-/** Removes the table of nftables, programs and addresses. Returns a line for each place that had some. */
+/** Removes the tables of nftables, programs and addresses. Returns a line for each place that had some. */
 export function removeFromInterfaces(): readonly string[] {
-  // The table goes first: without the programs, the packets that it marks would leave with their machine's address.
-  const tables = removeTable(EGRESS_TABLE) ? [`nftables table ${EGRESS_TABLE}`] : [];
+  // Tables go first: without the programs, the packets that they mark would leave with their machine's address.
+  const tables = [EGRESS_TABLE, QUARANTINE_TABLE].filter(removeTable).map((name) => `nftables table ${name}`);
   const programs = removeHostPrograms(() => true).map((name) => `tc programs at ${name}`);
   const own = removeLocalPrograms(LOCAL_ADDRESSES).map((name) => `tc programs for this server itself at ${name}`);
   const ports = removeBridgePrograms().map((name) => `tc programs for a bridge at ${name}`);

@@ -119,12 +119,6 @@ export class WayPrograms {
     return wasChanged;
   }
 
-  /** Attaches the programs to one more interface, until the next `keep`. Does nothing if they are there. */
-  extendTo(index: number): void {
-    if (this.#state !== "attached" || this.#keeper.interfaces.includes(index)) return;
-    for (const program of Object.keys(this.#family.directions)) this.#keeper.keep(index, program);
-  }
-
   close(): void {
     this.#keeper.close();
   }

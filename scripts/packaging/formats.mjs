@@ -59,6 +59,7 @@ Architecture: ${ARCHITECTURE}
 Maintainer: The Ananta authors
 Installed-Size: ${files.reduce((sum, file) => sum + Math.ceil(statSync(file).size / 1_024), 0)}
 Depends: libc6 (>= ${glibcOf(native)}), libstdc++6, libgcc-s1, iproute2, libbpf1 | libbpf0
+Recommends: nftables
 Section: net
 Priority: optional
 Description: layer-4 load balancer and source NAT

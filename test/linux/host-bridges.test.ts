@@ -18,6 +18,7 @@ import { eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
+import { resetsSentBy, untilQuarantined } from "./quarantine.js";
 
 const BYTES = new Uint8Array(500_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");
@@ -91,6 +92,17 @@ describe.skipIf(!isRoot).each([
     const own = isUplink ? 2 : 1;
     run(site.host, `addr add ${subnet.ipv4}${own}/24 dev br0`, `addr add ${subnet.ipv6}${own}/64 dev br0 nodad`);
     if (isUplink) run(site.host, "route replace default via 10.9.0.1", "route replace default via fd00:9::1");
+  }
+
+  function remakePort(name: Name): void {
+    ip("link", "del", name);
+    plug(name);
+  }
+
+  function remakeBridge(): void {
+    ip("link", "del", "br0");
+    makeBridge();
+    for (const name of Object.keys(NUMBERS)) ip("link", "set", name, "master", "br0");
   }
 
   beforeAll(async () => {
@@ -176,19 +188,37 @@ describe.skipIf(!isRoot).each([
   });
 
   it("are served at a new port, as after a restart of their container", async () => {
-    ip("link", "del", "db");
-    plug("db");
+    remakePort("db");
     expect((await site.call(at("app"), vipOf("db", "ipv4"), 80)).peer.address).toBe(addressOf("app", "ipv4"));
   });
 
   it("are served after the bridge was made again", async () => {
-    ip("link", "del", "br0");
-    makeBridge();
-    for (const name of Object.keys(NUMBERS)) ip("link", "set", name, "master", "br0");
+    remakeBridge();
     for (const family of FAMILIES) {
       expect((await site.call(site.outside, vipOf("db", family), 80)).peer.address).toBe(CLIENT[family]);
       expect((await site.call(at("app"), vipOf("db", family), 80)).peer.address).toBe(addressOf("app", family));
     }
+  });
+
+  /** Returns the number of resets with which the client has answered segments from the machine's own address. */
+  async function sendByNew(client: Network, remake: () => void): Promise<number> {
+    const calls: Call[] = [];
+    for (const family of FAMILIES) calls.push(await site.call(client, vipOf("db", family), 80));
+    if (!isUplink) await untilQuarantined("br0");
+    const before = resetsSentBy(client);
+    remake();
+    site.sendUnanswered(at("db"), calls, "early");
+    const resets = resetsSentBy(client) - before;
+    for (const call of calls) expect(await call.echo("again")).toBe("early");
+    return resets;
+  }
+
+  it("keep their connections if they send before the agent knows of a new bridge", async () => {
+    expect(await sendByNew(site.outside, remakeBridge)).toBe(0);
+  });
+
+  it("keep their connections if they send before the agent knows of a new port", async () => {
+    expect(await sendByNew(at("app"), () => remakePort("db"))).toBeGreaterThan(0);
   });
 
   it("have no programs at their ports after --remove", () => {

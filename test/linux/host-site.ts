@@ -5,6 +5,7 @@
  *     outside 10.9.0.1 --- eth0, host 10.9.0.2 --+-- veth   container 10.1.1.1
  *     (198.51.100.2)       (itself a machine)    `-- tap    vm        10.1.2.1
  */
+import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createSocket, type Socket as UdpSocket } from "node:dgram";
@@ -19,6 +20,7 @@ import { addressKey } from "../../agent/kernel/host-programs.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
+import { DEADLINE_MS } from "../kit/until.js";
 import { enterNetwork, ip, Network, showNetworkInSys } from "./namespace.js";
 import { TapCable } from "./tap-cable.js";
 
@@ -201,6 +203,18 @@ export class HostSite {
       ).ready;
       this.#closing.push(() => udp.close());
     }
+  }
+
+  /**
+   * Makes the service of each call send a line, and blocks until TCP has had no answer to it twice, or the connection
+   * has ended. An agent in this process does not run meanwhile. `where`: the network of the services.
+   */
+  sendUnanswered(where: Network, calls: readonly Call[], line: string): void {
+    const ports = calls.map(({ peer }) => peer.port);
+    for (const socket of this.#sockets) if (ports.includes(socket.remotePort ?? 0)) socket.write(`${line}\n`);
+    const sockets = `ss -HOtni state established '( ${ports.map((port) => `dport = :${port}`).join(" or ")} )'`;
+    const script = `while ${sockets} | grep -qv 'backoff:[2-9]'; do sleep 0.05; done`;
+    where.run(() => execFileSync("sh", ["-c", script], { timeout: DEADLINE_MS }));
   }
 
   /** Sends the packets of all clients of the VIP to this locator. */

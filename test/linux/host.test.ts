@@ -207,18 +207,6 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     await callAll();
   });
 
-  // A segment that leaves with the server's own address makes the client reset its connection.
-  it("guards a new uplink as soon as it hears of it", async () => {
-    agent = await start("classic");
-    const calls = await callAll();
-    ip("link", "del", "eth0");
-    site.connectUplink();
-    HostNetwork.shared.refresh();
-    expect(programsAt("eth0", "egress")).toContain("ananta_leaving");
-    await callAll();
-    for (const call of calls) expect(await call.echo("again")).toBe("again");
-  });
-
   it("serves a machine whose interface is renamed, before and after the new name is configured", async () => {
     agent = await start("tcx");
     const { vips } = PLACES[0]!;

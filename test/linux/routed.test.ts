@@ -76,7 +76,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     agent = await BareAgent.start({ ...options, expectsRoster: roster !== undefined });
     if (typeof roster === "object") agent.io.setRoster(roster);
   }
-  const hasTable = (): boolean => nft("list tables").includes("inet ananta");
+  const hasTable = (): boolean => nft("list tables").includes("inet ananta\n");
   const tableHas = (text: string): Promise<void> =>
     eventually(() => expect(hasTable() ? nft("list table inet ananta") : "").toContain(text));
   /** Waits until the table sends flows of the pod through a VIP. */

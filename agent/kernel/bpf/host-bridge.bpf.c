@@ -9,7 +9,7 @@
 //                                        outbound NAT, tunnel packet for a machine           -> bridge's ingress
 //   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
 //
-// All other frames pass unchanged.
+// All other frames pass unchanged, except stray resets (W3).
 #include "host-ways.h"
 
 struct bridge {
@@ -34,7 +34,7 @@ static __always_inline bool is_addressed_to(struct __sk_buff *skb, const struct 
   return to && to[0] == mac[0] && to[1] == mac[1] && to[2] == mac[2];
 }
 
-enum route_of_frame { BY_PORTS, BRIDGED, UP_FROM_WIRE, UP_FROM_MACHINE };
+enum route_of_frame { BY_PORTS, BRIDGED, DROPPED, UP_FROM_WIRE, UP_FROM_MACHINE };
 
 // Decides by the IP header if that is enough.
 static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *skb, const struct bridge *bridge) {
@@ -57,7 +57,7 @@ static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, c
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
   if (has_flag(&packet.source, MACHINE) && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
   if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
-  return BRIDGED;
+  return is_stray_reset(&packet) ? DROPPED : BRIDGED;
 }
 
 SEC("tc") int ananta_port(struct __sk_buff *skb) {
@@ -67,6 +67,7 @@ SEC("tc") int ananta_port(struct __sk_buff *skb) {
   enum route_of_frame route = classify_by_addresses(skb, bridge);
   if (route == BY_PORTS) route = classify_by_ports(skb, bridge);
   if (route == BRIDGED) return TC_ACT_UNSPEC;
+  if (route == DROPPED) return TC_ACT_SHOT;
   return lift(skb, bridge, route == UP_FROM_MACHINE ? LIFTED : 0);
 }
 

@@ -8,6 +8,8 @@
 // (W1) A TCP connection changes its way only when the machine answers a SYN that came the other way. A machine does
 //      not do that while the first connection is open.
 // (W2) Datagrams are answered the way that the latest one came.
+// (W3) A reset that comes directly does not end a connection of a VIP. It answers a segment that has left by a new
+//      interface, before that had its programs (`agent/io/quarantine.ts`).
 #pragma once
 #include "connections.h"
 
@@ -64,8 +66,9 @@ struct packet {
   __u16 source_port, destination_port;
   __u8 protocol, icmp_type;
   bool is_ipv6;
-  bool is_syn;                         // SYN without ACK
-  bool answers_syn;                    // SYN with ACK, or the reset of a closed port
+  bool is_syn;      // SYN without ACK
+  bool answers_syn; // SYN with ACK, or the reset of a closed port
+  bool is_reset;
   bool is_fragment, is_later_fragment; // later fragments have no ports
 };
 
@@ -115,6 +118,7 @@ static __always_inline bool parse(struct __sk_buff *skb, __u32 at, struct packet
   if (bpf_skb_load_bytes(skb, packet->transport + offsetof(struct tcphdr, seq), &tcp, sizeof tcp)) return false;
   __u8 flags = tcp.flags & (TCP_SYN | TCP_ACK | TCP_RST);
   packet->is_syn = flags == TCP_SYN;
+  packet->is_reset = flags & TCP_RST;
   packet->answers_syn = flags == (TCP_SYN | TCP_ACK) || (flags == (TCP_RST | TCP_ACK) && !tcp.sequence);
   return true;
 }
@@ -212,6 +216,14 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     ways->way = DIRECT;            // (W2)
   } else if (bpf_map_lookup_elem(&outbound, &packet->destination) && !bpf_map_lookup_elem(&callers, &connection))
     note(&callers, &connection, DIRECT, 0);
+}
+
+// True if a packet that would reach the machine directly is a reset for a connection of a VIP (W3).
+static __always_inline bool is_stray_reset(const struct packet *packet) {
+  if (!packet->is_reset) return false;
+  struct connection connection = received(packet);
+  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  return ways && has_vip(ways);
 }
 
 // ---- packets of a machine ----

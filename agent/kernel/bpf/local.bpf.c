@@ -14,7 +14,7 @@
 //   ananta_calling   each card, ingress   records connections to the DIP itself, and those that `ananta_wire` begins
 //   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
-// All other packets pass unchanged. `ananta_wire` (host.bpf.c) handles tunnel packets from MUXes.
+// All other packets pass unchanged, except stray resets (W3). `ananta_wire` (host.bpf.c) handles tunnel packets.
 #include "host-outbound.h"
 #include "host-ways.h"
 
@@ -85,7 +85,7 @@ SEC("tc") int ananta_calling(struct __sk_buff *skb) {
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
   if (is_call && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
-  return TC_ACT_UNSPEC;
+  return is_stray_reset(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 
 SEC("tc") int ananta_arriving(struct __sk_buff *skb) {

@@ -78,15 +78,6 @@ export class LocalPort implements Port {
     );
   }
 
-  /**
-   * Attaches the present programs to an uplink that was made again. Loading new ones takes longer than it takes to give
-   * the interface its routes. Segments of open connections would then leave with the server's own address, and the
-   * clients would answer them with resets.
-   */
-  guard(uplink: number): void {
-    if (uplink !== this.#uplink) this.#programs?.extendTo(uplink);
-  }
-
   start(arrived: () => void): void {
     this.#stopWaiting = onReadable(this.#tap.fd, arrived);
   }

@@ -46,7 +46,11 @@ export function ipFinding({ hasIp }: ServerFacts): Finding {
 export function nftFinding({ hasNft }: ServerFacts): Finding {
   return hasNft()
     ? ok("nft", "the program nft is installed")
-    : warning("nft", "the program nft is not in PATH, so routed machines get no outbound NAT; install nftables");
+    : warning(
+        "nft",
+        "the program nft is not in PATH, so routed machines get no outbound NAT, " +
+          "and an interface that is made again may end connections; install nftables",
+      );
 }
 
 /** Capabilities that CAP_SYS_ADMIN includes. */

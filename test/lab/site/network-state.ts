@@ -4,7 +4,8 @@ import { SITE } from "./plan.js";
 
 /**
  * First forgets the path MTUs, redirects and round-trip times that Linux has learnt, because they would change what the
- * next check sees. It starts few processes, since it runs for each server after each check.
+ * next check sees. It starts few processes, since it runs for each server after each check. The agent's quarantine
+ * table is left out, because it follows the indexes of interfaces.
  */
 const LISTINGS = `ip -oneline -batch - <<END
 route flush table all cache
@@ -18,7 +19,7 @@ neighbour show nud permanent
 neighbour show proxy
 END
 ip -6 rule show
-nft --stateless list ruleset
+nft --stateless list ruleset | sed "/^table inet ananta_quarantine/,/^}/d"
 cd /proc/sys
 grep -rs ^ net/ipv4 net/ipv6 --exclude-dir neigh --exclude "tcp_available_*" --exclude tcp_fastopen_key || true`;
 

@@ -1,0 +1,82 @@
+/**
+ * Protects open connections from an interface that is made again. Programs end with their interface, and the new one
+ * may carry packets before the agent has attached them. Segments then leave with their machine's own address. The
+ * client knows no such connection, and its reset would end the real one.
+ *
+ * A table of nftables outlives the interface. Its rules match the name with any index but the one that has the
+ * programs, so they act from the first packet on, however late the agent is, and on no packet otherwise.
+ *
+ *     uplink of a server that is a DIP or has routed machines   drops the resets that arrive; later (W3) of host-ways.h
+ *     cable or bridge of machines                               drops their packets that the server would forward
+ */
+import { familyOf } from "../../lib/core/address.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
+import type { DipConfig } from "../config.js";
+import { type Chain, NftTable } from "../kernel/netfilter/nft-table.js";
+import type { ServedInterface } from "./served-interfaces.js";
+
+export const QUARANTINE_TABLE = "ananta_quarantine";
+/** Time in ms after a failed write before the next one. A server without `nft` fails each time. */
+const RETRY_MS = 30_000;
+
+type Served = readonly Pick<ServedInterface, "name" | "index">[];
+
+/** Returns the chains of the table; null: no table is needed. `served`: the interfaces that have their programs. */
+function quarantineChains(uplink: string, dips: readonly DipConfig[], served: Served): readonly Chain[] | null {
+  const cameByNew = (names: readonly string[]): string => {
+    const indexes = served.filter(({ name }) => names.includes(name)).map(({ index }) => index);
+    return `iifname ${setOf(names.map((name) => JSON.stringify(name)))} iif != ${setOf([0, ...indexes])}`;
+  };
+  const resets = dips.some(({ nic }) => nic === null) ? [`tcp flags rst ${cameByNew([uplink])} counter drop`] : [];
+  const forwarded = Object.entries({ ipv4: "ip", ipv6: "ip6" }).flatMap(([family, header]) => {
+    // On a bridge that is the uplink, machines have traffic of their own.
+    const machines = dips.filter(({ nic, address }) => nic !== null && nic !== uplink && familyOf(address) === family);
+    if (machines.length === 0) return [];
+    const sources = setOf(machines.map(({ address }) => address));
+    return [`${cameByNew(machines.flatMap(({ nic }) => nic ?? []))} ${header} saddr ${sources} counter drop`];
+  });
+  if (resets.length + forwarded.length === 0) return null;
+  return [
+    { name: "resets", hook: "type filter hook prerouting priority raw", rules: resets }, // before connection tracking
+    { name: "forwarded", hook: "type filter hook forward priority filter", rules: forwarded },
+  ];
+}
+
+const setOf = (members: readonly (string | number)[]): string => `{ ${[...new Set(members)].join(", ")} }`;
+
+export class Quarantine {
+  readonly #table = new NftTable(QUARANTINE_TABLE);
+  readonly #clock: Clock;
+  readonly #log: Log;
+  #chains: readonly Chain[] | null = null;
+  #failure: string | null = null;
+  #retryAtMs = -Infinity;
+
+  constructor(clock: Clock, log: Log) {
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  /** Call it every second, after attaching programs: it also puts back a table that other software has flushed. */
+  keep(uplink: string, dips: readonly DipConfig[], served: Served): void {
+    this.#chains = quarantineChains(uplink, dips, served);
+    this.#write();
+  }
+
+  /** The table stays. */
+  stop(): void {
+    this.#table.stop();
+  }
+
+  #write(): void {
+    const chains = this.#chains;
+    if (this.#table.isWriting || this.#clock.nowMs() < this.#retryAtMs || this.#table.has(chains)) return;
+    this.#table.write(chains, (failure) => {
+      if (failure !== null && failure !== this.#failure)
+        this.#log.warn("connections may not survive an interface that is made again", { problem: failure });
+      this.#failure = failure;
+      if (failure !== null) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
+      else if (chains !== this.#chains) this.#write();
+    });
+  }
+}
