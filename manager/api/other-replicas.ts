@@ -34,6 +34,8 @@ interface Own<Answer> {
   readonly here: Answers<Answer> | Promise<Answers<Answer>>;
   /** True if these answers suffice, and no other replica is asked. Default: all are asked at the same time. */
   readonly isComplete?: (here: Answers<Answer>) => boolean;
+  /** Number of sources that the other replicas are asked about. Once all have answered, no replica is waited for. */
+  readonly sourceCount?: number;
 }
 
 /** Returns the answers from here and, unless the request says `onlyHere`, from the other replicas. */
@@ -41,19 +43,21 @@ export async function gather<Call extends Method<object, unknown>, Answer>(
   replica: Replica,
   { method, deadlineMs, answersIn, merge = (first) => first, narrow }: Question<Call, Answer>,
   request: NoInfer<RequestOf<Call>> & { readonly onlyHere?: boolean | null },
-  { here, isComplete }: Own<NoInfer<Answer>>,
+  { here, isComplete, sourceCount }: Own<NoInfer<Answer>>,
 ): Promise<Answers<Answer>> {
   if (request.onlyHere === true) return here;
   const known = isComplete === undefined ? new Map<string, Answer>() : await here;
   if (isComplete?.(known) === true) return known;
   const passed = { ...(narrow?.(request, known) ?? request), onlyHere: true };
-  const [own, responses] = await Promise.all([here, askOtherReplicas(replica, method, passed, deadlineMs)]);
+  const allIn = (responses: readonly unknown[]) => responses.flatMap((one) => [...answersIn(one as ResponseOf<Call>)]);
+  const isEnough = (responses: readonly unknown[]): boolean =>
+    sourceCount !== undefined && new Map(allIn(responses)).size >= sourceCount;
+  const [own, responses] = await Promise.all([here, askOtherReplicas(replica, method, passed, deadlineMs, isEnough)]);
   const answers = new Map(own);
-  for (const response of responses)
-    for (const [key, answer] of answersIn(response as ResponseOf<Call>)) {
-      const first = answers.get(key);
-      answers.set(key, first === undefined ? answer : merge(first, answer));
-    }
+  for (const [key, answer] of allIn(responses)) {
+    const first = answers.get(key);
+    answers.set(key, first === undefined ? answer : merge(first, answer));
+  }
   return answers;
 }
 
@@ -65,16 +69,26 @@ export const keyOfHost = (name: string): string => `host/${name}`;
 export const answerOf = <Answer>(key: string, answer: Answer | null | undefined): Answers<Answer> =>
   new Map(answer === null || answer === undefined ? [] : [[key, answer]]);
 
-/** Returns the responses that arrive within `deadlineMs`. Replicas that are down or slow are left out. */
-export async function askOtherReplicas<Request, Response>(
+/**
+ * Returns the responses that arrive within `deadlineMs`, or until `isEnough`, in the order of the replicas. Those that
+ * are down or slow are left out.
+ */
+export function askOtherReplicas<Request, Response>(
   replica: Replica,
   method: Method<Request, Response>,
   request: Request,
   deadlineMs: number,
+  isEnough?: (responses: readonly Response[]) => boolean,
 ): Promise<readonly Response[]> {
   const others = replica.members().filter(({ nodeId }) => nodeId !== replica.config.nodeId);
-  const asked = others.map(({ apiAddress }) => askReplica(replica, apiAddress, method, request, deadlineMs));
-  return (await Promise.allSettled(asked)).flatMap((one) => (one.status === "fulfilled" ? [one.value] : []));
+  const responses = others.map((): Response[] => []);
+  return new Promise((resolve) => {
+    const asked = others.map(async ({ apiAddress }, at) => {
+      responses[at] = [await askReplica(replica, apiAddress, method, request, deadlineMs)];
+      if (isEnough?.(responses.flat()) === true) resolve(responses.flat());
+    });
+    void Promise.allSettled(asked).then(() => resolve(responses.flat()));
+  });
 }
 
 export async function askReplica<Request, Response>(

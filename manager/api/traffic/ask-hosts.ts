@@ -10,7 +10,7 @@ import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import { byText } from "../../state/order.js";
-import { askReplica } from "../other-replicas.js";
+import { gather, type Question } from "../other-replicas.js";
 import type { Parts } from "../parts.js";
 
 type Asking = Pick<Parts, "replica" | "agentStreams">;
@@ -47,16 +47,22 @@ export interface HostReadings {
 
 /** Resolves as soon as all hosts have answered, and at the latest 1.5 s after the window. */
 async function answersOf(parts: Asking, hosts: readonly Host[], query: Query): Promise<Map<HostId, Answer[1]>> {
-  const answers = new Map<HostId, Answer[1]>();
-  const asked = questions(parts, hosts, query);
-  await new Promise<void>((resolve) => {
-    const taken = asked.map(async (question) => {
-      for (const [hostId, traffic] of await question) if (!answers.has(hostId)) answers.set(hostId, traffic);
-      if (answers.size === hosts.length) resolve(); // a replica that hangs delays nothing
-    });
-    void Promise.allSettled(taken).then(() => resolve());
-  });
-  return answers;
+  const question: Question<typeof ASK, Answer> = {
+    method: ASK,
+    deadlineMs: windowOf(query) + REPLICA_MS,
+    answersIn: (response) =>
+      response.hosts.map(({ hostId, traffic }) => [String(hostId), [hostId as HostId, traffic ?? null]]),
+  };
+  const askElsewhere = async (hostIds: HostId[]): Promise<Iterable<Answer>> =>
+    (
+      await gather(parts.replica, question, { hostIds, query }, { here: new Map(), sourceCount: hostIds.length })
+    ).values();
+  const ids = hosts.map(({ hostId }) => hostId);
+  const connected = parts.agentStreams.connectedHosts();
+  const elsewhere = ids.filter((id) => !connected.has(id));
+  const asked: Promise<Iterable<Answer>>[] = [askHere(parts, ids, query)];
+  while (elsewhere.length > 0) asked.push(askElsewhere(elsewhere.splice(0, HOSTS_PER_REQUEST)));
+  return new Map((await Promise.all(asked)).flatMap((answers) => [...answers]));
 }
 
 /** A host whose stream leaves this replica during the window, as for the leader, is asked again through the others. */
@@ -78,24 +84,6 @@ export async function askHosts(parts: Asking, hosts: readonly Host[], query: Que
   }
   return { counted, missing: missing.sort((a, b) => byText(a.host, b.host)) };
 }
-
-function questions(parts: Asking, hosts: readonly Host[], query: Query): readonly Promise<Iterable<Answer>>[] {
-  const { replica, agentStreams } = parts;
-  const ids = hosts.map(({ hostId }) => hostId);
-  const connected = agentStreams.connectedHosts();
-  const elsewhere = ids.filter((id) => !connected.has(id));
-  const others = replica.members().filter(({ nodeId }) => nodeId !== replica.config.nodeId);
-  const asked: Promise<Iterable<Answer>>[] = [askHere(parts, ids, query)];
-  for (let from = 0; from < elsewhere.length; from += HOSTS_PER_REQUEST) {
-    const request = { hostIds: elsewhere.slice(from, from + HOSTS_PER_REQUEST), query };
-    for (const { apiAddress } of others)
-      asked.push(askReplica(replica, apiAddress, ASK, request, windowOf(query) + REPLICA_MS).then(answersIn));
-  }
-  return asked;
-}
-
-const answersIn = ({ hosts }: ananta.v1.AskTrafficResponse): readonly Answer[] =>
-  hosts.map(({ hostId, traffic }) => [hostId as HostId, traffic ?? null]);
 
 const windowOf = ({ windowMs }: Query): number => Math.min(windowMs ?? 0, TRAFFIC_WINDOW_MS_MAX);
 

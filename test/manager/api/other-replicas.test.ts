@@ -51,6 +51,17 @@ test("a question may leave out what is answered here", async () => {
   expect((await ask({ narrow }, { hosts }, () => false)).sent[0]).toEqual({ hosts: ["b"], onlyHere: true });
 });
 
+test("a replica that hangs delays nothing once all sources have answered", async () => {
+  const connect = (address: string) => ({
+    call: () => (address === "2" ? new Promise(() => undefined) : Promise.resolve({ [`host-${address}`]: 1 })),
+    close: () => undefined,
+  });
+  const members = () => [1, 2, 3, 4].map((nodeId) => ({ nodeId, apiAddress: String(nodeId) }));
+  const replica = { config: { nodeId: 1 }, env: { network: { connect } }, members } as unknown as ReplicaView;
+  const answers = await gather(replica, COUNTS, { hosts }, { here: new Map(), sourceCount: 2 });
+  expect([...answers.keys()]).toEqual(["host-3", "host-4"]);
+});
+
 test("no replica is asked if the request came from one, or if the answers here suffice", async () => {
   expect(await ask({}, { hosts, onlyHere: true })).toEqual({ answers: { a: 1 }, sent: [] });
   expect(await ask({}, { hosts }, () => true)).toEqual({ answers: { a: 1 }, sent: [] });
