@@ -67,8 +67,8 @@ export class Watches {
   readonly #unlisted = new Set<Watcher>();
   /** State of the MUXes as a whole, which affects the status of every object (W4). */
   #muxesAre: string;
-  /** `addressRevision` of the state after the last entry. */
-  #addressRevision: number;
+  /** `statusRevision` of each of `KINDS` after the last entry. */
+  #statusRevisions: readonly number[];
   /** (W4) Objects whose events are still to be sent, and the entry that caused them. */
   #resending: { readonly refs: Iterator<ObjectRef>; readonly changed: LogIndex } | null = null;
   #resendTimer: Timer | null = null;
@@ -82,7 +82,7 @@ export class Watches {
     this.#after = replica.state.appliedIndex;
     this.#applied = this.#after;
     this.#muxesAre = muxesAre(replica.state.muxes());
-    this.#addressRevision = replica.state.addressRevision;
+    this.#statusRevisions = statusRevisions(replica);
     replica.muxSafeIndex.onAdvance(() => this.#settle());
   }
 
@@ -95,7 +95,7 @@ export class Watches {
     this.#applied = this.#after;
     this.#unsettled.clear();
     this.#muxesAre = muxesAre(state.muxes());
-    this.#addressRevision = state.addressRevision;
+    this.#statusRevisions = statusRevisions(this.#replica);
     this.#resending = null;
     this.#labels.clear();
     for (const object of KINDS.flatMap((kind) => state.objects(kind, null))) {
@@ -133,7 +133,7 @@ export class Watches {
     for (const ref of [
       ...this.#replica.state.objectsOfMuxKeys([...keys, ...probedPools(commands)]),
       ...checkedEndpoints(commands),
-      ...this.#changedAddressPools(),
+      ...this.#revisedObjects(),
     ])
       if (!added.has(objectKey(ref))) add("modified", ref);
     changes.forEach((change, position) => {
@@ -191,12 +191,12 @@ export class Watches {
     if (newest !== null && from > newest && this.#watchers.has(watcher)) watcher.end(notReached(from, newest));
   }
 
-  /** All AddressPools, if an address was taken or freed since the last call. */
-  #changedAddressPools(): readonly ObjectRef[] {
-    const { state } = this.#replica;
-    if (state.addressRevision === this.#addressRevision) return [];
-    this.#addressRevision = state.addressRevision;
-    return state.objects("AddressPool", null).map(({ ref }) => ref);
+  /** All objects of the kinds whose `statusRevision` has changed since the last call. */
+  #revisedObjects(): readonly ObjectRef[] {
+    const before = this.#statusRevisions;
+    this.#statusRevisions = statusRevisions(this.#replica);
+    const revised = KINDS.filter((_, at) => this.#statusRevisions[at] !== before[at]);
+    return revised.flatMap((kind) => this.#replica.state.objects(kind, null).map(({ ref }) => ref));
   }
 
   #list(watcher: Watcher): void {
@@ -291,6 +291,8 @@ export class Watches {
     for (const watcher of [...this.#watchers]) watcher.endIfBehind(this.#after);
   }
 }
+
+const statusRevisions = ({ state }: ReplicaView): readonly number[] => KINDS.map((kind) => state.statusRevision(kind));
 
 /** "none": no packet is forwarded. "drained": no VIP is announced. */
 function muxesAre(muxes: readonly Mux[]): "none" | "drained" | "announcing" {

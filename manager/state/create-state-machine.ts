@@ -20,6 +20,7 @@ import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type Command, type CommandBatch, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
 import { hostsOf } from "./configuration.js";
+import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { poolItems, vipItems } from "./views/item-sources.js";
@@ -146,9 +147,7 @@ export function createStateMachine(): InspectableStateMachine {
     withAddresses: (objects) => chooseAddresses(state, objects, new Problems()),
     addressUsage: (pool) => addressUsage(state, pool),
     restingAddresses: () => state.addresses.rests,
-    get addressRevision() {
-      return state.addresses.revision;
-    },
+    statusRevision: (kind) => behaviourOf(kind).statusRevision?.(state) ?? 0,
     globalEndpoints: () => state.objects.all("GlobalEndpoint"),
     globalEndpointNamed: (dnsName) => state.objects.globalEndpointNamed(dnsName),
     get regionRevision() {

@@ -112,8 +112,8 @@ export interface StateMachine {
   withAddresses(objects: readonly ApplyObject[]): readonly ApplyObject[];
   addressUsage(pool: AddressPoolSpec): readonly AddressUsage[];
   restingAddresses(): readonly Rest[];
-  /** Number that changes when an address is taken, begins to rest or becomes free. */
-  readonly addressRevision: number;
+  /** See `Behaviour.statusRevision`; 0 for a kind without one. */
+  statusRevision(kind: ObjectKind): number;
   globalEndpoints(): Iterable<Stored<"GlobalEndpoint">>;
   /** `dnsName` as in the spec: in lower case, without the last dot. */
   globalEndpointNamed(dnsName: string): Stored<"GlobalEndpoint"> | null;

@@ -132,7 +132,8 @@ function checkDeletion(
     }
     const users = (behaviourOf(ref.kind).users?.(state, object) ?? [])
       .filter((user) => !user.deleting && !requested.has(objectKey(user.ref)))
-      .map((user) => user.ref);
+      .map((user) => user.ref)
+      .filter(({ kind }) => behaviourOf(kind).isSiteWide !== true);
     if (users.length > 0) {
       const message = `${displayName(ref)} is in use by ${users.map(displayName).join(", ")}`;
       problems.add({ object: at, path: "metadata.name", code: "FAILED_PRECONDITION", message });

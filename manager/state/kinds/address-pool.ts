@@ -7,7 +7,9 @@ export const addressPool: Behaviour<Stored<"AddressPool">> = {
   activation: "immediate",
   snapshotTag: "address-pool",
   reservedAction: (name) => `change or delete AddressPool "${name}"`,
+  isSiteWide: true,
   shared: [],
   checkTogether: checkAddressPools,
   users: ({ objects }, { ref }) => objects.sorted("Vip").filter(({ spec }) => spec.addressPool === ref.name),
+  statusRevision: ({ addresses }) => addresses.revision,
 };

@@ -26,6 +26,8 @@ export interface Behaviour<Stored extends AnyStoredObject> {
   readonly snapshotTag: string;
   /** Words for the refusal, if only operators of the site may write the kind: "mirror packets". */
   readonly reservedAction?: (name: string) => string;
+  /** True if its objects belong to the site. They are stored in tenant default, and do not prevent its deletion. */
+  readonly isSiteWide?: true;
   /** Limits that its objects use up. A kind that tenants may write needs at least one. */
   readonly shared: readonly SharedResource<Stored>[];
 
@@ -46,6 +48,9 @@ export interface Behaviour<Stored extends AnyStoredObject> {
   mustWait?(state: State, object: Stored): boolean;
   /** Runs just before MUXes get the new spec. */
   beforeActivation?(state: State, object: Stored, index: LogIndex): void;
+
+  /** Number that changes with the status of its objects, if MUXes do not see that. Watches then send all of them. */
+  statusRevision?(state: State): number;
 
   /** Orders objects in snapshots and activations. Left out: they are ordered by their keys. */
   idOf?(object: Stored): number;

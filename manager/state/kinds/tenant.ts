@@ -6,8 +6,6 @@ import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
 import type { Behaviour } from "./behaviour.js";
 
-const OWNED_KINDS = KINDS.filter((kind) => kind !== "Tenant" && kind !== "AddressPool");
-
 export const tenant: Behaviour<Stored<"Tenant">> = {
   activation: "staged",
   snapshotTag: "tenant",
@@ -15,7 +13,7 @@ export const tenant: Behaviour<Stored<"Tenant">> = {
   reservedAction: (name) => `change or delete Tenant "${name}"`,
   shared: [],
   check: checkTenant,
-  users: ({ objects }, { ref }) => OWNED_KINDS.flatMap((kind) => objects.list(kind, ref.name)),
+  users: ({ objects }, { ref }) => KINDS.flatMap((kind) => objects.list(kind, ref.name)),
   store(state, object) {
     state.objects.put(object);
     tenantChanged(state, object.ref.name);
