@@ -20,7 +20,7 @@ import {
   type Source,
 } from "./manifests.js";
 import { OBJECTS_MAX } from "./apply-steps.js";
-import { type ServerProblem, serverProblems } from "./server-problems.js";
+import { type ServerProblem, serverProblems } from "../../lib/objects/server-problems.js";
 
 /** Maximum number of objects that are applied in steps: more than a site holds. */
 const IN_STEPS_MAX = 150_000;
@@ -92,7 +92,7 @@ export async function checkFeatureLevel(context: Context, command: Command, file
  * objects.
  */
 const withAdvice = (problem: ServerProblem): ServerProblem =>
-  problem.code === "GENERATION_CONFLICT" && problem.message.includes("it does not exist")
+  problem.code === "GENERATION_CONFLICT" && problem.cause === "no-object"
     ? { ...problem, message: `${problem.message}; leave out metadata.generation to create it` }
     : problem;
 

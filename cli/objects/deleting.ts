@@ -9,7 +9,7 @@ import { EXIT, type ExitCode, ReportedError } from "../terminal/exit-codes.js";
 import { ChangeOutput } from "./change-output.js";
 import { printOutcomes, printWarnings, reportNotInForce, shortName, waitInForce } from "./changing.js";
 import { problemLine, type Source } from "./manifests.js";
-import { serverProblems } from "./server-problems.js";
+import { serverProblems } from "../../lib/objects/server-problems.js";
 
 export interface Deletion {
   /** With a generation, the object must still have it. */

@@ -26,7 +26,7 @@ import { ChangeOutput, outputOption } from "./change-output.js";
 import { printWarnings, reportNotInForce, shortName, waitInForce } from "./changing.js";
 import { fieldLine, fieldLines } from "./field-lines.js";
 import { objectChange, type ObjectChange, versionOf } from "./object-changes.js";
-import { serverProblems } from "./server-problems.js";
+import { serverProblems } from "../../lib/objects/server-problems.js";
 
 /** Maximum number of changed fields that are shown for one object. */
 const FIELDS_SHOWN_MAX = 20;

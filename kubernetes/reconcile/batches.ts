@@ -4,6 +4,12 @@
  * other one.
  */
 import { AnantaError, type ErrorCode } from "../../lib/client/index.js";
+import {
+  type ProblemCause,
+  type ServerProblem,
+  serverProblems,
+  WORDS_OF_CAUSE,
+} from "../../lib/objects/server-problems.js";
 
 export interface Batching<Change, Part> {
   /** Returns the objects or names that a change still has to send. Changes may have parts in common. */
@@ -61,7 +67,16 @@ function fill<Change, Part>(changes: readonly Change[], batching: Batching<Chang
 }
 
 /** Returns the first problem of each part that the refusal names. */
-function reasonsIn<Part>({ facts }: AnantaError, parts: readonly Part[]): ReadonlyMap<Part | undefined, string> {
-  const problems = JSON.parse(String(facts["problems"] ?? "[]")) as { object: number; message: string }[];
-  return new Map(problems.reverse().map(({ object, message }) => [parts[object], message]));
+function reasonsIn<Part>(error: AnantaError, parts: readonly Part[]): ReadonlyMap<Part | undefined, string> {
+  const lastFirst = serverProblems(error).toReversed();
+  return new Map(lastFirst.map((problem) => [parts[problem.object], inTermsOfCluster(problem)]));
 }
+
+/** The Managers advise in the terms of a Vip, which the user has not written. */
+const ADVICE: Partial<Record<ProblemCause, string>> = {
+  "no-address-pool": `add some to the chart's "addresses" or to an AddressPool, or leave this family out of spec.ipFamilies`,
+  "address-contradicted": "request one of its addresses, or none",
+};
+
+const inTermsOfCluster = ({ message, cause }: ServerProblem): string =>
+  cause === null ? message : message.replace(WORDS_OF_CAUSE[cause], (words) => ADVICE[cause] ?? words);

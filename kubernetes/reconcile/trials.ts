@@ -25,18 +25,9 @@ const PENDING: Problem = { reason: "Pending", message: "the Managers have the ad
 export const obsoleteOf = ({ stored, accepted }: Trial): readonly string[] =>
   stored().flatMap(({ name }) => (name === accepted?.vipName ? [] : [name]));
 
-/** The Managers advise in the terms of a Vip, which the user has not written. */
-const inTermsOfCluster = (refusal: string): string =>
-  refusal
-    .replace(
-      /write spec\.address, or apply an AddressPool$/,
-      `add some to the chart's "addresses" or to an AddressPool, or leave this family out of spec.ipFamilies`,
-    )
-    .replace(/leave out one of the two$/, "request one of its addresses, or none");
-
 /** `vip` is the one that serves after the trial. */
 export function problemOf({ refusal }: Trial, vip: StoredVip | undefined): Problem | null {
-  if (refusal !== null) return { reason: "Refused", message: inTermsOfCluster(refusal) };
+  if (refusal !== null) return { reason: "Refused", message: refusal };
   return vip?.isInForce === true ? null : PENDING;
 }
 

@@ -14,7 +14,9 @@ async function send(code: ErrorCode, namesProblems: boolean) {
     shareOf: () => 1 / 8,
     send: async (parts) => {
       requests++;
-      const problems = parts.flatMap((part, object) => (part % 14 === 3 ? [{ object, message: `not ${part}` }] : []));
+      const problems = parts.flatMap((part, object) =>
+        part % 14 === 3 ? [{ object, path: "", message: `not ${part}` }] : [],
+      );
       if (problems.length > 0)
         throw new AnantaError(code, "no", namesProblems ? { problems: JSON.stringify(problems) } : {});
       stored.push(...parts);

@@ -7,6 +7,7 @@ import { type AddressRange, parseRange } from "../../../lib/core/address-range.j
 import { listed } from "../../../lib/core/listed.js";
 import { isOpenTo } from "../../../lib/objects/address-pool.js";
 import { DEFAULT_TENANT, objectKey } from "../../../lib/objects/kinds.js";
+import { WORDS_OF_CAUSE } from "../../../lib/objects/server-problems.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { CheckedObject, ObjectRequest } from "../apply/object-request.js";
 import { isVip } from "../vip-map.js";
@@ -80,7 +81,7 @@ function checkVipAddress(request: ObjectRequest, object: CheckedObject, vip: Vip
   const before = object.before !== null && isVip(object.before) ? object.before.spec : null;
   const refuse = (field: keyof VipSpec, what: string) =>
     request.add(object, "FAILED_PRECONDITION", `spec.${field}`, what);
-  const advice = before === null ? "leave out one of the two" : "delete the VIP and create another";
+  const advice = before === null ? WORDS_OF_CAUSE["address-contradicted"] : "delete the VIP and create another";
   const pool = poolWith(pools, address);
   if (family !== undefined && family !== familyOf(address))
     refuse("family", `its address ${address} is not of family ${family}; ${advice}`);

@@ -14,6 +14,7 @@ import { isOpenTo, rangesOf } from "../../../lib/objects/address-pool.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { lacksAddress, withAddress } from "../../../lib/objects/chosen-address.js";
 import { type ApplyObject, objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
+import { WORDS_OF_CAUSE } from "../../../lib/objects/server-problems.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
 import { displayName } from "../apply/object-request.js";
 import type { Problems } from "../apply/problems.js";
@@ -100,7 +101,7 @@ class Chooser {
     return named === undefined
       ? {
           path: "spec.address",
-          problem: `no AddressPool offers ${addresses} to tenant ${tenant}; write spec.address, or apply an AddressPool`,
+          problem: `no AddressPool offers ${addresses} to tenant ${tenant}; ${WORDS_OF_CAUSE["no-address-pool"]}`,
         }
       : { path: "spec.addressPool", problem: `AddressPool ${named} has no ${addresses}; add some, or name another` };
   }

@@ -15,6 +15,7 @@
  * (R10) An address is in one AddressPool at most. A new VIP has none of a pool that is closed to its tenant.
  */
 import { type ApplyObject, KINDS } from "../../../lib/objects/kinds.js";
+import { WORDS_OF_CAUSE } from "../../../lib/objects/server-problems.js";
 import { chooseAddresses } from "../addresses/choice.js";
 import { behaviourOf } from "../kinds/index.js";
 import type { State } from "../state.js";
@@ -54,7 +55,7 @@ function checkStored(request: ObjectRequest, object: CheckedObject): void {
   const generation = before?.generation ?? 0;
   const expected = object.request.expectedGeneration;
   if (expected !== null && expected !== generation) {
-    const what = before === null ? "it does not exist" : `it is at generation ${generation}`;
+    const what = before === null ? WORDS_OF_CAUSE["no-object"] : `it is at generation ${generation}`;
     const wanted = expected === 0 ? "it must not exist" : `generation ${expected} was expected`;
     request.add(object, "GENERATION_CONFLICT", "metadata.generation", `${what}; ${wanted}`);
   }
