@@ -3,7 +3,7 @@ import { hex } from "../../lib/core/hex.js";
 import { identityPath } from "../../lib/core/identity.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
-import { type RecordActionCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 
 type Caller = Pick<CallContext, "identity" | "peer">;
 
@@ -26,7 +26,7 @@ const GIVE_UP_MS = 30_000;
 export async function recordAction(
   replica: Pick<ReplicaView, "submit" | "state" | "env">,
   caller: Caller,
-  done: Omit<RecordActionCommand, "kind">,
+  done: Omit<CommandOf<"record-action">, "kind">,
 ): Promise<void> {
   const actor = actorOf(caller);
   const { kind, tenant, name } = done.subject;

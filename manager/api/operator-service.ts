@@ -9,7 +9,7 @@ import type { ReplicaView } from "../replica-view.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, isKind, KIND_WORDS, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import { selectorOf } from "../../lib/objects/label-selector.js";
-import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
 import { nameProblems } from "./access/own-names.js";
@@ -67,7 +67,7 @@ async function write(
   request: ananta.v1.ApplyRequest,
   call: CallContext,
 ): Promise<ananta.v1.ApplyResponse.$Properties & { readonly warnings: string[] }> {
-  const command: ApplyObjectsCommand = { kind: "apply-objects", objects: wanted };
+  const command: CommandOf<"apply-objects"> = { kind: "apply-objects", objects: wanted };
   if (request.dryRun) {
     const { index } = await readPoint(replica, false, budget(call));
     const { state } = replica;
@@ -179,7 +179,7 @@ async function change(
   replica: ReplicaView,
   request: Pick<ananta.v1.ApplyRequest.$Properties, "origin">,
   call: CallContext,
-  command: ApplyObjectsCommand | DeleteObjectsCommand,
+  command: CommandOf<"apply-objects" | "delete-objects">,
 ): Promise<{
   results: readonly ObjectOutcome[];
   outcomes: ananta.v1.Outcome.$Properties[];
@@ -198,7 +198,7 @@ async function change(
   };
 }
 
-function deletionOf(request: ananta.v1.DeleteRequest): DeleteObjectsCommand {
+function deletionOf(request: ananta.v1.DeleteRequest): CommandOf<"delete-objects"> {
   const objects = checkCount(request.refs, "refs").map((ref, position) => {
     const generation = ref.generation;
     return { ref: refOf(ref, `refs[${position}]`), expectedGeneration: generation === 0 ? null : generation };

@@ -17,7 +17,7 @@ import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import { readPoint } from "../api/read-state.js";
 import type { Leader } from "../leader.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { RegisterHostCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { Acknowledgements } from "./acknowledgements.js";
 import { AgentRequests, type RegisteredHost } from "./agent-requests.js";
 import { DeclaredDips } from "./declared-dips.js";
@@ -352,7 +352,7 @@ class AgentSession {
 
   async #greet(hello: ananta.v1.AgentHello): Promise<void> {
     const { replica } = this.#options;
-    let command: RegisterHostCommand;
+    let command: CommandOf<"register-host">;
     let origin;
     try {
       const identity = checkIdentity(hello.identity, replica);

@@ -12,7 +12,8 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { ChangeDipsCommand, DeclaredDip } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
+import type { DeclaredDip } from "../state/commands/dip-codec.js";
 import { checkDips } from "./registration.js";
 
 /** Time limit in ms for committing a change. */
@@ -75,7 +76,7 @@ export class DeclaredDips {
   }
 
   /** Returns the command that is needed. Without one the list is confirmed, unless it is outdated. */
-  #nextStep({ host: { hostId, incarnation }, revision, dips: wanted }: Declaration): ChangeDipsCommand | null {
+  #nextStep({ host: { hostId, incarnation }, revision, dips: wanted }: Declaration): CommandOf<"change-dips"> | null {
     const { state } = this.#replica;
     const host = state.host(hostId);
     if (host?.incarnation !== incarnation || !state.has("dipIdentity")) return null;

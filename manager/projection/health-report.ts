@@ -8,7 +8,8 @@ import type { Log } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 import { isSilentText } from "../stages/host-watch.js";
-import type { HealthTransition, ReportHealthCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
+import type { HealthTransition } from "../state/apply/health.js";
 
 /** Maximum number of members in a report: enough for every DIP of a host in several pools. */
 const MEMBERS_MAX = 16_384;
@@ -58,7 +59,7 @@ export class HealthReports implements KnownHealth {
     if (command !== null) void this.#submit(command);
   }
 
-  async #submit(command: ReportHealthCommand): Promise<void> {
+  async #submit(command: CommandOf<"report-health">): Promise<void> {
     const replica = this.#replica;
     const transitions = new Map(command.transitions.map((one) => [keyOf(one.poolId, one.dipId), one]));
     for (const [key, transition] of transitions) this.#pending.set(key, transition);
@@ -78,7 +79,7 @@ export function healthCommand(
   state: KnownHealth,
   host: Reporter,
   report: ananta.v1.HealthReport,
-): ReportHealthCommand | null {
+): CommandOf<"report-health"> | null {
   const members = report.members;
   if (members.length > MEMBERS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `health.members: ${members.length} given; at most ${MEMBERS_MAX}`);

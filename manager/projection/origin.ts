@@ -1,7 +1,7 @@
 /** Checks the origin of a request (session and sequence number), which makes a retry harmless. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Origin } from "../state/commands/commands.js";
+import type { Origin } from "../state/sessions.js";
 import { isHex128 } from "./identity.js";
 
 export function checkOrigin(origin: ananta.v1.Origin.$Properties | null | undefined): Origin {

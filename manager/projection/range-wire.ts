@@ -2,7 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { RANGE_END, RANGE_MIN } from "../../lib/runtime/projection/range-block.js";
-import type { RangeBlock } from "../state/commands/commands.js";
+import type { RangeBlock } from "../state/snat/port-ranges.js";
 import { checkAddress } from "./address-wire.js";
 
 export function checkProtocol(protocol: number | null | undefined, where: string): 6 | 17 {

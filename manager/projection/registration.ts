@@ -5,7 +5,9 @@ import { IDENTITY_LENGTH_MAX, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../.
 import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
-import type { DeclaredDip, HeldRange, RegisterHostCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
+import type { DeclaredDip } from "../state/commands/dip-codec.js";
+import type { HeldRange } from "../state/snat/port-ranges.js";
 import { checkAddress } from "./address-wire.js";
 import { isName } from "./identity.js";
 import { checkBlock } from "./range-wire.js";
@@ -31,7 +33,7 @@ export function registration(
   dips: readonly ananta.v1.HostDip[],
   held: readonly ananta.v1.OwnedBlock[],
   featureLevel: number,
-): RegisterHostCommand {
+): CommandOf<"register-host"> {
   checkCount(held, HELD_BLOCKS_MAX, "held_ranges");
   return {
     kind: "register-host",

@@ -2,7 +2,8 @@
 import type { DipId, HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { AllocateSnatCommand, RangeBlock, ReleaseSnatCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
+import type { RangeBlock } from "../state/snat/port-ranges.js";
 import { checkBlock, checkProtocol } from "./range-wire.js";
 
 const RELEASED_BLOCKS_MAX = 1_024;
@@ -12,7 +13,7 @@ const PORTS_MAX = 64_512;
 export function snatCommand(
   host: { readonly hostId: HostId; readonly incarnation: number },
   request: ananta.v1.SnatRequest,
-): AllocateSnatCommand | ReleaseSnatCommand {
+): CommandOf<"allocate-snat" | "release-snat"> {
   const dipId = request.dipId as DipId;
   const { hostId, incarnation } = host;
   if (request.allocate) {

@@ -21,7 +21,7 @@ import { answersProbes, PROCESS_MARK_BYTES } from "../../lib/dataplane/host-prob
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
 import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
-import type { ExpireHostsCommand, RenewHostsCommand, ReportHealthCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { Host } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { type Complaint, UnreachedHosts } from "./unreached-hosts.js";
@@ -98,7 +98,7 @@ type Facts = Pick<
   | "probedMembersOf"
   | "silentSinceMs"
 >;
-type HostCommand = ExpireHostsCommand | RenewHostsCommand | ReportHealthCommand;
+type HostCommand = CommandOf<"expire-hosts" | "renew-hosts"> | CommandOf<"report-health">;
 
 /** A report that counts (W2, W3). */
 interface CountedReport {
@@ -207,7 +207,7 @@ export class HostWatch {
    * (W4) The state ends a host's silence with each hello. An agent repeats its hello on each new stream, which says
    * nothing about the tunnel. Returns the command that keeps such a host silent, or null.
    */
-  afterHello({ name, bootId }: { readonly name: string; readonly bootId: string }): ExpireHostsCommand | null {
+  afterHello({ name, bootId }: { readonly name: string; readonly bootId: string }): CommandOf<"expire-hosts"> | null {
     const host = this.#options.state.hostByName(name);
     if (host === null || !host.isExpired || host.bootId !== bootId) return null;
     return { kind: "expire-hosts", hosts: [{ hostId: host.hostId, incarnation: host.incarnation }] };

@@ -8,7 +8,7 @@ import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
-import type { JoinMuxCommand, RegisterHostCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { Host, Mux } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { HostWatch } from "./host-watch.js";
@@ -61,7 +61,7 @@ export class NameGuard {
   }
 
   /** Calls `pass`, at once or after `ANSWER_MS`, or refuses the submission. */
-  admitHost(submission: Submission, command: RegisterHostCommand, pass: () => void): void {
+  admitHost(submission: Submission, command: CommandOf<"register-host">, pass: () => void): void {
     const { clock, state, isKnown, ask } = this.#options;
     const host = state.hostByName(command.name);
     const locators = command.dips.map(({ locator }) => locator);
@@ -89,7 +89,7 @@ export class NameGuard {
   }
 
   /** Judges the present agent of a host, which has not answered in time. */
-  #presenceOf({ name, bootId }: RegisterHostCommand): Presence {
+  #presenceOf({ name, bootId }: CommandOf<"register-host">): Presence {
     const { state, muxPool, hostWatch, isConnected } = this.#options;
     const host = state.hostByName(name);
     if (host === null || host.isExpired || host.bootId === bootId) return "gone";
@@ -114,7 +114,7 @@ export class NameGuard {
   }
 
   /** Returns false after a refusal. */
-  admitMux(submission: Submission, command: JoinMuxCommand): boolean {
+  admitMux(submission: Submission, command: CommandOf<"join-mux">): boolean {
     const { state, muxPool } = this.#options;
     const mux = state.muxes().find(({ name }) => name === command.name);
     if (mux?.state !== "live" || mux.bootId === command.bootId || mux.address === command.address) return true;

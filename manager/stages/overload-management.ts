@@ -4,7 +4,7 @@
  */
 import type { VipId } from "../../lib/core/brands.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
-import type { WithdrawVipCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { Isolation, type OverloadReport, type Withdraw } from "./isolation.js";
 
@@ -30,7 +30,7 @@ export class OverloadManagement {
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #state: OverloadFacts;
-  readonly #withdraw: (command: WithdrawVipCommand, answered: (isCommitted: boolean) => void) => void;
+  readonly #withdraw: (command: CommandOf<"withdraw-vip">, answered: (isCommitted: boolean) => void) => void;
   #heard = new Map<string, Heard>();
   #isolation = new Isolation();
   #nextStepMs = 0;
@@ -40,7 +40,7 @@ export class OverloadManagement {
     readonly log: Log;
     readonly state: OverloadFacts;
     /** Calls `answered` once. */
-    readonly withdraw: (command: WithdrawVipCommand, answered: (isCommitted: boolean) => void) => void;
+    readonly withdraw: (command: CommandOf<"withdraw-vip">, answered: (isCommitted: boolean) => void) => void;
   }) {
     this.#clock = options.clock;
     this.#log = options.log;

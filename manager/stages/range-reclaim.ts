@@ -6,7 +6,7 @@
  * (R2) The command waits in the queue of activations, so it precedes that of any new VIP at the address.
  */
 import type { HostId, IpAddress, LogIndex } from "../../lib/core/brands.js";
-import type { ReclaimRangesCommand } from "../state/commands/commands.js";
+import type { CommandOf } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 
 /** Maximum number of VIPs in one command. Each may have 16,128 ranges. */
@@ -17,7 +17,7 @@ interface Options {
   /** Returns the index that the host has in force, or 0 if it is unknown. */
   readonly hostIndex: (host: HostId) => LogIndex;
   /** Calls `answered` when the command is committed or refused. */
-  readonly propose: (command: ReclaimRangesCommand, answered: () => void) => void;
+  readonly propose: (command: CommandOf<"reclaim-ranges">, answered: () => void) => void;
 }
 
 export class RangeReclaim {

@@ -18,7 +18,7 @@ import { strandedRanges } from "./apply/orphans.js";
 import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
-import { type Command, type CommandBatch, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
+import { type CommandBatch, COMMANDS, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
 import { hostsOf } from "./configuration.js";
 import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
@@ -225,14 +225,6 @@ export function createStateMachine(): InspectableStateMachine {
  */
 const COMMANDS_PER_STEP = 64;
 
-const isLong = ({ kind }: Command): boolean =>
-  kind === "register-host" ||
-  kind === "change-dips" ||
-  kind === "apply-objects" ||
-  kind === "delete-objects" ||
-  kind === "activate" ||
-  kind === "reclaim-ranges";
-
 /**
  * Applies the commands, then updates the views that depend on them. Only then the entry counts as applied. A command is
  * never split.
@@ -258,7 +250,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
   const context: ApplyContext = { state, index, nowMs, wallMs: batch.wallMs };
   const results: CommandResult[] = [];
   for (const [at, submitted] of batch.commands.entries()) {
-    if (at > 0 && (isLong(submitted.command) || at % COMMANDS_PER_STEP === 0)) yield;
+    if (at > 0 && (COMMANDS.rowOf(submitted.command).isLong === true || at % COMMANDS_PER_STEP === 0)) yield;
     results.push(applySubmitted(context, submitted));
   }
   // Once for all commands: hosts that register together mostly have members in the same pools.

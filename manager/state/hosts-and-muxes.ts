@@ -1,6 +1,6 @@
 /** Records of hosts and MUXes in the state machine. */
 import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../lib/core/brands.js";
-import type { MuxCapacity } from "./commands/commands.js";
+import * as field from "./commands/command-fields.js";
 
 export interface Host {
   readonly hostId: HostId;
@@ -47,6 +47,15 @@ export interface Mux {
   /** Drain by an operator. It persists over restarts of the MUX. */
   readonly drain?: MuxDrain;
 }
+
+export const MUX_CAPACITY = field.inline({
+  rules: field.count,
+  snatRanges: field.count,
+  /** True when it forwards IPv6. Absent: only IPv4. */
+  ipv6: field.absentAs(false, field.flag),
+});
+
+export type MuxCapacity = field.ValueOf<typeof MUX_CAPACITY>;
 
 export interface MuxDrain {
   readonly reason: string;

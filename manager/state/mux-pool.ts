@@ -4,8 +4,7 @@
  * the smallest live MUX limits what may be configured and granted.
  */
 import type { IpAddress, MuxId } from "../../lib/core/brands.js";
-import type { MuxCapacity } from "./commands/commands.js";
-import type { Mux } from "./hosts-and-muxes.js";
+import type { Mux, MuxCapacity } from "./hosts-and-muxes.js";
 import { IdTable } from "./id-table.js";
 
 /** Without a live MUX there is no limit. */

@@ -12,7 +12,6 @@
  * oldest are removed first; only a copy older than that could be taken for a new request.
  */
 import { BeforeImages, type Reading } from "./snapshot/before-images.js";
-import type { Origin } from "./commands/commands.js";
 import type { CommandResult } from "./commands/results.js";
 
 /** Number of answers stored per session. Part of the API: clients have at most this many requests in flight. */
@@ -23,6 +22,17 @@ export const SESSION_IDLE_MS = 600_000;
 export const TOMBSTONE_MS = 24 * 3_600_000;
 /** Maximum number of tombstones, about 10 MB. At one client start per second they last 27 h. */
 export const TOMBSTONES_MAX = 100_000;
+
+/** Identifies one request of one client. A retry has the same pair and gets the same answer. */
+export interface Origin {
+  /**
+   * 128 random bits chosen by the client, as 32 hex digits. The first use creates the session. It expires after 10
+   * minutes without a request.
+   */
+  readonly session: string;
+  /** Number of the client's request, from 1. The newest 64 answers are stored. */
+  readonly sequence: number;
+}
 
 /** Decision about a request. */
 export type SessionVerdict =

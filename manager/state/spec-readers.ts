@@ -9,7 +9,7 @@ import type { ChoiceForm, Field, Fields } from "../../lib/objects/fields.js";
 import { definitionOf, OBJECT_KINDS, type ObjectKind, type ObjectSpec } from "../../lib/objects/kinds.js";
 import { levelOf } from "../../lib/objects/levels.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
-import { address, count, integer, list, malformed, text } from "./commands/command-fields.js";
+import { address, count, integer, malformed, readArray, text } from "./commands/command-fields.js";
 
 type Reader = (value: unknown, name: string, level: number) => unknown;
 
@@ -29,9 +29,9 @@ function formReader(field: Field): Reader {
   switch (field.type) {
     case "integer":
     case "numberChoice":
-      return count; // only checks that the number can be stored: `apply` reports invalid values
+      return count.read; // only checks that the number can be stored: `apply` reports invalid values
     case "port":
-      return (value, name) => integer(value, 0, 65_535, name);
+      return integer(0, 65_535).read;
     case "choice": {
       const words = storedWords(field);
       return (value, name) => oneOf(words, value, name);
@@ -39,17 +39,17 @@ function formReader(field: Field): Reader {
     case "flag":
       return (value, name) => (typeof value === "boolean" ? value : malformed(`${name} is not a flag`));
     case "address":
-      return address;
+      return address.read;
     case "text":
     case "name":
     case "prefix":
     case "ports":
     case "dnsName":
     case "host":
-      return text;
+      return text.read;
     case "list": {
       const read = readerOf(field.item);
-      return (value, name, level) => list(value, name, (item) => read(item, name, level));
+      return (value, name, level) => readArray(value, name).map((item) => read(item, name, level));
     }
     case "record":
       return recordReader(field.fields, field.storedFirst ?? []);

@@ -8,7 +8,8 @@
  */
 import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { DipId } from "../../lib/core/brands.js";
-import type { CommandBatch, RangeBlock } from "../../manager/state/commands/commands.js";
+import type { CommandBatch } from "../../manager/state/commands/commands.js";
+import type { RangeBlock } from "../../manager/state/snat/port-ranges.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";
 import { mustHold } from "./violation.js";

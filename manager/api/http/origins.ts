@@ -6,8 +6,7 @@
  */
 import { hex } from "../../../lib/core/hex.js";
 import type { Env } from "../../../lib/runtime/env.js";
-import type { Origin } from "../../state/commands/commands.js";
-import { SESSION_IDLE_MS, SESSION_WINDOW } from "../../state/sessions.js";
+import { SESSION_IDLE_MS, SESSION_WINDOW, type Origin } from "../../state/sessions.js";
 
 export class Origins {
   readonly #env: Pick<Env, "clock" | "entropy">;

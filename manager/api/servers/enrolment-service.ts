@@ -15,8 +15,8 @@ import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { SiteAuthority } from "../../servers/site-authority.js";
-import { admit, removedError } from "../../state/servers/admission.js";
-import type { Join } from "../../state/servers/server-changes.js";
+import { admit, type Join, removedError } from "../../state/servers/admission.js";
+import type { ServerChange } from "../../state/servers/server-changes.js";
 import type { Server } from "../../state/servers/server-table.js";
 import type { Parts } from "../parts.js";
 import { onNewestState } from "../read-state.js";
@@ -32,7 +32,7 @@ export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: C
   const wanted = wantedServer(authority, publicKey, request);
   await newestState(parts, call);
   const { members, removed } = replica.raft().status();
-  const change: Join = {
+  const change: ServerChange = {
     kind: "join",
     server: wanted,
     token: { id: request.tokenId.slice(0, 6), secretHash: secretHashOf(request.tokenSecret) },

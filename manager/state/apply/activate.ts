@@ -10,39 +10,45 @@
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { OBJECT_KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
-import type { ActivateCommand } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import { removeObject, storeObject } from "../configuration.js";
 import { behaviourOf, inCanonicalOrder } from "../kinds/index.js";
 import type { AnyStoredObject } from "../objects.js";
 import { grantFirstPortsOf } from "./first-ports.js";
-import { type ApplyContext, nothing } from "./outcome.js";
+import { nothing } from "./outcome.js";
 
-export function activate(context: ApplyContext, command: ActivateCommand): CommandResult {
-  const { state, index } = context;
-  const prepared = state.objects.pendingObjects().filter((object) => object.updatedIndex <= command.upToIndex);
-  const inOrder = (kinds: readonly ObjectKind[]): readonly AnyStoredObject[] =>
-    kinds.flatMap((kind) =>
-      inCanonicalOrder(
-        kind,
-        prepared.filter(({ ref }) => ref.kind === kind),
-      ),
-    );
-  const mustWait = (object: AnyStoredObject): boolean =>
-    behaviourOf(object.ref.kind).mustWait?.(state, object) ?? false;
-  for (const object of inOrder(OBJECT_KINDS)) {
-    if (object.deleting || mustWait(object)) continue;
-    behaviourOf(object.ref.kind).beforeActivation?.(state, object, index);
-    storeObject(state, activated(object, index));
-  }
-  for (const object of inOrder(OBJECT_KINDS.toReversed())) {
-    if (!object.deleting || mustWait(object)) continue;
-    removeObject(state, object);
-  }
-  const created = prepared.filter(({ active, deleting }) => active === null && !deleting);
-  grantFirstPortsOf(context, created);
-  return nothing(context);
-}
+/** MUXes from now on use everything that was stored at or before `upToIndex`. */
+export const ACTIVATE = defineCommand({
+  kind: "activate",
+  isLong: true,
+  fields: { upToIndex: field.logIndex },
+  apply(context, command) {
+    const { state, index } = context;
+    const prepared = state.objects.pendingObjects().filter((object) => object.updatedIndex <= command.upToIndex);
+    const inOrder = (kinds: readonly ObjectKind[]): readonly AnyStoredObject[] =>
+      kinds.flatMap((kind) =>
+        inCanonicalOrder(
+          kind,
+          prepared.filter(({ ref }) => ref.kind === kind),
+        ),
+      );
+    const mustWait = (object: AnyStoredObject): boolean =>
+      behaviourOf(object.ref.kind).mustWait?.(state, object) ?? false;
+    for (const object of inOrder(OBJECT_KINDS)) {
+      if (object.deleting || mustWait(object)) continue;
+      behaviourOf(object.ref.kind).beforeActivation?.(state, object, index);
+      storeObject(state, activated(object, index));
+    }
+    for (const object of inOrder(OBJECT_KINDS.toReversed())) {
+      if (!object.deleting || mustWait(object)) continue;
+      removeObject(state, object);
+    }
+    const created = prepared.filter(({ active, deleting }) => active === null && !deleting);
+    grantFirstPortsOf(context, created);
+    return nothing(context);
+  },
+});
 
 /** The object with its spec as the active version. */
 export const activated = <Stored extends AnyStoredObject>(object: Stored, index: LogIndex): Stored => ({

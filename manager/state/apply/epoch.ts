@@ -1,28 +1,46 @@
 /** Begins a new epoch of a restored cluster; see `cluster-epoch`. */
-import type { BeginEpochCommand } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
-import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
+import { assert } from "../../../lib/core/assert.js";
+import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
+import { nothing, refuse, succeed } from "./outcome.js";
+
+/** It is checked before it is written, because a value that cannot be decoded must never enter the log. */
+export const EPOCH: field.Field<number> = {
+  ...field.integer(1, CLUSTER_EPOCH_MAX),
+  write(clusterEpoch) {
+    assert(isClusterEpoch(clusterEpoch), `a cluster epoch is an integer from 1 to ${CLUSTER_EPOCH_MAX}`);
+    return clusterEpoch;
+  },
+};
 
 /**
+ * The first leader whose configured epoch is above the state's proposes it. Nothing is granted until every known host
+ * has declared its ranges or was fenced, and 120 s of cluster time have passed.
+ *
  * Ends all sessions too: requests executed after the snapshot are unknown, and a retry would be executed twice. Their
  * clients get an unknown outcome. Beginning the current epoch again changes nothing.
  */
-export function beginEpoch(context: ApplyContext, { clusterEpoch }: BeginEpochCommand): CommandResult {
-  const { state, index, nowMs } = context;
-  if (state.site === null)
-    return refuse(context, "FAILED_PRECONDITION", "an epoch begins in a restored state; this one is empty");
-  if (clusterEpoch === state.site.clusterEpoch) return nothing(context);
-  if (clusterEpoch < state.site.clusterEpoch) {
-    const message = `the cluster is in epoch ${state.site.clusterEpoch}; epoch ${clusterEpoch} is over`;
-    return refuse(context, "WRONG_CLUSTER", message, { clusterEpoch: state.site.clusterEpoch });
-  }
-  state.site = { ...state.site, clusterEpoch };
-  state.sessions.expireAll(nowMs);
-  const hosts = state.hosts.all().filter(({ hostId }) => !state.fences.has(hostId));
-  state.epoch.begin(
-    nowMs,
-    index,
-    hosts.map(({ hostId }) => hostId),
-  );
-  return succeed(context, { kind: "epoch-begun", clusterEpoch, hosts: hosts.length });
-}
+export const BEGIN_EPOCH = defineCommand({
+  kind: "begin-epoch",
+  fields: { clusterEpoch: EPOCH },
+  apply(context, { clusterEpoch }) {
+    const { state, index, nowMs } = context;
+    if (state.site === null)
+      return refuse(context, "FAILED_PRECONDITION", "an epoch begins in a restored state; this one is empty");
+    if (clusterEpoch === state.site.clusterEpoch) return nothing(context);
+    if (clusterEpoch < state.site.clusterEpoch) {
+      const message = `the cluster is in epoch ${state.site.clusterEpoch}; epoch ${clusterEpoch} is over`;
+      return refuse(context, "WRONG_CLUSTER", message, { clusterEpoch: state.site.clusterEpoch });
+    }
+    state.site = { ...state.site, clusterEpoch };
+    state.sessions.expireAll(nowMs);
+    const hosts = state.hosts.all().filter(({ hostId }) => !state.fences.has(hostId));
+    state.epoch.begin(
+      nowMs,
+      index,
+      hosts.map(({ hostId }) => hostId),
+    );
+    return succeed(context, { kind: "epoch-begun", clusterEpoch, hosts: hosts.length });
+  },
+});

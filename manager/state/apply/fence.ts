@@ -3,38 +3,46 @@
  * port ranges of its DIPs enter quarantine, its DIPs may run on other hosts, and its current process is refused.
  * Silence alone never does this.
  */
-import type { FenceHostCommand } from "../commands/commands.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import { FORMER_BOOTS_MAX } from "../former-boots.js";
-import type { CommandResult } from "../commands/results.js";
 import { forgetFencedHosts } from "./forget.js";
-import { type ApplyContext, refuse, succeed } from "./outcome.js";
+import { refuse, succeed } from "./outcome.js";
 import { orphanAll } from "./orphans.js";
 
 /**
  * Returns NOT_FOUND for a host that never registered. Fencing a fenced host again has no effect and returns 0 ranges.
  */
-export function fenceHost(context: ApplyContext, { name, reason }: FenceHostCommand): CommandResult {
-  const { state, index } = context;
-  const host = state.hosts.named(name);
-  if (host === null) return refuse(context, "NOT_FOUND", `no host is named ${name}`, { host: name });
-  const { hostId } = host;
-  if (state.fences.has(hostId)) return succeed(context, { kind: "host-fenced", hostId, ranges: 0 });
-  let ranges = 0;
-  for (const id of host.dips) {
-    const dip = state.dips.must(id);
-    ranges += orphanAll(context, dip);
-    state.dips.place(dip, null);
-    state.projection.dipChanged(id);
-  }
-  state.hosts.put({
-    ...host,
-    incarnation: host.incarnation + 1, // ends open streams and requests of the current process
-    formerBootIds: [...new Set([host.bootId, ...host.formerBootIds])].slice(0, FORMER_BOOTS_MAX),
-    dips: [],
-  });
-  state.fences.set(hostId, { index, reason });
-  state.epoch.settle(hostId);
-  state.projection.hostChanged(hostId);
-  forgetFencedHosts(state);
-  return succeed(context, { kind: "host-fenced", hostId, ranges });
-}
+export const FENCE_HOST = defineCommand({
+  kind: "fence-host",
+  fields: {
+    name: field.label,
+    /** 1 to 256 characters, shown to operators. */
+    reason: field.text,
+  },
+  apply(context, { name, reason }) {
+    const { state, index } = context;
+    const host = state.hosts.named(name);
+    if (host === null) return refuse(context, "NOT_FOUND", `no host is named ${name}`, { host: name });
+    const { hostId } = host;
+    if (state.fences.has(hostId)) return succeed(context, { kind: "host-fenced", hostId, ranges: 0 });
+    let ranges = 0;
+    for (const id of host.dips) {
+      const dip = state.dips.must(id);
+      ranges += orphanAll(context, dip);
+      state.dips.place(dip, null);
+      state.projection.dipChanged(id);
+    }
+    state.hosts.put({
+      ...host,
+      incarnation: host.incarnation + 1, // ends open streams and requests of the current process
+      formerBootIds: [...new Set([host.bootId, ...host.formerBootIds])].slice(0, FORMER_BOOTS_MAX),
+      dips: [],
+    });
+    state.fences.set(hostId, { index, reason });
+    state.epoch.settle(hostId);
+    state.projection.hostChanged(hostId);
+    forgetFencedHosts(state);
+    return succeed(context, { kind: "host-fenced", hostId, ranges });
+  },
+});

@@ -4,11 +4,12 @@
  * former process can be taken for one of the new.
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import { type RemoveHostCommand, type RemoveMuxCommand } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import type { Host } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
-import { type ApplyContext, nothing, refuse } from "./outcome.js";
+import { nothing, refuse } from "./outcome.js";
 
 /** Number of fenced hosts that are kept, so that operators can look up the reason. */
 const FENCED_HOSTS_MAX = 100;
@@ -17,17 +18,23 @@ const FORMER_MUXES_MAX = 64;
 /** Number of new DIPs between two searches for unused ones. A search reads all DIPs. */
 const DIPS_PER_SWEEP = 1_024;
 
-export function removeHost(context: ApplyContext, { name }: RemoveHostCommand): CommandResult {
-  const { state } = context;
-  const host = state.hosts.named(name);
-  if (host === null) return refuse(context, "NOT_FOUND", `no host is named ${name}`, { host: name });
-  if (!state.fences.has(host.hostId)) {
-    const message = `host ${name} is not fenced; if it is off for good: ananta host fence ${name} --reason TEXT`;
-    return refuse(context, "FAILED_PRECONDITION", message, { host: name });
-  }
-  forgetHost(state, host);
-  return nothing(context);
-}
+/** Removes a fenced host. */
+export const REMOVE_HOST = defineCommand({
+  kind: "remove-host",
+  level: LEVEL_OF.forgetting,
+  fields: { name: field.label },
+  apply(context, { name }) {
+    const { state } = context;
+    const host = state.hosts.named(name);
+    if (host === null) return refuse(context, "NOT_FOUND", `no host is named ${name}`, { host: name });
+    if (!state.fences.has(host.hostId)) {
+      const message = `host ${name} is not fenced; if it is off for good: ananta host fence ${name} --reason TEXT`;
+      return refuse(context, "FAILED_PRECONDITION", message, { host: name });
+    }
+    forgetHost(state, host);
+    return nothing(context);
+  },
+});
 
 function forgetHost(state: State, host: Host): void {
   state.fences.delete(host.hostId);
@@ -46,16 +53,22 @@ export function forgetFencedHosts(state: State): void {
   if (state.has("forgetting")) for (const host of longFencedHosts(state)) forgetHost(state, host);
 }
 
-export function removeMux(context: ApplyContext, { name }: RemoveMuxCommand): CommandResult {
-  const { muxes, projection } = context.state;
-  const mux = muxes.named(name);
-  if (mux === null) return refuse(context, "NOT_FOUND", `no MUX is named ${name}`, { mux: name });
-  if (mux.state === "live")
-    return refuse(context, "FAILED_PRECONDITION", `MUX ${name} is live; stop it`, { mux: name });
-  muxes.remove(mux);
-  projection.muxesChanged();
-  return nothing(context);
-}
+/** Removes a MUX that has left or is lost. */
+export const REMOVE_MUX = defineCommand({
+  kind: "remove-mux",
+  level: LEVEL_OF.forgetting,
+  fields: { name: field.label },
+  apply(context, { name }) {
+    const { muxes, projection } = context.state;
+    const mux = muxes.named(name);
+    if (mux === null) return refuse(context, "NOT_FOUND", `no MUX is named ${name}`, { mux: name });
+    if (mux.state === "live")
+      return refuse(context, "FAILED_PRECONDITION", `MUX ${name} is live; stop it`, { mux: name });
+    muxes.remove(mux);
+    projection.muxesChanged();
+    return nothing(context);
+  },
+});
 
 /** Removes those that joined longest ago. */
 export function forgetFormerMuxes(state: State): void {

@@ -1,10 +1,9 @@
 /** Chooses the VIP and the ranges of a grant, for a request (`snat.ts`) or for a new DIP (`first-ports.ts`). */
 import { assert } from "../../../lib/core/assert.js";
 import type { DipId } from "../../../lib/core/brands.js";
-import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { OutboundVip } from "../snat/outbound-index.js";
-import { rangeOfPort, SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
+import { rangeOfPort, SNAT_PROTOCOLS, type SnatProtocol, type RangeBlock } from "../snat/port-ranges.js";
 import type { PortSpace } from "../snat/port-space.js";
 import { grantable, newcomersAt } from "../snat/share.js";
 import { rangesGranted } from "./claims.js";

@@ -1,11 +1,11 @@
 /** Records the health of members and hosts: results of probes, and hosts that no longer answer. */
 import type { PoolId } from "../../../lib/core/brands.js";
-import type { ExpireHostsCommand, RenewHostsCommand, ReportHealthCommand } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import type { Host } from "../hosts-and-muxes.js";
 import type { State } from "../state.js";
 import { versionsOf } from "../vip-map.js";
-import { type ApplyContext, nothing, refuse } from "./outcome.js";
+import { nothing, refuse } from "./outcome.js";
 
 /**
  * Maximum share of hosts that are taken out at feature level 1. Level 2 has no such limit: there the leader proposes
@@ -13,62 +13,89 @@ import { type ApplyContext, nothing, refuse } from "./outcome.js";
  */
 export const EXPIRED_SHARE_MAX = 0.3;
 
+const TRANSITION = field.record({
+  poolId: field.poolId,
+  dipId: field.dipId,
+  healthy: field.flag,
+  /** Reason such as "connection refused", at most 200 characters; "" when healthy. */
+  reason: field.text,
+});
+
+export type HealthTransition = field.ValueOf<typeof TRANSITION>;
+
+/** Each item names one start of an agent. */
+const HOSTS = field.list(field.record({ hostId: field.hostId, incarnation: field.count }));
+
 /**
  * Records changes of the health of a host's own DIPs. Reports about other DIPs, and about pools without the DIP or
  * without a probe, are ignored: they would take effect once the pool gets a probe.
  */
-export function reportHealth(context: ApplyContext, command: ReportHealthCommand): CommandResult {
-  const { state, index, nowMs } = context;
-  const host = state.hosts.get(command.hostId);
-  if (host === null) return refuse(context, "NOT_FOUND", `no host has id ${command.hostId}`);
-  if (host.incarnation !== command.incarnation) {
-    const message = `host ${host.name} is at incarnation ${host.incarnation}; this report comes from ${command.incarnation}`;
-    return refuse(context, "STALE_INCARNATION", message, { host: host.name, incarnation: host.incarnation });
-  }
-  for (const { poolId, dipId, healthy, reason } of command.transitions) {
-    const dip = state.dips.get(dipId);
-    if (dip === null || dip.hostId !== host.hostId || !dip.pools.has(poolId)) continue;
-    if (!hasProbe(state, poolId)) continue;
-    const before = state.health.get(poolId, dipId);
-    if (healthy) state.health.recover(poolId, dipId, nowMs);
-    else state.health.put({ poolId, dipId, reason, sinceMs: before?.sinceMs ?? nowMs, index: before?.index ?? index });
-    if (healthy === (before !== null)) state.projection.poolChanged(poolId);
-  }
-  return nothing(context);
-}
+export const REPORT_HEALTH = defineCommand({
+  kind: "report-health",
+  fields: { hostId: field.hostId, incarnation: field.count, transitions: field.list(TRANSITION) },
+  apply(context, command) {
+    const { state, index, nowMs } = context;
+    const host = state.hosts.get(command.hostId);
+    if (host === null) return refuse(context, "NOT_FOUND", `no host has id ${command.hostId}`);
+    if (host.incarnation !== command.incarnation) {
+      const message = `host ${host.name} is at incarnation ${host.incarnation}; this report comes from ${command.incarnation}`;
+      return refuse(context, "STALE_INCARNATION", message, { host: host.name, incarnation: host.incarnation });
+    }
+    for (const { poolId, dipId, healthy, reason } of command.transitions) {
+      const dip = state.dips.get(dipId);
+      if (dip === null || dip.hostId !== host.hostId || !dip.pools.has(poolId)) continue;
+      if (!hasProbe(state, poolId)) continue;
+      const before = state.health.get(poolId, dipId);
+      if (healthy) state.health.recover(poolId, dipId, nowMs);
+      else
+        state.health.put({ poolId, dipId, reason, sinceMs: before?.sinceMs ?? nowMs, index: before?.index ?? index });
+      if (healthy === (before !== null)) state.projection.poolChanged(poolId);
+    }
+    return nothing(context);
+  },
+});
 
 /**
  * Marks silent hosts: their DIPs get no new flows until the hosts answer again, and keep their SNAT ports. At feature
  * level 1 returns FAILED_PRECONDITION when more than 30 % of the hosts with DIPs would be out; a single host can always
  * be taken out.
  */
-export function expireHosts(context: ApplyContext, command: ExpireHostsCommand): CommandResult {
-  const { state } = context;
-  const silent = present(state, command.hosts).filter((host) => !host.isExpired);
-  const serving = state.hosts.all().filter((host) => host.dips.length > 0);
-  const out = serving.filter((host) => host.isExpired || silent.includes(host)).length;
-  const hasRule = !state.has("silentHosts");
-  if (hasRule && out > Math.max(1, serving.length * EXPIRED_SHARE_MAX)) {
-    const message = `${out} of ${serving.length} hosts are silent together: more than 30 %, so none is taken out`;
-    return refuse(context, "FAILED_PRECONDITION", message, { silent: out, hosts: serving.length });
-  }
-  for (const host of silent) {
-    state.hosts.silentSince.set(host.hostId, context.wallMs);
-    putHost(state, { ...host, isExpired: true, ...(hasRule ? {} : { silentSinceMs: context.wallMs }) });
-  }
-  return nothing(context);
-}
+export const EXPIRE_HOSTS = defineCommand({
+  kind: "expire-hosts",
+  fields: { hosts: HOSTS },
+  apply(context, command) {
+    const { state } = context;
+    const silent = present(state, command.hosts).filter((host) => !host.isExpired);
+    const serving = state.hosts.all().filter((host) => host.dips.length > 0);
+    const out = serving.filter((host) => host.isExpired || silent.includes(host)).length;
+    const hasRule = !state.has("silentHosts");
+    if (hasRule && out > Math.max(1, serving.length * EXPIRED_SHARE_MAX)) {
+      const message = `${out} of ${serving.length} hosts are silent together: more than 30 %, so none is taken out`;
+      return refuse(context, "FAILED_PRECONDITION", message, { silent: out, hosts: serving.length });
+    }
+    for (const host of silent) {
+      state.hosts.silentSince.set(host.hostId, context.wallMs);
+      putHost(state, { ...host, isExpired: true, ...(hasRule ? {} : { silentSinceMs: context.wallMs }) });
+    }
+    return nothing(context);
+  },
+});
 
-export function renewHosts(context: ApplyContext, command: RenewHostsCommand): CommandResult {
-  for (const host of present(context.state, command.hosts)) {
-    const { silentSinceMs: _, ...heard } = host;
-    if (host.isExpired) putHost(context.state, { ...heard, isExpired: false });
-  }
-  return nothing(context);
-}
+/** Marks hosts that answer again. */
+export const RENEW_HOSTS = defineCommand({
+  kind: "renew-hosts",
+  fields: { hosts: HOSTS },
+  apply(context, command) {
+    for (const host of present(context.state, command.hosts)) {
+      const { silentSinceMs: _, ...heard } = host;
+      if (host.isExpired) putHost(context.state, { ...heard, isExpired: false });
+    }
+    return nothing(context);
+  },
+});
 
 /** Hosts that still have the incarnation named in the command. */
-const present = (state: State, hosts: ExpireHostsCommand["hosts"]): readonly Host[] =>
+const present = (state: State, hosts: field.ValueOf<typeof HOSTS>): readonly Host[] =>
   hosts.flatMap(({ hostId, incarnation }) => {
     const host = state.hosts.get(hostId);
     return host !== null && host.incarnation === incarnation ? [host] : [];

@@ -1,5 +1,5 @@
 /**
- * Gives a host its DIPs and takes them away: at its registration (`hosts`), and while its agent runs (`changeDips`).
+ * Gives a host its DIPs and takes them away: at its registration (`hosts`), and while its agent runs (`change-dips`).
  *
  * (M1) An agent numbers its lists of DIPs. A list never replaces one with a higher number, however late it arrives: it
  *      would take the ports of a machine that uses them.
@@ -11,8 +11,9 @@ import { familyOf } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
 import type { ErrorFacts } from "../../../lib/core/errors.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
-import { type ChangeDipsCommand, type DeclaredDip } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand, type FieldsOf } from "../commands/command-table.js";
+import { DECLARED_DIP, type DeclaredDip } from "../commands/dip-codec.js";
 import { type DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import type { State } from "../state.js";
@@ -142,7 +143,7 @@ function refusalOf(state: State, hostId: HostId, declared: DeclaredDip): string 
 }
 
 /** Differences between the DIPs that a host has and those that it declares. */
-export interface DipChanges extends Pick<ChangeDipsCommand, "removed" | "dips"> {
+export interface DipChanges extends Pick<FieldsOf<typeof CHANGE_DIPS>, "removed" | "dips"> {
   /** One sentence for each DIP that the host cannot have now. */
   readonly refusals: readonly string[];
 }
@@ -162,33 +163,50 @@ export function dipChanges(state: State, hostId: HostId, wanted: readonly Declar
   return { removed: [...removed], dips, refusals };
 }
 
-/** Changes the DIPs of a running agent. A DIP that the host cannot have is left out, and does not refuse the others. */
-export function changeDips(context: ApplyContext, command: ChangeDipsCommand): CommandResult {
-  const { state, index } = context;
-  const { name, revision, baseRevision } = command;
-  const host = state.hosts.named(name);
-  if (host === null || host.bootId !== command.bootId || state.fences.has(host.hostId))
-    return refuse(context, "STALE_INCARNATION", `this process of host ${name} is not registered`, { host: name });
-  const stored = host.declared?.revision ?? 0;
-  if (stored !== baseRevision || revision < stored)
-    return refuse(context, "GENERATION_CONFLICT", `the DIPs of host ${name} are at revision ${stored}`); // (M1)
-  const { hostId } = host;
-  const removed = [...new Set(command.removed)].filter((id) => state.dips.get(id)?.hostId === hostId);
-  for (const id of removed) orphanAll(context, state.dips.must(id)); // (M2)
-  placeDips(state, hostId, [], removed);
-  const added: DipId[] = [];
-  for (const declared of command.dips) {
-    if (refusalOf(state, hostId, declared) !== null) continue;
-    const placement = placementOf(context, declared);
-    if (placeDips(state, hostId, [placement], [])) added.push(placement.dip.dipId);
-  }
-  const isHere = (id: DipId): boolean => state.dips.must(id).hostId === hostId;
-  state.hosts.put({
-    ...host,
-    dips: [...new Set([...host.dips, ...added])].filter(isHere).sort(byNumber),
-    // The agent relies on views from this index on to show no ports of the DIPs that it has left out.
-    ...(revision === stored && removed.length === 0 ? {} : { declared: { revision, index } }),
-  });
-  grantFirstPorts(context, added.filter(isHere));
-  return nothing(context);
-}
+/**
+ * Changes the DIPs of a running agent from its list `baseRevision` to its list `revision`. A DIP that the host cannot
+ * have is left out, and does not refuse the others.
+ */
+export const CHANGE_DIPS = defineCommand({
+  kind: "change-dips",
+  level: LEVEL_OF.dipIdentity,
+  isLong: true,
+  fields: {
+    name: field.label,
+    bootId: field.text,
+    baseRevision: field.count,
+    revision: field.count,
+    removed: field.list(field.dipId),
+    /** DIPs that are new, or have another locator or name. */
+    dips: field.list(DECLARED_DIP),
+  },
+  apply(context, command) {
+    const { state, index } = context;
+    const { name, revision, baseRevision } = command;
+    const host = state.hosts.named(name);
+    if (host === null || host.bootId !== command.bootId || state.fences.has(host.hostId))
+      return refuse(context, "STALE_INCARNATION", `this process of host ${name} is not registered`, { host: name });
+    const stored = host.declared?.revision ?? 0;
+    if (stored !== baseRevision || revision < stored)
+      return refuse(context, "GENERATION_CONFLICT", `the DIPs of host ${name} are at revision ${stored}`); // (M1)
+    const { hostId } = host;
+    const removed = [...new Set(command.removed)].filter((id) => state.dips.get(id)?.hostId === hostId);
+    for (const id of removed) orphanAll(context, state.dips.must(id)); // (M2)
+    placeDips(state, hostId, [], removed);
+    const added: DipId[] = [];
+    for (const declared of command.dips) {
+      if (refusalOf(state, hostId, declared) !== null) continue;
+      const placement = placementOf(context, declared);
+      if (placeDips(state, hostId, [placement], [])) added.push(placement.dip.dipId);
+    }
+    const isHere = (id: DipId): boolean => state.dips.must(id).hostId === hostId;
+    state.hosts.put({
+      ...host,
+      dips: [...new Set([...host.dips, ...added])].filter(isHere).sort(byNumber),
+      // The agent relies on views from this index on to show no ports of the DIPs that it has left out.
+      ...(revision === stored && removed.length === 0 ? {} : { declared: { revision, index } }),
+    });
+    grantFirstPorts(context, added.filter(isHere));
+    return nothing(context);
+  },
+});

@@ -14,13 +14,25 @@
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { given } from "../../../lib/core/present.js";
-import { type DeclaredDip, type HeldRange, type RangeBlock, type RegisterHostCommand } from "../commands/commands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand, type FieldsOf } from "../commands/command-table.js";
+import { DECLARED_DIP, type DeclaredDip } from "../commands/dip-codec.js";
 import { formerBootsAfter } from "../former-boots.js";
 import { type DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
-import { END_RANGE, FIRST_RANGE, type SnatProtocol, isRangeBlock } from "../snat/port-ranges.js";
+import {
+  END_RANGE,
+  FIRST_RANGE,
+  HELD_RANGE,
+  type HeldRange,
+  type RangeBlock,
+  type SnatProtocol,
+  isRangeBlock,
+} from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Host } from "../hosts-and-muxes.js";
+import { refuseRemoved } from "../servers/admission.js";
 import type { State } from "../state.js";
 import { RESERVE_MIN } from "../snat/reserves.js";
 import { grantFirstPorts } from "./first-ports.js";
@@ -29,73 +41,91 @@ import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
 
-export function registerHost(context: ApplyContext, command: RegisterHostCommand): CommandResult {
-  const { state, index } = context;
-  const before = state.hosts.named(command.name);
-  const sameProcess = before !== null && before.bootId === command.bootId;
-  const { revision } = command;
-  const earlier = sameProcess ? before.declared : undefined;
-  const isOutdated = (revision ?? 0) < (earlier?.revision ?? 0);
-  const wanted = isOutdated ? [] : command.dips;
-  const isPossible = (dip: DeclaredDip): boolean => dipProblem(state, before?.hostId ?? null, dip) === null;
-  const accepted = revision === undefined ? wanted : wanted.filter(isPossible);
-  const problem = findProblem(context, { ...command, dips: accepted }, before);
-  if (problem !== null) return problem;
+/** A third-party client with DIPs of its own registers, too. The same `bootId` gets the same answer. */
+export const REGISTER_HOST = defineCommand({
+  kind: "register-host",
+  isLong: true,
+  fields: {
+    name: field.label,
+    /** Random id of the process, 32 hex digits. */
+    bootId: field.text,
+    dips: field.list(DECLARED_DIP),
+    heldRanges: field.list(field.record(HELD_RANGE)),
+    /** Number of this list of DIPs within the process. A numbered list is complete. */
+    revision: field.optional(field.count, LEVEL_OF.dipIdentity, "a numbered list of DIPs"),
+  },
+  apply(context, command): CommandResult {
+    const { state, index } = context;
+    const removed = refuseRemoved(context, command.name);
+    if (removed !== null) return removed;
+    const before = state.hosts.named(command.name);
+    const sameProcess = before !== null && before.bootId === command.bootId;
+    const { revision } = command;
+    const earlier = sameProcess ? before.declared : undefined;
+    const isOutdated = (revision ?? 0) < (earlier?.revision ?? 0);
+    const wanted = isOutdated ? [] : command.dips;
+    const isPossible = (dip: DeclaredDip): boolean => dipProblem(state, before?.hostId ?? null, dip) === null;
+    const accepted = revision === undefined ? wanted : wanted.filter(isPossible);
+    const problem = findProblem(context, { ...command, dips: accepted }, before);
+    if (problem !== null) return problem;
 
-  const hostId = before?.hostId ?? state.hosts.nextId;
-  // A machine whose new locator is refused stays as it is.
-  const stayingIds = new Set(wanted.flatMap((dip) => runningRecord(state, hostId, dip)?.dipId ?? []));
-  const listed = accepted.map((dip) => placementOf(context, dip));
-  const listedIds = new Set(listed.map(({ dip }) => dip.dipId));
-  const hadIds = new Set(before?.dips.filter((id) => state.dips.must(id).isReplaced !== true));
-  const isComplete = !sameProcess || (revision !== undefined && !isOutdated);
-  const dropped = new Set(isComplete ? [...hadIds].filter((id) => !stayingIds.has(id)) : []);
-  const dips = [...new Set([...hadIds, ...listedIds])].filter((id) => !dropped.has(id)).sort(byNumber);
-  // All DIPs whose ranges this hello declares, including those that the host no longer runs.
-  const declaring = [...new Set([...hadIds, ...listedIds])].sort(byNumber);
-  // In an epoch that is not settled, the first hello declares the ranges of all DIPs, because the state is older than
-  // the process.
-  const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
-  const orphanable =
-    sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
+    const hostId = before?.hostId ?? state.hosts.nextId;
+    // A machine whose new locator is refused stays as it is.
+    const stayingIds = new Set(wanted.flatMap((dip) => runningRecord(state, hostId, dip)?.dipId ?? []));
+    const listed = accepted.map((dip) => placementOf(context, dip));
+    const listedIds = new Set(listed.map(({ dip }) => dip.dipId));
+    const hadIds = new Set(before?.dips.filter((id) => state.dips.must(id).isReplaced !== true));
+    const isComplete = !sameProcess || (revision !== undefined && !isOutdated);
+    const dropped = new Set(isComplete ? [...hadIds].filter((id) => !stayingIds.has(id)) : []);
+    const dips = [...new Set([...hadIds, ...listedIds])].filter((id) => !dropped.has(id)).sort(byNumber);
+    // All DIPs whose ranges this hello declares, including those that the host no longer runs.
+    const declaring = [...new Set([...hadIds, ...listedIds])].sort(byNumber);
+    // In an epoch that is not settled, the first hello declares the ranges of all DIPs, because the state is older than
+    // the process.
+    const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
+    const orphanable =
+      sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
 
-  const keeping = new Set(state.has("forgetting") ? dips : declaring);
-  const held = heldByDip(state, command.heldRanges, keeping);
-  // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
-  let orphaned = 0;
-  for (const id of orphanable) orphaned += orphan(context, state.dips.must(id), held);
-  const isMoved = placeDips(state, hostId, listed, [...dropped]);
-  const declared = revision !== undefined && revision > (earlier?.revision ?? 0) ? { revision, index } : earlier;
-  state.hosts.put({
-    hostId,
-    name: command.name,
-    incarnation: sameProcess ? before.incarnation : (before?.incarnation ?? 0) + 1,
-    bootId: command.bootId,
-    formerBootIds: formerBootsAfter(before, command.bootId),
-    dips,
-    isExpired: false,
-    ...given({ drain: before?.drain, declared }),
-    registeredIndex: sameProcess ? before.registeredIndex : index,
-  });
-  state.fences.delete(hostId);
-  if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
-  state.epoch.settle(hostId);
-  // An agent that starts again and again without its record would put one whole reserve after another into quarantine.
-  grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
-  // A repeated hello on a new stream does not change the host's view.
-  if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
-  // For all DIPs of the host, because a running process may list fewer than it has.
-  if (before?.isExpired === true) for (const id of dips) state.projection.dipChanged(id);
-  return succeed(context, {
-    kind: "host-registered",
-    hostId,
-    incarnation: state.hosts.must(hostId).incarnation,
-    dips: dips.map((id) => state.dips.must(id)).map(({ tenant, address, dipId }) => ({ tenant, address, dipId })),
-    refusedRanges: refusedRanges(state, command.heldRanges, new Set(declaring)),
-  });
-}
+    const keeping = new Set(state.has("forgetting") ? dips : declaring);
+    const held = heldByDip(state, command.heldRanges, keeping);
+    // Orphaned before DIPs are placed, so that a host that takes over a DIP never sees ranges of another host.
+    let orphaned = 0;
+    for (const id of orphanable) orphaned += orphan(context, state.dips.must(id), held);
+    const isMoved = placeDips(state, hostId, listed, [...dropped]);
+    const declared = revision !== undefined && revision > (earlier?.revision ?? 0) ? { revision, index } : earlier;
+    state.hosts.put({
+      hostId,
+      name: command.name,
+      incarnation: sameProcess ? before.incarnation : (before?.incarnation ?? 0) + 1,
+      bootId: command.bootId,
+      formerBootIds: formerBootsAfter(before, command.bootId),
+      dips,
+      isExpired: false,
+      ...given({ drain: before?.drain, declared }),
+      registeredIndex: sameProcess ? before.registeredIndex : index,
+    });
+    state.fences.delete(hostId);
+    if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
+    state.epoch.settle(hostId);
+    // An agent that starts again and again without its record would put one whole reserve after another into quarantine.
+    grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
+    // A repeated hello on a new stream does not change the host's view.
+    if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
+    // For all DIPs of the host, because a running process may list fewer than it has.
+    if (before?.isExpired === true) for (const id of dips) state.projection.dipChanged(id);
+    return succeed(context, {
+      kind: "host-registered",
+      hostId,
+      incarnation: state.hosts.must(hostId).incarnation,
+      dips: dips.map((id) => state.dips.must(id)).map(({ tenant, address, dipId }) => ({ tenant, address, dipId })),
+      refusedRanges: refusedRanges(state, command.heldRanges, new Set(declaring)),
+    });
+  },
+});
 
-function findProblem(context: ApplyContext, command: RegisterHostCommand, before: Host | null): CommandResult | null {
+type Hello = FieldsOf<typeof REGISTER_HOST>;
+
+function findProblem(context: ApplyContext, command: Hello, before: Host | null): CommandResult | null {
   const { state } = context;
   const fence = before === null ? undefined : state.fences.get(before.hostId);
   if (fence !== undefined && before?.bootId === command.bootId) {
@@ -141,7 +171,7 @@ function findProblem(context: ApplyContext, command: RegisterHostCommand, before
 }
 
 /** True when the hello decides on the locator of this DIP of its host: it keeps it, gets another, or is removed. */
-function freesLocator(command: RegisterHostCommand, before: Host | null, reached: DipRecord): boolean {
+function freesLocator(command: Hello, before: Host | null, reached: DipRecord): boolean {
   const listed = command.dips.some((dip) => dip.tenant === reached.tenant && dip.address === reached.address);
   return listed || before?.bootId !== command.bootId;
 }

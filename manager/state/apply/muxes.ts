@@ -3,83 +3,99 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { type JoinMuxCommand, type LeaveMuxCommand, type LoseMuxCommand } from "../commands/commands.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import { formerBootsAfter } from "../former-boots.js";
 import type { CommandResult } from "../commands/results.js";
-import type { Mux } from "../hosts-and-muxes.js";
+import { type Mux, MUX_CAPACITY } from "../hosts-and-muxes.js";
+import { refuseRemoved } from "../servers/admission.js";
 import type { State } from "../state.js";
 import { forgetFormerMuxes } from "./forget.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /**
- * Registers a MUX. It is refused if it cannot hold the current configuration and grants, because it would never have
- * them in force.
+ * Makes a MUX live that has caught up, in place of earlier incarnations of its name. It is refused if it cannot hold
+ * the current configuration and grants, because it would never have them in force.
  */
-export function joinMux(context: ApplyContext, command: JoinMuxCommand): CommandResult {
-  const { state } = context;
-  const before = state.muxes.named(command.name);
-  if (before !== null && before.state === "live" && before.bootId === command.bootId) {
-    return succeed(context, { kind: "mux-joined", muxId: before.muxId, incarnation: before.incarnation });
-  }
-  if (before?.formerBootIds.includes(command.bootId) === true) {
-    return refuse(context, "STALE_INCARNATION", `a later process of MUX ${command.name} has joined`, {
-      mux: command.name,
-    });
-  }
-  const { addressIpv6 } = command;
-  const taken = addressTaken(context, command, command.address);
-  if (taken !== null) return taken;
-  const takenIpv6 = addressIpv6 === undefined ? null : addressTaken(context, command, addressIpv6);
-  if (takenIpv6 !== null) return takenIpv6;
-  const beyond = addressIpv6 === undefined ? state.dips.anyAtIpv6() : null;
-  if (beyond !== null) {
-    const message =
-      `MUX ${command.name} has no IPv6 address, and DIP ${beyond.tenant}/${beyond.address} is reached at the IPv6` +
-      ` locator ${beyond.locator ?? ""}; give the MUX an "addressIpv6"`;
-    return refuse(context, "FAILED_PRECONDITION", message, { mux: command.name });
-  }
-  const { rules, snatRanges, ipv6 } = command.capacity;
-  const modern = ipv6 === true ? null : firstIpv6(state);
-  if (modern !== null) {
-    const message = `MUX ${command.name} forwards IPv4 only, and VIP ${modern} is an IPv6 address`;
-    return refuse(context, "FAILED_PRECONDITION", message, { mux: command.name });
-  }
-  const { ownedTotal, reservedTotal } = state.snat.tenants;
-  // Reservations beyond the tables of the present MUXes (minimums configured while none was live) do not prevent a
-  // join. Otherwise no MUX could join.
-  const { snatRanges: smallest } = state.muxes.smallestCapacity;
-  const leastRanges =
-    smallest === Infinity ? ownedTotal : Math.max(ownedTotal, Math.min(ownedTotal + reservedTotal, smallest));
-  if (rules < state.objects.ruleCount || snatRanges < leastRanges) {
-    const reserved = reservedTotal === 0 ? "" : `, and ${reservedTotal} more ranges are reserved by minPorts`;
-    const message =
-      `the tables of MUX ${command.name} hold ${rules} rules and ${snatRanges} SNAT ranges;` +
-      ` in use are ${state.objects.ruleCount} and ${ownedTotal}${reserved}`;
-    return refuse(context, "FAILED_PRECONDITION", message, {
-      rules: state.objects.ruleCount,
-      snatRanges: ownedTotal + reservedTotal,
-    });
-  }
-  const mux: Mux = {
-    muxId: before?.muxId ?? state.muxes.nextId,
-    name: command.name,
-    incarnation: (before?.incarnation ?? 0) + 1,
-    bootId: command.bootId,
-    formerBootIds: formerBootsAfter(before, command.bootId),
-    address: command.address,
-    ...(addressIpv6 === undefined ? {} : { addressIpv6 }),
-    capacity: command.capacity,
-    state: "live",
-    joinedIndex: context.index,
-    ...given({ drain: before?.drain }),
-  };
-  state.muxes.put(mux);
-  state.projection.muxesChanged();
-  return succeed(context, { kind: "mux-joined", muxId: mux.muxId, incarnation: mux.incarnation });
-}
+export const JOIN_MUX = defineCommand({
+  kind: "join-mux",
+  fields: {
+    name: field.label,
+    bootId: field.text,
+    /** Outer IPv4 source address of packets that it encapsulates. */
+    address: field.address,
+    capacity: MUX_CAPACITY,
+    /** Outer source address for packets to IPv6 locators. Absent: it cannot reach them. */
+    addressIpv6: field.optional(field.address),
+  },
+  apply(context, command) {
+    const { state } = context;
+    const removed = refuseRemoved(context, command.name);
+    if (removed !== null) return removed;
+    const before = state.muxes.named(command.name);
+    if (before !== null && before.state === "live" && before.bootId === command.bootId) {
+      return succeed(context, { kind: "mux-joined", muxId: before.muxId, incarnation: before.incarnation });
+    }
+    if (before?.formerBootIds.includes(command.bootId) === true) {
+      return refuse(context, "STALE_INCARNATION", `a later process of MUX ${command.name} has joined`, {
+        mux: command.name,
+      });
+    }
+    const { addressIpv6 } = command;
+    const taken = addressTaken(context, command.name, command.address);
+    if (taken !== null) return taken;
+    const takenIpv6 = addressIpv6 === undefined ? null : addressTaken(context, command.name, addressIpv6);
+    if (takenIpv6 !== null) return takenIpv6;
+    const beyond = addressIpv6 === undefined ? state.dips.anyAtIpv6() : null;
+    if (beyond !== null) {
+      const message =
+        `MUX ${command.name} has no IPv6 address, and DIP ${beyond.tenant}/${beyond.address} is reached at the IPv6` +
+        ` locator ${beyond.locator ?? ""}; give the MUX an "addressIpv6"`;
+      return refuse(context, "FAILED_PRECONDITION", message, { mux: command.name });
+    }
+    const { rules, snatRanges, ipv6 } = command.capacity;
+    const modern = ipv6 === true ? null : firstIpv6(state);
+    if (modern !== null) {
+      const message = `MUX ${command.name} forwards IPv4 only, and VIP ${modern} is an IPv6 address`;
+      return refuse(context, "FAILED_PRECONDITION", message, { mux: command.name });
+    }
+    const { ownedTotal, reservedTotal } = state.snat.tenants;
+    // Reservations beyond the tables of the present MUXes (minimums configured while none was live) do not prevent a
+    // join. Otherwise no MUX could join.
+    const { snatRanges: smallest } = state.muxes.smallestCapacity;
+    const leastRanges =
+      smallest === Infinity ? ownedTotal : Math.max(ownedTotal, Math.min(ownedTotal + reservedTotal, smallest));
+    if (rules < state.objects.ruleCount || snatRanges < leastRanges) {
+      const reserved = reservedTotal === 0 ? "" : `, and ${reservedTotal} more ranges are reserved by minPorts`;
+      const message =
+        `the tables of MUX ${command.name} hold ${rules} rules and ${snatRanges} SNAT ranges;` +
+        ` in use are ${state.objects.ruleCount} and ${ownedTotal}${reserved}`;
+      return refuse(context, "FAILED_PRECONDITION", message, {
+        rules: state.objects.ruleCount,
+        snatRanges: ownedTotal + reservedTotal,
+      });
+    }
+    const mux: Mux = {
+      muxId: before?.muxId ?? state.muxes.nextId,
+      name: command.name,
+      incarnation: (before?.incarnation ?? 0) + 1,
+      bootId: command.bootId,
+      formerBootIds: formerBootsAfter(before, command.bootId),
+      address: command.address,
+      ...(addressIpv6 === undefined ? {} : { addressIpv6 }),
+      capacity: command.capacity,
+      state: "live",
+      joinedIndex: context.index,
+      ...given({ drain: before?.drain }),
+    };
+    state.muxes.put(mux);
+    state.projection.muxesChanged();
+    return succeed(context, { kind: "mux-joined", muxId: mux.muxId, incarnation: mux.incarnation });
+  },
+});
 
 /** Checks that an outer address belongs only to this MUX, because it identifies the MUX that sent a packet. */
-function addressTaken(context: ApplyContext, { name }: JoinMuxCommand, address: IpAddress): CommandResult | null {
+function addressTaken(context: ApplyContext, name: string, address: IpAddress): CommandResult | null {
   const { state } = context;
   const namesake = state.muxes.liveAt(address);
   if (namesake !== null && namesake.name !== name) {
@@ -102,22 +118,36 @@ function firstIpv6(state: State): string | null {
   return null;
 }
 
-export function leaveMux(context: ApplyContext, command: LeaveMuxCommand): CommandResult {
-  return end(context, command, "left");
-}
+const INCARNATION = { muxId: field.muxId, incarnation: field.count };
 
-export function loseMux(context: ApplyContext, command: LoseMuxCommand): CommandResult {
-  const mux = context.state.muxes.get(command.muxId);
-  if (mux !== null && isLiveIncarnation(mux, command.incarnation) && context.state.muxes.liveCount === 1) {
-    return refuse(context, "FAILED_PRECONDITION", `MUX ${mux.name} is the last live one; it is never declared lost`, {
-      mux: mux.name,
-    });
-  }
-  return end(context, command, "lost");
-}
+/** The MUX has withdrawn its routes and stops. */
+export const LEAVE_MUX = defineCommand({
+  kind: "leave-mux",
+  fields: INCARNATION,
+  apply: (context, command) => end(context, command, "left"),
+});
+
+/** The leader has not heard from the MUX for lease + withdrawal + margin. */
+export const LOSE_MUX = defineCommand({
+  kind: "lose-mux",
+  fields: INCARNATION,
+  apply(context, command) {
+    const mux = context.state.muxes.get(command.muxId);
+    if (mux !== null && isLiveIncarnation(mux, command.incarnation) && context.state.muxes.liveCount === 1) {
+      return refuse(context, "FAILED_PRECONDITION", `MUX ${mux.name} is the last live one; it is never declared lost`, {
+        mux: mux.name,
+      });
+    }
+    return end(context, command, "lost");
+  },
+});
 
 /** Ends the current incarnation. A command about an earlier or ended one has no effect. */
-function end(context: ApplyContext, command: LeaveMuxCommand | LoseMuxCommand, state: "left" | "lost"): CommandResult {
+function end(
+  context: ApplyContext,
+  command: field.ValuesOf<typeof INCARNATION>,
+  state: "left" | "lost",
+): CommandResult {
   const { muxes, projection } = context.state;
   const mux = muxes.get(command.muxId);
   if (mux === null) return refuse(context, "NOT_FOUND", `no MUX has id ${command.muxId}`);

@@ -2,7 +2,9 @@
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { addressOf, lacksAddress } from "../../../lib/objects/chosen-address.js";
 import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../../lib/objects/kinds.js";
-import type { ApplyObjectsCommand, DeleteObjectsCommand } from "../commands/commands.js";
+import * as field from "../commands/command-fields.js";
+import { type CommandOfRow, defineCommand, type FieldsOf } from "../commands/command-table.js";
+import { APPLIED_OBJECT, DELETED_OBJECT } from "../commands/object-codec.js";
 import { storeObject } from "../configuration.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import type { AnyStoredObject } from "../objects.js";
@@ -21,7 +23,7 @@ import { Problems } from "./problems.js";
 /** Returns the error that the command would give now, or null. Includes the checks of the leader. */
 export function checkObjectCommand(
   context: ApplyContext,
-  command: ApplyObjectsCommand | DeleteObjectsCommand,
+  command: CommandOfRow<typeof APPLY_OBJECTS | typeof DELETE_OBJECTS>,
 ): Refusal | null {
   const problems = new Problems();
   if (command.kind === "apply-objects") checkObjects(context.state, command.objects, problems);
@@ -30,29 +32,34 @@ export function checkObjectCommand(
   return command.kind === "apply-objects" ? checkHostEndpoints(context, command.objects) : null;
 }
 
-export function applyObjects(context: ApplyContext, command: ApplyObjectsCommand): CommandResult {
-  const problems = new Problems();
-  const checked = checkObjects(context.state, command.objects, problems);
-  if (problems.any) return problems.refusal(context);
-  // Referenced objects are stored first: in the request a VIP may precede a pool that it names.
-  for (const kind of OBJECT_KINDS)
-    for (const object of checked) if (object.request.ref.kind === kind) store(context, object);
-  const changed = checked.flatMap(
-    ({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || [],
-  );
-  grantFirstPortsOf(context, changed);
-  const objects = checked.map(({ at, request, before, isChanged }): ObjectOutcome => {
-    const generation = context.state.objects.get(request.ref)?.generation ?? 0;
-    const address = lacksAddress(command.objects[at] ?? request) ? addressOf(request) : null;
-    return {
-      ref: request.ref,
-      change: !isChanged ? "unchanged" : before === null ? "created" : "configured",
-      generation,
-      ...(address !== null && { address }),
-    };
-  });
-  return succeed(context, { kind: "objects-applied", objects });
-}
+export const APPLY_OBJECTS = defineCommand({
+  kind: "apply-objects",
+  isLong: true,
+  fields: { objects: field.list(APPLIED_OBJECT) },
+  apply(context, command) {
+    const problems = new Problems();
+    const checked = checkObjects(context.state, command.objects, problems);
+    if (problems.any) return problems.refusal(context);
+    // Referenced objects are stored first: in the request a VIP may precede a pool that it names.
+    for (const kind of OBJECT_KINDS)
+      for (const object of checked) if (object.request.ref.kind === kind) store(context, object);
+    const changed = checked.flatMap(
+      ({ request, isChanged }) => (isChanged && context.state.objects.get(request.ref)) || [],
+    );
+    grantFirstPortsOf(context, changed);
+    const objects = checked.map(({ at, request, before, isChanged }): ObjectOutcome => {
+      const generation = context.state.objects.get(request.ref)?.generation ?? 0;
+      const address = lacksAddress(command.objects[at] ?? request) ? addressOf(request) : null;
+      return {
+        ref: request.ref,
+        change: !isChanged ? "unchanged" : before === null ? "created" : "configured",
+        generation,
+        ...(address !== null && { address }),
+      };
+    });
+    return succeed(context, { kind: "objects-applied", objects });
+  },
+});
 
 function store({ state, index }: ApplyContext, { request, before, isChanged }: CheckedObject): void {
   if (!isChanged) return;
@@ -93,24 +100,29 @@ const sortedLabels = (labels: Readonly<Record<string, string>>): Readonly<Record
  * Marks objects as being deleted; `activate` removes them. Deleting an object again while it is being deleted is
  * allowed.
  */
-export function deleteObjects(context: ApplyContext, command: DeleteObjectsCommand): CommandResult {
-  const { state, index } = context;
-  const problems = new Problems();
-  const going = checkDeletion(state, command, problems);
-  if (problems.any) return problems.refusal(context);
-  for (const object of going.values()) {
-    if (!object.deleting) storeObject(state, { ...object, deleting: true, updatedIndex: index });
-  }
-  const objects = command.objects.map(({ ref }): ObjectOutcome => {
-    return { ref, change: "deleted", generation: going.get(objectKey(ref))?.generation ?? 0 };
-  });
-  return succeed(context, { kind: "objects-deleted", objects });
-}
+export const DELETE_OBJECTS = defineCommand({
+  kind: "delete-objects",
+  isLong: true,
+  fields: { objects: field.list(DELETED_OBJECT) },
+  apply(context, command): CommandResult {
+    const { state, index } = context;
+    const problems = new Problems();
+    const going = checkDeletion(state, command, problems);
+    if (problems.any) return problems.refusal(context);
+    for (const object of going.values()) {
+      if (!object.deleting) storeObject(state, { ...object, deleting: true, updatedIndex: index });
+    }
+    const objects = command.objects.map(({ ref }): ObjectOutcome => {
+      return { ref, change: "deleted", generation: going.get(objectKey(ref))?.generation ?? 0 };
+    });
+    return succeed(context, { kind: "objects-deleted", objects });
+  },
+});
 
 /** Returns the objects to delete by key, or the problems. */
 function checkDeletion(
   state: State,
-  command: DeleteObjectsCommand,
+  command: FieldsOf<typeof DELETE_OBJECTS>,
   problems: Problems,
 ): ReadonlyMap<string, AnyStoredObject> {
   const going = new Map<string, AnyStoredObject>();

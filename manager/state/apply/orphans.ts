@@ -4,11 +4,12 @@
  * restored state; see `cluster-epoch`.
  */
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
-import type { HeldRange, RangeBlock, ReclaimRangesCommand } from "../commands/commands.js";
-import type { CommandResult } from "../commands/results.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import type { DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
-import { END_RANGE, SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
+import { END_RANGE, type HeldRange, type RangeBlock, SNAT_PROTOCOLS, type SnatProtocol } from "../snat/port-ranges.js";
 import type { PortSpace } from "../snat/port-space.js";
 import { RANGE_OWNED } from "../snat/range-records.js";
 import { hasReserve } from "../snat/reserves.js";
@@ -85,7 +86,7 @@ function strandedOwners(state: State, vip: IpAddress): readonly DipRecord[] {
 const spacesAt = ({ snat }: State, vip: IpAddress): readonly PortSpace[] =>
   SNAT_PROTOCOLS.flatMap((protocol) => snat.space(vip, protocol) ?? []);
 
-/** Hosts that `reclaimRanges` would take ranges from, by address. O(addresses with ranges). */
+/** Hosts that `reclaim-ranges` would take ranges from, by address. O(addresses with ranges). */
 export function strandedRanges(state: State): ReadonlyMap<IpAddress, readonly HostId[]> {
   const stranded = new Map<IpAddress, readonly HostId[]>();
   for (const vip of state.snat.addresses()) {
@@ -95,14 +96,20 @@ export function strandedRanges(state: State): ReadonlyMap<IpAddress, readonly Ho
   return stranded;
 }
 
-/** Orphans the named hosts' ranges of deleted VIPs. Skips an address that has a VIP again. */
-export function reclaimRanges(context: ApplyContext, command: ReclaimRangesCommand): CommandResult {
-  const { state } = context;
-  for (const { vip, hosts } of command.vips)
-    for (const dip of strandedOwners(state, vip))
-      if (dip.hostId !== null && hosts.includes(dip.hostId)) orphan(context, dip, NOTHING, spacesAt(state, vip));
-  return nothing(context);
-}
+/** Orphans ranges of deleted VIPs at hosts that have the removal in force. Skips an address that has a VIP again. */
+export const RECLAIM_RANGES = defineCommand({
+  kind: "reclaim-ranges",
+  level: LEVEL_OF.portReserve,
+  isLong: true,
+  fields: { vips: field.list(field.record({ vip: field.address, hosts: field.list(field.hostId) })) },
+  apply(context, command) {
+    const { state } = context;
+    for (const { vip, hosts } of command.vips)
+      for (const dip of strandedOwners(state, vip))
+        if (dip.hostId !== null && hosts.includes(dip.hostId)) orphan(context, dip, NOTHING, spacesAt(state, vip));
+    return nothing(context);
+  },
+});
 
 /**
  * Gives the host's DIPs the declared ranges that the restored state does not assign to them: free or quarantined

@@ -1,7 +1,4 @@
-/**
- * Context and result types of the command functions in this folder. They check everything before they change anything,
- * so that a refused command has no effect.
- */
+/** Context and results of the commands in this folder. */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
 import type { CommandResult, CommandValue } from "../commands/results.js";

@@ -1,16 +1,20 @@
 /**
- * Grants and releases SNAT ports. This is the hot path of the state machine: `allocateSnat` is a few look-ups and one
+ * Grants and releases SNAT ports. This is the hot path of the state machine: a grant is a few look-ups and one
  * search in a bitmap.
  */
 import { assert } from "../../../lib/core/assert.js";
-import type { DipId, HostId } from "../../../lib/core/brands.js";
-import type { AllocateSnatCommand, RangeBlock, ReleaseSnatCommand } from "../commands/commands.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
 import type { DipRecord } from "../dip-table.js";
 import type { OutboundVip } from "../snat/outbound-index.js";
 import {
   END_RANGE,
   FIRST_RANGE,
   PORTS_PER_RANGE,
+  RANGE_BLOCK,
+  type RangeBlock,
   RANGES_PER_SPACE,
   formatBlock,
   isRangeBlock,
@@ -46,6 +50,8 @@ const CLAIM_GROWTH = 32;
 /** Maximum number of owners named in the error. */
 const OWNERS_NAMED_MAX = 3;
 
+const REQUESTER = { hostId: field.hostId, incarnation: field.count, dipId: field.dipId };
+
 /**
  * Grants ports of the VIP that has the most free ones, as many as its other DIPs leave (see `snat/share`). If possible
  * it grants one block of the next power of two, which may exceed the request, otherwise several blocks or less.
@@ -56,42 +62,53 @@ const OWNERS_NAMED_MAX = 3;
  * MUXes' tables). If others own more than their fair share, the refused DIP gets a claim to what it lacks of its own,
  * and they are asked to return ports.
  */
-export function allocateSnat(context: ApplyContext, command: AllocateSnatCommand): CommandResult {
-  const { state } = context;
-  const dip = requester(context, command);
-  if ("ok" in dip) return dip;
-  const need = Math.ceil(command.ports / PORTS_PER_RANGE);
-  if (!(need >= 1 && need <= RANGES_PER_SPACE)) {
-    return refuse(
-      context,
-      "INVALID_ARGUMENT",
-      `ports wanted are 1 to ${RANGES_PER_SPACE * PORTS_PER_RANGE}, not ${command.ports}`,
-    );
-  }
-  const vips = state.outbound.groupFor(dip, command.groupId);
-  const [first] = vips;
-  if (first === undefined) {
-    const rest = state.outbound.vipsFor(dip).length > 0 ? " for these destinations" : "";
-    return refuse(
-      context,
-      "SNAT_NOT_CONFIGURED",
-      `no VIP's outbound names a pool with member ${dip.tenant}/${dip.address}${rest}`,
-      { dip: dip.address },
-    );
-  }
-  if (!vips.some((vip) => vip.isActive)) {
-    return refuse(context, "FAILED_PRECONDITION", `VIP ${first.name} is being configured on the MUXes; ask again`, {
-      vip: first.address,
-    });
-  }
-  if (!state.epoch.isSettled) return refuseUnsettled(context);
-  if (state.muxes.liveCount === 0)
-    return refuse(context, "NO_LIVE_MUX", "no MUX is live, so none could deliver the replies");
-  const blocks = grantRanges(context, dip, vips, command.protocol, need);
-  if (blocks === "table") return refuseTable(context, dip);
-  if (blocks === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
-  return succeed(context, { kind: "snat-allocated", blocks });
-}
+export const ALLOCATE_SNAT = defineCommand({
+  kind: "allocate-snat",
+  fields: {
+    ...REQUESTER,
+    protocol: field.protocol,
+    /** Number of ports wanted, rounded up to ranges. Fewer may be granted, but at least one range. */
+    ports: field.integer(1, RANGES_PER_SPACE * PORTS_PER_RANGE),
+    /** Id of a VIP of the group whose ports are wanted (lib/core/destinations.ts). Absent: VIPs without destinations. */
+    groupId: field.optional(field.count, LEVEL_OF.destinations),
+  },
+  apply(context, command) {
+    const { state } = context;
+    const dip = requester(context, command);
+    if ("ok" in dip) return dip;
+    const need = Math.ceil(command.ports / PORTS_PER_RANGE);
+    if (!(need >= 1 && need <= RANGES_PER_SPACE)) {
+      return refuse(
+        context,
+        "INVALID_ARGUMENT",
+        `ports wanted are 1 to ${RANGES_PER_SPACE * PORTS_PER_RANGE}, not ${command.ports}`,
+      );
+    }
+    const vips = state.outbound.groupFor(dip, command.groupId);
+    const [first] = vips;
+    if (first === undefined) {
+      const rest = state.outbound.vipsFor(dip).length > 0 ? " for these destinations" : "";
+      return refuse(
+        context,
+        "SNAT_NOT_CONFIGURED",
+        `no VIP's outbound names a pool with member ${dip.tenant}/${dip.address}${rest}`,
+        { dip: dip.address },
+      );
+    }
+    if (!vips.some((vip) => vip.isActive)) {
+      return refuse(context, "FAILED_PRECONDITION", `VIP ${first.name} is being configured on the MUXes; ask again`, {
+        vip: first.address,
+      });
+    }
+    if (!state.epoch.isSettled) return refuseUnsettled(context);
+    if (state.muxes.liveCount === 0)
+      return refuse(context, "NO_LIVE_MUX", "no MUX is live, so none could deliver the replies");
+    const blocks = grantRanges(context, dip, vips, command.protocol, need);
+    if (blocks === "table") return refuseTable(context, dip);
+    if (blocks === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
+    return succeed(context, { kind: "snat-allocated", blocks });
+  },
+});
 
 /** Error after a restore. It names the hosts that must still declare their ranges, or the remaining quarantine. */
 function refuseUnsettled(context: ApplyContext): CommandResult {
@@ -261,38 +278,39 @@ const claimRetryMs = (state: State, dip: DipRecord): number => Math.min(CLAIM_RE
  * Ends the ownership of the blocks, all or none, and begins their quarantine. Returns INVALID_ARGUMENT when the DIP
  * does not own a range.
  */
-export function releaseSnat(context: ApplyContext, command: ReleaseSnatCommand): CommandResult {
-  const { state, index, nowMs } = context;
-  const dip = requester(context, command);
-  if ("ok" in dip) return dip;
-  const foreign = command.blocks.find((block) => !isRangeBlock(block) || !ownsBlock(context, block, dip.dipId));
-  if (foreign !== undefined) {
-    return refuse(
-      context,
-      "INVALID_ARGUMENT",
-      `DIP ${dip.tenant}/${dip.address} does not own all of ${describe(foreign)}`,
-      { dip: dip.address },
-    );
-  }
-  if (overlap(command.blocks))
-    return refuse(context, "INVALID_ARGUMENT", "a range is named twice in one release", { dip: dip.address });
-  const restMs = restMsOf(state, dip);
-  let ranges = 0;
-  for (const block of command.blocks) {
-    const space = state.snat.space(block.vip, block.protocol);
-    assert(space !== null, "owned ranges lie in a space");
-    state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index, restMs });
-    state.projection.rangesReleased(block, dip);
-    ranges += block.count;
-  }
-  return succeed(context, { kind: "snat-released", ranges });
-}
+export const RELEASE_SNAT = defineCommand({
+  kind: "release-snat",
+  fields: { ...REQUESTER, blocks: field.list(field.record(RANGE_BLOCK)) },
+  apply(context, command) {
+    const { state, index, nowMs } = context;
+    const dip = requester(context, command);
+    if ("ok" in dip) return dip;
+    const foreign = command.blocks.find((block) => !isRangeBlock(block) || !ownsBlock(context, block, dip.dipId));
+    if (foreign !== undefined) {
+      return refuse(
+        context,
+        "INVALID_ARGUMENT",
+        `DIP ${dip.tenant}/${dip.address} does not own all of ${describe(foreign)}`,
+        { dip: dip.address },
+      );
+    }
+    if (overlap(command.blocks))
+      return refuse(context, "INVALID_ARGUMENT", "a range is named twice in one release", { dip: dip.address });
+    const restMs = restMsOf(state, dip);
+    let ranges = 0;
+    for (const block of command.blocks) {
+      const space = state.snat.space(block.vip, block.protocol);
+      assert(space !== null, "owned ranges lie in a space");
+      state.snat.release(space, block.range, block.count, dip.dipId, { nowMs, index, restMs });
+      state.projection.rangesReleased(block, dip);
+      ranges += block.count;
+    }
+    return succeed(context, { kind: "snat-released", ranges });
+  },
+});
 
 /** Returns the DIP for which a host sends the request, or the error if it may not. */
-function requester(
-  context: ApplyContext,
-  request: { readonly hostId: HostId; readonly incarnation: number; readonly dipId: DipId },
-): DipRecord | CommandResult {
+function requester(context: ApplyContext, request: field.ValuesOf<typeof REQUESTER>): DipRecord | CommandResult {
   const { hosts, dips } = context.state;
   const host = hosts.get(request.hostId);
   if (host === null) return refuse(context, "NOT_FOUND", `no host has id ${request.hostId}`);

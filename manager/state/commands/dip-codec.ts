@@ -1,44 +1,26 @@
-/** Codec of the DIPs that hosts declare; see `command-codec`. */
-import type { DipId } from "../../../lib/core/brands.js";
+/** A machine as its host declares it, as a field of commands. */
 import { LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
-import { given } from "../../../lib/core/present.js";
-import { address, count, label, list, text, tuple } from "./command-fields.js";
-import type { ChangeDipsCommand, DeclaredDip } from "./commands.js";
+import * as field from "./command-fields.js";
 
-export function encodeDip(dip: DeclaredDip, level: number): readonly unknown[] {
-  const fields = [dip.tenant, dip.address, dip.locator];
-  if (dip.identity === undefined && dip.name === undefined) return fields;
-  if (level < LEVEL_OF.dipIdentity) needsLevel("the identity or name of a DIP", LEVEL_OF.dipIdentity, level);
-  return [...fields, dip.identity ?? "", dip.name ?? ""];
-}
+const PLACE = { tenant: field.label, address: field.address, locator: field.address };
+const PLAIN = field.record(PLACE);
+const NAMED = field.record({
+  ...PLACE,
+  identity: field.absentAs("", field.text),
+  name: field.absentAs("", field.text),
+});
 
-export function decodeDip(value: unknown, level: number): DeclaredDip {
-  const isNamed = level >= LEVEL_OF.dipIdentity && Array.isArray(value) && value.length === 5;
-  const [tenant, dip, locator, identity = "", name = ""] = tuple(value, isNamed ? 5 : 3, "a DIP");
-  return {
-    tenant: label(tenant, "tenant"),
-    address: address(dip, "address"),
-    locator: address(locator, "locator"),
-    ...given({ identity: text(identity, "identity") || undefined, name: text(name, "name") || undefined }),
-  };
-}
+export type DeclaredDip = field.ValueOf<typeof NAMED>;
 
-export function encodeDipChange(command: ChangeDipsCommand, level: number): readonly unknown[] {
-  const { kind, name, bootId, baseRevision, revision, removed, dips } = command;
-  if (level < LEVEL_OF.dipIdentity) needsLevel(kind, LEVEL_OF.dipIdentity, level);
-  return [kind, name, bootId, baseRevision, revision, removed, dips.map((dip) => encodeDip(dip, level))];
-}
-
-/** `fields` are those after the kind. */
-export function decodeDipChange(fields: readonly unknown[], level: number): ChangeDipsCommand {
-  const [name, bootId, baseRevision, revision, removed, dips] = tuple(fields, 6, "change-dips");
-  return {
-    kind: "change-dips",
-    name: label(name, "name"),
-    bootId: text(bootId, "bootId"),
-    baseRevision: count(baseRevision, "baseRevision"),
-    revision: count(revision, "revision"),
-    removed: list(removed, "removed", (id) => count(id, "dipId") as DipId),
-    dips: list(dips, "dips", (dip) => decodeDip(dip, level)),
-  };
-}
+/** Identity and name are stored together or not at all. */
+export const DECLARED_DIP: field.Field<DeclaredDip> = {
+  read: (stored, name, level) => {
+    const isNamed = level >= LEVEL_OF.dipIdentity && field.readArray(stored, name).length === 5;
+    return (isNamed ? NAMED : PLAIN).read(stored, name, level);
+  },
+  write(dip, name, level) {
+    if (dip.identity === undefined && dip.name === undefined) return PLAIN.write(dip, name, level);
+    if (level < LEVEL_OF.dipIdentity) needsLevel("the identity or name of a DIP", LEVEL_OF.dipIdentity, level);
+    return NAMED.write(dip, name, level);
+  },
+};

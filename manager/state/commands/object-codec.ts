@@ -1,38 +1,33 @@
-/**
- * Codec of objects in a command batch; see `command-codec`. References are arrays; specs have named fields
- * (`spec-readers`).
- */
-import { count, label, malformed, text, tuple } from "./command-fields.js";
-import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
+/** Objects as fields of commands. References are arrays; specs have named fields (`spec-readers`). */
+import type { ApplyObject, ObjectKind, ObjectRef, ObjectSpec } from "../../../lib/objects/kinds.js";
+import { isMapping } from "../../../lib/objects/unchecked.js";
 import { readKind, readSpec } from "../spec-readers.js";
+import * as field from "./command-fields.js";
 
-export const encodeRef = ({ kind, tenant, name }: ObjectRef, level: number): readonly unknown[] => [
-  readKind(kind, "kind", level),
-  tenant,
-  name,
-];
+const KIND: field.Field<ObjectKind> = { read: readKind, write: readKind };
 
-export function decodeRef(value: unknown, level: number): ObjectRef {
-  const [kind, tenant, name] = tuple(value, 3, "a reference");
-  return { kind: readKind(kind, "kind", level), tenant: label(tenant, "tenant"), name: label(name, "name") };
-}
+const REF: field.Field<ObjectRef> = field.record({ kind: KIND, tenant: field.label, name: field.label });
 
-export function encodeApplyObject(
-  { ref, labels, object, expectedGeneration }: ApplyObject,
-  level: number,
-): readonly unknown[] {
-  const { spec } = readSpec(object.kind, object.spec, level); // the reader puts the fields into their fixed order
-  return [encodeRef(ref, level), labels, object.kind, spec, expectedGeneration];
-}
+const LABELS = field.scalar<ApplyObject["labels"]>(
+  "an object of texts",
+  (stored) => isMapping(stored) && Object.values(stored).every((value) => typeof value === "string"),
+);
 
-export function decodeApplyObject(value: unknown, level: number): ApplyObject {
-  const [ref, labels, kind, spec, generation] = tuple(value, 5, "an object");
-  const expectedGeneration = generation === null ? null : count(generation, "expectedGeneration");
-  const object = readSpec(readKind(kind, "kind", level), spec, level);
-  return { ref: decodeRef(ref, level), labels: decodeLabels(labels), object, expectedGeneration };
-}
+/** Writing reads the spec, too, which puts its fields into their fixed order. */
+const KIND_AND_SPEC: field.Field<ObjectSpec> = {
+  width: 2,
+  read: (stored, name, level) => {
+    const [kind, spec] = field.readArray(stored, name);
+    return readSpec(readKind(kind, "kind", level), spec, level);
+  },
+  write: ({ kind, spec }, _, level) => [kind, readSpec(kind, spec, level).spec],
+};
 
-function decodeLabels(value: unknown): Readonly<Record<string, string>> {
-  if (typeof value !== "object" || value === null || Array.isArray(value)) malformed("labels are not an object");
-  return Object.fromEntries(Object.entries(value).map(([name, content]) => [name, text(content, "a label")]));
-}
+export const APPLIED_OBJECT: field.Field<ApplyObject> = field.record({
+  ref: REF,
+  labels: LABELS,
+  object: KIND_AND_SPEC,
+  expectedGeneration: field.nullable(field.count),
+});
+
+export const DELETED_OBJECT = field.record({ ref: REF, expectedGeneration: field.nullable(field.count) });

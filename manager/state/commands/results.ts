@@ -3,7 +3,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../lib/cor
 import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
 import type { HostChange } from "../../../lib/dataplane/host-items.js";
 import type { MuxChange } from "../../../lib/dataplane/mux-items.js";
-import type { RangeBlock } from "./commands.js";
+import type { RangeBlock } from "../snat/port-ranges.js";
 import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import type { EndedOwnership } from "../snat/allocator.js";
 

@@ -7,6 +7,7 @@
  * (E1) An endpoint changes at most once per check interval, so a flapping region does not make the answer flap faster.
  * (E2) The first result counts at once. An endpoint without a record has not been checked yet.
  */
+import * as field from "../commands/command-fields.js";
 import { byText } from "../order.js";
 import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 
@@ -25,18 +26,20 @@ export interface EndpointHealth {
 }
 
 /** Result of the checks of one endpoint. */
-export interface EndpointResult {
-  readonly tenant: string;
+export const ENDPOINT_RESULT = field.record({
+  tenant: field.label,
   /** Name of the GlobalEndpoint. */
-  readonly name: string;
-  readonly endpoint: string;
+  name: field.label,
+  endpoint: field.label,
   /** False if more checks in a row have failed than are tolerated. */
-  readonly passes: boolean;
+  passes: field.flag,
   /** At most 200 characters; "" when the checks pass. */
-  readonly reason: string;
+  reason: field.text,
   /** Time in ms to open a connection, rounded up; 0: none was opened. */
-  readonly roundTripMs: number;
-}
+  roundTripMs: field.count,
+});
+
+export type EndpointResult = field.ValueOf<typeof ENDPOINT_RESULT>;
 
 type Rules = Pick<GlobalEndpointSpec, "intervalSeconds" | "recoverySeconds">;
 

@@ -3,12 +3,35 @@
  * no entries, and every replica asks again when it applies the entry, so that joins at the same time see each other.
  */
 import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
-import type { ServerRole } from "../../../lib/core/join-token.js";
-import type { Join } from "./server-changes.js";
+import { isServerRole, type ServerRole } from "../../../lib/core/join-token.js";
+import { type ApplyContext, type Refusal, refuse } from "../apply/outcome.js";
+import * as field from "../commands/command-fields.js";
 import { MANAGERS_MAX, type Server, type ServerView, type Token, tokenState } from "./server-table.js";
 
 const NEW_TOKEN = "make a new one on a server of the site: ananta token create";
 const NODE_ID_MAX = 65_535;
+
+export const ROLES = field.list(field.scalar<ServerRole>("a known role", isServerRole));
+
+export const JOIN = {
+  server: field.record({
+    publicKey: field.text,
+    name: field.label,
+    address: field.address,
+    /** Empty: all that the token grants. */
+    roles: ROLES,
+    raftPort: field.integer(1, 65_535),
+    apiPort: field.integer(1, 65_535),
+  }),
+  /** Null: the founder, whose Manager has the node id `nodeIdMin`. */
+  token: field.nullable(field.record({ id: field.text, secretHash: field.text })),
+  /** Lowest node id that Raft has never had. */
+  nodeIdMin: field.count,
+  /** Wall clock of the Manager that took the request. */
+  nowMs: field.count,
+};
+
+export type Join = field.ValuesOf<typeof JOIN>;
 
 export interface AdmissionFacts {
   readonly servers: ServerView;
@@ -117,4 +140,15 @@ export function lastManagerError(servers: ServerView, { name, nodeId }: Server):
   if (nodeId === 0 || others.some((one) => one.nodeId !== 0)) return null;
   const message = `${name} runs the only Manager of the site; first let another server join with the role manager`;
   return new AnantaError("FAILED_PRECONDITION", message, { isLast: others.length === 0 });
+}
+
+/**
+ * Refuses the MUX or host of a removed server. A replica that has just started, or is behind, does not yet refuse the
+ * server's key, and passes its hello on.
+ */
+export function refuseRemoved(context: ApplyContext, name: string): Refusal | null {
+  const server = context.state.servers.named(name);
+  if (server === null || server.phase === "member") return null;
+  const { code, message, facts } = removedError(server);
+  return refuse(context, code, message, facts);
 }

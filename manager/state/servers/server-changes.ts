@@ -1,114 +1,131 @@
-/** Changes of servers and tokens, and their fields in the log. All are idempotent, and so need no origin. */
-import { assertNever } from "../../../lib/core/assert.js";
-import { LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
-import { isServerRole, type ServerRole } from "../../../lib/core/join-token.js";
-import { address, count, integer, label, list, malformed, text, tuple } from "../commands/command-fields.js";
-import { type Server, type Token } from "./server-table.js";
+/** Changes of servers and tokens: one command, with a row for each change. All are idempotent, and need no origin. */
+import { AnantaError } from "../../../lib/core/errors.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { FENCE_HOST } from "../apply/fence.js";
+import { REMOVE_HOST, REMOVE_MUX } from "../apply/forget.js";
+import { LEAVE_MUX } from "../apply/muxes.js";
+import { refuse, succeed } from "../apply/outcome.js";
+import * as field from "../commands/command-fields.js";
+import { commandTable, defineCommand, type Row } from "../commands/command-table.js";
+import { admit, JOIN, lastManagerError, ROLES } from "./admission.js";
+import { tokenState } from "./server-table.js";
 
-export interface ChangeServersCommand {
-  readonly kind: "change-servers";
-  readonly change: ServerChange;
-}
+/** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
+const TOKENS_MAX = 256;
 
-export type ServerChange =
-  | { readonly kind: "create-token"; readonly token: Omit<Token, "uses" | "isRevoked">; readonly nowMs: number }
-  | { readonly kind: "revoke-token"; readonly id: string }
-  | Join
-  /** Begins the removal of a server. */
-  | { readonly kind: "remove"; readonly publicKey: string }
-  /** Ends it, once the server is cut off. */
-  | { readonly kind: "forget"; readonly publicKey: string }
-  /** Notes that an operator has removed the server's replica from the cluster. */
-  | { readonly kind: "retire-manager"; readonly nodeId: number };
+/** Name of the server or token that has changed; null: all was as asked already. */
+type Outcome = string | null | AnantaError;
 
-export interface Join {
-  readonly kind: "join";
-  /** Empty `roles`: all that the token grants. */
-  readonly server: Omit<Server, "nodeId" | "joinedAtMs" | "phase">;
-  /** Null: the founder, whose Manager has the node id `nodeIdMin`. */
-  readonly token: Pick<Token, "id" | "secretHash"> | null;
-  /** Lowest node id that Raft has never had. */
-  readonly nodeIdMin: number;
-  /** Wall clock of the Manager that took the request. */
-  readonly nowMs: number;
-}
+const defineChange = <Kind extends string, Of extends field.Fields>(row: Row<Kind, Of, Outcome>) => row;
 
-export function encodeServerChange(change: ServerChange, level: number): readonly unknown[] {
-  if (level < LEVEL_OF.servers) needsLevel("a change of servers or tokens", LEVEL_OF.servers, level);
-  const { kind } = change;
-  switch (kind) {
-    case "create-token": {
-      const { id, secretHash, roles, expiresAtMs, usesMax } = change.token;
-      return [kind, id, secretHash, roles, expiresAtMs, usesMax, change.nowMs];
+const CREATE_TOKEN = defineChange({
+  kind: "create-token",
+  fields: {
+    token: field.inline({
+      id: field.text,
+      secretHash: field.text,
+      roles: ROLES,
+      expiresAtMs: field.count,
+      usesMax: field.count,
+    }),
+    nowMs: field.count,
+  },
+  apply({ state: { servers } }, { token, nowMs }) {
+    const known = servers.token(token.id);
+    if (known?.secretHash === token.secretHash) return null;
+    if (known !== null) return new AnantaError("ALREADY_EXISTS", `another token has the id ${token.id}; try again`);
+    if (servers.tokens().length >= TOKENS_MAX) {
+      const oldest = servers.tokens().find((one) => tokenState(one, nowMs) !== "valid");
+      if (oldest === undefined)
+        return new AnantaError("FAILED_PRECONDITION", `${TOKENS_MAX} tokens are valid; first: ananta token revoke ID`);
+      servers.deleteToken(oldest.id);
     }
-    case "revoke-token":
-      return [kind, change.id];
-    case "join": {
-      const { server, token } = change;
-      const fields = [server.publicKey, server.name, server.address, server.roles, server.raftPort, server.apiPort];
-      return [kind, fields, token === null ? null : [token.id, token.secretHash], change.nodeIdMin, change.nowMs];
-    }
-    case "remove":
-    case "forget":
-      return [kind, change.publicKey];
-    case "retire-manager":
-      return [kind, change.nodeId];
-    default:
-      return assertNever(kind);
-  }
-}
+    servers.putToken({ ...token, uses: 0, isRevoked: false });
+    return token.id;
+  },
+});
 
-export function decodeServerChange(value: unknown): ServerChange {
-  const [kind] = list(value, "a change of servers", (field) => field);
-  const fields = (length: number): readonly unknown[] => tuple(value, 1 + length, String(kind)).slice(1);
-  switch (kind) {
-    case "create-token": {
-      const [id, secretHash, roles, expiresAtMs, usesMax, nowMs] = fields(6);
-      const token = {
-        ...decodeToken([id, secretHash]),
-        roles: list(roles, "roles", role),
-        expiresAtMs: count(expiresAtMs, "expiresAtMs"),
-        usesMax: count(usesMax, "usesMax"),
-      };
-      return { kind, token, nowMs: count(nowMs, "nowMs") };
-    }
-    case "revoke-token":
-      return { kind, id: text(fields(1)[0], "id") };
-    case "join": {
-      const [server, token, nodeIdMin, nowMs] = fields(4);
-      return {
-        kind,
-        server: decodeServer(server),
-        token: token === null ? null : decodeToken(token),
-        nodeIdMin: count(nodeIdMin, "nodeIdMin"),
-        nowMs: count(nowMs, "nowMs"),
-      };
-    }
-    case "remove":
-    case "forget":
-      return { kind, publicKey: text(fields(1)[0], "publicKey") };
-    case "retire-manager":
-      return { kind, nodeId: integer(fields(1)[0], 1, 65_535, "nodeId") };
-    default:
-      return malformed(`unknown change of servers ${JSON.stringify(kind)}`);
-  }
-}
+const REVOKE_TOKEN = defineChange({
+  kind: "revoke-token",
+  fields: { id: field.text },
+  apply({ state: { servers } }, { id }) {
+    const token = servers.token(id);
+    if (token === null) return new AnantaError("NOT_FOUND", `no token has the id ${id}; ananta token list shows them`);
+    servers.putToken({ ...token, isRevoked: true });
+    return token.isRevoked ? null : id;
+  },
+});
 
-const role = (value: unknown): ServerRole => (isServerRole(value) ? value : malformed("a role is unknown"));
+const JOIN_SERVER = defineChange({
+  kind: "join",
+  fields: JOIN,
+  apply({ state: { servers, hosts, muxes } }, join) {
+    const isProcessName = (name: string): boolean => hosts.named(name) !== null || muxes.named(name) !== null;
+    const admitted = admit({ servers, isProcessName }, join);
+    if (admitted instanceof AnantaError) return admitted;
+    const { server, token } = admitted;
+    if (server === servers.withKey(server.publicKey)) return null;
+    servers.put(server);
+    if (token !== null) servers.putToken({ ...token, uses: token.uses + 1 });
+    return server.name;
+  },
+});
 
-function decodeToken(value: unknown): Pick<Token, "id" | "secretHash"> {
-  const [id, secretHash] = tuple(value, 2, "a token");
-  return { id: text(id, "id"), secretHash: text(secretHash, "secretHash") };
-}
+/** Begins the removal of a server. */
+const REMOVE_SERVER = defineChange({
+  kind: "remove",
+  fields: { publicKey: field.text },
+  apply({ state: { servers } }, { publicKey }) {
+    const server = servers.withKey(publicKey);
+    if (server?.phase !== "member") return null;
+    const refusal = lastManagerError(servers, server);
+    if (refusal === null) servers.put({ ...server, phase: "leaving" });
+    return refusal ?? server.name;
+  },
+});
 
-function decodeServer(value: unknown): Join["server"] {
-  const [publicKey, name, at, roles, raftPort, apiPort] = tuple(value, 6, "a server");
-  return {
-    publicKey: text(publicKey, "publicKey"),
-    name: label(name, "name"),
-    address: address(at, "address"),
-    roles: list(roles, "roles", role),
-    raftPort: integer(raftPort, 1, 65_535, "raftPort"),
-    apiPort: integer(apiPort, 1, 65_535, "apiPort"),
-  };
-}
+/** Ends the removal, once the server is cut off. It may have no MUX or no host, whose commands then change nothing. */
+const FORGET_SERVER = defineChange({
+  kind: "forget",
+  fields: { publicKey: field.text },
+  apply(context, { publicKey }) {
+    const { servers, muxes } = context.state;
+    const server = servers.withKey(publicKey);
+    if (server?.phase !== "leaving") return null;
+    const { name } = server;
+    const mux = muxes.named(name);
+    if (mux !== null) LEAVE_MUX.apply(context, mux);
+    REMOVE_MUX.apply(context, { name });
+    FENCE_HOST.apply(context, { name, reason: "its server was removed" });
+    REMOVE_HOST.apply(context, { name });
+    servers.put({ ...server, phase: "removed" });
+    return name;
+  },
+});
+
+/** Notes that an operator has removed the server's replica from the cluster. */
+const RETIRE_MANAGER = defineChange({
+  kind: "retire-manager",
+  fields: { nodeId: field.integer(1, 65_535) },
+  apply({ state: { servers } }, change) {
+    const server = servers.members().find(({ nodeId }) => nodeId === change.nodeId);
+    if (server !== undefined) servers.put({ ...server, nodeId: 0 });
+    return server?.name ?? null;
+  },
+});
+
+const CHANGES = commandTable([CREATE_TOKEN, REVOKE_TOKEN, JOIN_SERVER, REMOVE_SERVER, FORGET_SERVER, RETIRE_MANAGER]);
+
+export type ServerChange = field.ValueOf<typeof CHANGES>;
+
+export const CHANGE_SERVERS = defineCommand({
+  kind: "change-servers",
+  level: LEVEL_OF.servers,
+  noun: "a change of servers or tokens",
+  fields: { change: CHANGES },
+  apply(context, { change }) {
+    const outcome = CHANGES.rowOf(change).apply(context, change);
+    if (outcome instanceof AnantaError) return refuse(context, outcome.code, outcome.message, outcome.facts);
+    return succeed(context, { kind: "servers-changed", changed: outcome !== null, name: outcome ?? "" });
+  },
+});

@@ -13,10 +13,9 @@
  */
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { BeforeImages } from "../snapshot/before-images.js";
-import type { RangeBlock } from "../commands/commands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
 import type { VipLending } from "./outbound-index.js";
-import { FIRST_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } from "./port-ranges.js";
+import { FIRST_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol, type RangeBlock } from "./port-ranges.js";
 import { PortSpace, type Quarantine } from "./port-space.js";
 import { RANGE_OWNED, RANGE_QUARANTINED } from "./range-records.js";
 import { Recalls } from "./recalls.js";

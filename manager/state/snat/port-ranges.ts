@@ -1,7 +1,13 @@
 /** Blocks of SNAT port ranges, whose numbering is in lib/core/ports.ts. */
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { END_RANGE, FIRST_RANGE, PORTS_PER_RANGE, type SnatProtocol } from "../../../lib/core/ports.js";
-import type { RangeBlock } from "../commands/commands.js";
+import {
+  END_RANGE,
+  FIRST_RANGE,
+  PORTS_PER_RANGE,
+  RANGES_PER_SPACE,
+  type SnatProtocol,
+} from "../../../lib/core/ports.js";
+import * as field from "../commands/command-fields.js";
 
 export {
   END_RANGE,
@@ -12,6 +18,21 @@ export {
   SNAT_PROTOCOLS,
   type SnatProtocol,
 } from "../../../lib/core/ports.js";
+
+/** `count` ranges of 8 ports from `range` on: ports [range * 8, (range + count) * 8). */
+export const RANGE_BLOCK = {
+  vip: field.address,
+  protocol: field.protocol,
+  range: field.integer(FIRST_RANGE, END_RANGE - 1),
+  count: field.integer(1, RANGES_PER_SPACE),
+};
+
+export type RangeBlock = field.ValuesOf<typeof RANGE_BLOCK>;
+
+/** A block that an agent has on disk for one of its DIPs. */
+export const HELD_RANGE = { ...RANGE_BLOCK, dip: field.address, tenant: field.label };
+
+export type HeldRange = field.ValuesOf<typeof HELD_RANGE>;
 
 /** True when all of the block's ranges exist. */
 export function isRangeBlock(block: RangeBlock): boolean {

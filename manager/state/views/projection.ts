@@ -11,7 +11,6 @@ import { type Digest, EMPTY_DIGEST, formatDigest, xorDigests } from "../../../li
 import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import type { BeforeImages } from "../snapshot/before-images.js";
-import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import { EndpointCounts } from "./endpoint-counts.js";
 import { hostDipItems } from "./host-dip-items.js";
@@ -32,6 +31,7 @@ import { type DipItems, MemberRows } from "./member-rows.js";
 import { mirrorPartners } from "./mirror-items.js";
 import type { MuxPool } from "../mux-pool.js";
 import { byNumber } from "../order.js";
+import type { RangeBlock } from "../snat/port-ranges.js";
 import type { AppliedBatch } from "../commands/results.js";
 import { rangeItems } from "./range-items.js";
 import { ShownRanges } from "./shown-ranges.js";

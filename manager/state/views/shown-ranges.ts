@@ -8,10 +8,9 @@
 import type { DipId, HostId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
-import type { RangeBlock } from "../commands/commands.js";
 import type { DipRecord } from "../dip-table.js";
 import type { ItemSources } from "./item-sources.js";
-import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
+import { SNAT_PROTOCOLS, type RangeBlock } from "../snat/port-ranges.js";
 import { rangeItems, rangesOfDip } from "./range-items.js";
 import type { PortSpace } from "../snat/port-space.js";
 

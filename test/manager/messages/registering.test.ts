@@ -3,14 +3,14 @@
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { sharedAddressProblem } from "../../../manager/stages/feature-level-check.js";
-import type { Command, JoinMuxCommand, RegisterHostCommand } from "../../../manager/state/commands/commands.js";
+import type { Command, CommandOf } from "../../../manager/state/commands/commands.js";
 import { DIPS_MAX } from "../../../manager/state/apply/limits.js";
 import { LARGE, type Site, pool, smallSite, vip } from "../state/fixture.js";
 import { provokeAll } from "./document.js";
 
 type Dip = readonly [address: string, locator?: string];
 
-const host = (name: string, ...dips: readonly Dip[]): RegisterHostCommand => ({
+const host = (name: string, ...dips: readonly Dip[]): CommandOf<"register-host"> => ({
   kind: "register-host",
   name,
   bootId: `boot of ${name}`,
@@ -21,7 +21,7 @@ const host = (name: string, ...dips: readonly Dip[]): RegisterHostCommand => ({
   })),
   heldRanges: [],
 });
-const mux = (address: string, more: Partial<JoinMuxCommand> = {}): JoinMuxCommand => ({
+const mux = (address: string, more: Partial<CommandOf<"join-mux">> = {}): CommandOf<"join-mux"> => ({
   kind: "join-mux",
   name: "mux-9",
   bootId: "boot of mux-9",

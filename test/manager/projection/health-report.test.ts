@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { DipId, HostId, PoolId } from "../../../lib/core/brands.js";
 import { healthCommand, HealthReports } from "../../../manager/projection/health-report.js";
 import { silentText } from "../../../manager/stages/host-watch.js";
-import type { ReportHealthCommand } from "../../../manager/state/commands/commands.js";
+import type { CommandOf } from "../../../manager/state/commands/commands.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decoded } from "../../kit/decoded.js";
@@ -65,7 +65,7 @@ function stream() {
     state,
     env: { log: { warn: () => undefined } },
     submit({ command }) {
-      submitted.push((command as ReportHealthCommand).transitions[0]?.healthy);
+      submitted.push((command as CommandOf<"report-health">).transitions[0]?.healthy);
       return new Promise((resolve) => results.push(resolve));
     },
     whenApplied: () => new Promise((resolve) => applied.push(resolve)),

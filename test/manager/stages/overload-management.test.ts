@@ -2,7 +2,7 @@
 import { beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress, LogIndex, MuxId, VipId } from "../../../lib/core/brands.js";
 import { OverloadManagement } from "../../../manager/stages/overload-management.js";
-import type { WithdrawVipCommand } from "../../../manager/state/commands/commands.js";
+import type { CommandOf } from "../../../manager/state/commands/commands.js";
 import type { Mux } from "../../../manager/state/hosts-and-muxes.js";
 import type { VipObject } from "../../../manager/state/objects.js";
 import type { Clock, Log } from "../../../lib/runtime/env.js";
@@ -35,7 +35,7 @@ const vip = (vipId: VipId): VipObject => ({
 });
 
 let nowMs = 0;
-let asked: { readonly command: WithdrawVipCommand; readonly answered: (isCommitted: boolean) => void }[] = [];
+let asked: { readonly command: CommandOf<"withdraw-vip">; readonly answered: (isCommitted: boolean) => void }[] = [];
 let looked: VipId[] = [];
 let overload: OverloadManagement;
 

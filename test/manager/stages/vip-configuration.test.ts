@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import type { Submission } from "../../../manager/stages/submission.js";
 import { vipConfiguration } from "../../../manager/stages/vip-configuration.js";
-import type { Origin } from "../../../manager/state/commands/commands.js";
+import type { Origin } from "../../../manager/state/sessions.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
 
 const DONE: CommandResult = { ok: true, value: { kind: "none" }, index: 8 as LogIndex };

@@ -8,14 +8,10 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, Port } from "../../../l
 import { type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { type MuxItem, muxItemKey } from "../../../lib/dataplane/mux-items.js";
 import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
-import {
-  type Command,
-  commandFormatOf,
-  type HeldRange,
-  type MuxCapacity,
-  type Origin,
-  type RangeBlock,
-} from "../../../manager/state/commands/commands.js";
+import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";
+import type { HeldRange, RangeBlock } from "../../../manager/state/snat/port-ranges.js";
+import type { MuxCapacity } from "../../../manager/state/hosts-and-muxes.js";
+import type { Origin } from "../../../manager/state/sessions.js";
 import {
   type InspectableStateMachine,
   createStateMachine,

@@ -1,7 +1,8 @@
 /** DIPs that come and go while their agent runs, and machines that get the address of an earlier one. */
 import { expect, test, vi } from "vitest";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
-import type { Command, DeclaredDip } from "../../../manager/state/commands/commands.js";
+import type { Command } from "../../../manager/state/commands/commands.js";
+import type { DeclaredDip } from "../../../manager/state/commands/dip-codec.js";
 import { createStateMachine } from "../../../manager/state/create-state-machine.js";
 import { QUARANTINE_MS } from "../../../manager/state/snat/quarantine.js";
 import { ip, member, pool, Site, vip } from "./fixture.js";

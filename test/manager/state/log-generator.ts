@@ -10,10 +10,9 @@ import {
   type Command,
   type CommandBatch,
   commandFormatOf,
-  type HeldRange,
-  type RangeBlock,
   type SubmittedCommand,
 } from "../../../manager/state/commands/commands.js";
+import type { HeldRange, RangeBlock } from "../../../manager/state/snat/port-ranges.js";
 import type { PoolMember } from "../../../lib/objects/backend-pool.js";
 import type { VipRule } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";

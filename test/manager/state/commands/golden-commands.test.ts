@@ -13,9 +13,15 @@ import { expect, test } from "vitest";
 import type { LogIndex } from "../../../../lib/core/brands.js";
 import { AnantaError } from "../../../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../../../lib/core/feature-level.js";
-import type { Command, CommandBatch, SubmittedCommand } from "../../../../manager/state/commands/commands.js";
+import type { Field } from "../../../../manager/state/commands/command-fields.js";
+import {
+  type Command,
+  type CommandBatch,
+  COMMANDS,
+  type SubmittedCommand,
+} from "../../../../manager/state/commands/commands.js";
 import { decodeBatch, encodeBatch } from "../../../../manager/state/index.js";
-import type { ServerChange } from "../../../../manager/state/servers/server-changes.js";
+import { CHANGE_SERVERS } from "../../../../manager/state/servers/server-changes.js";
 
 const RECORDINGS = readFileSync(new URL("golden-commands.txt", import.meta.url), "utf8")
   .trim()
@@ -64,49 +70,18 @@ test.each(RECORDINGS)("$json is written and read as recorded, at every level", (
   }
 });
 
-const KINDS: Record<Command["kind"] | ServerChange["kind"], true> = {
-  activate: true,
-  "allocate-snat": true,
-  "apply-objects": true,
-  "begin-epoch": true,
-  bootstrap: true,
-  "change-dips": true,
-  "change-servers": true,
-  "create-token": true,
-  "delete-objects": true,
-  "drain-host": true,
-  "drain-mux": true,
-  "expire-hosts": true,
-  "fence-host": true,
-  forget: true,
-  join: true,
-  "join-mux": true,
-  "leave-mux": true,
-  "lose-mux": true,
-  "raise-level": true,
-  "reclaim-ranges": true,
-  "record-action": true,
-  "register-host": true,
-  "release-snat": true,
-  remove: true,
-  "remove-host": true,
-  "remove-mux": true,
-  "renew-hosts": true,
-  "report-endpoints": true,
-  "report-health": true,
-  "restore-vip": true,
-  "retire-manager": true,
-  "revoke-token": true,
-  "start-replica": true,
-  tick: true,
-  "undrain-host": true,
-  "undrain-mux": true,
-  "withdraw-vip": true,
-};
+const COMMANDS_RECORDED = RECORDINGS.map(({ submitted }) => submitted.command);
+const CHANGES_RECORDED = COMMANDS_RECORDED.flatMap((one) => (one.kind === "change-servers" ? [one.change] : []));
 
-test("every command and every change of servers has a recording", () => {
-  const recorded = RECORDINGS.flatMap(({ submitted: { command } }) =>
-    command.kind === "change-servers" ? [command.kind, command.change.kind] : [command.kind],
-  );
-  expect(new Set(recorded)).toEqual(new Set(Object.keys(KINDS)));
+test.each([
+  ...COMMANDS.rows.map((row) => ({ ...row, recorded: COMMANDS_RECORDED })),
+  ...CHANGE_SERVERS.fields.change.rows.map((row) => ({ ...row, recorded: CHANGES_RECORDED })),
+])("$kind has a recording with each of its fields, and one without each optional field", (row) => {
+  const keys = row.recorded.flatMap((one) => (one.kind === row.kind ? [Object.keys(one)] : []));
+  expect(new Set(keys.flat())).toEqual(new Set(["kind", ...Object.keys(row.fields)]));
+  for (const [name, { since }] of Object.entries<Field>(row.fields))
+    expect(
+      keys.some((known) => !known.includes(name)),
+      name,
+    ).toBe(since !== undefined);
 });

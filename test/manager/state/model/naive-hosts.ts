@@ -2,11 +2,7 @@
  * DIPs and hosts in the model of a site: registration, fences, silent hosts, and the declarations after a restore.
  */
 import type { DipId, HostId, IpAddress } from "../../../../lib/core/brands.js";
-import type {
-  ExpireHostsCommand,
-  RegisterHostCommand,
-  ReportHealthCommand,
-} from "../../../../manager/state/commands/commands.js";
+import type { CommandOf } from "../../../../manager/state/commands/commands.js";
 import type { CommandValue } from "../../../../manager/state/commands/results.js";
 import { NaiveDrains } from "./naive-drains.js";
 import type { NaiveDip, NaiveHost } from "./naive-machines.js";
@@ -70,7 +66,7 @@ export class NaiveHosts {
     return { value: { kind: "epoch-begun", clusterEpoch: epoch, hosts: hosts.length } };
   }
 
-  #registrationProblem(command: RegisterHostCommand): string | null {
+  #registrationProblem(command: CommandOf<"register-host">): string | null {
     const before = this.hosts.get(command.name);
     if (before?.isFenced === true && before.bootId === command.bootId) return "STALE_INCARNATION";
     if (before?.formerBoots.includes(command.bootId) === true) return "STALE_INCARNATION";
@@ -92,7 +88,7 @@ export class NaiveHosts {
     return null;
   }
 
-  protected register(command: RegisterHostCommand, index: number): Expected {
+  protected register(command: CommandOf<"register-host">, index: number): Expected {
     const problem = this.#registrationProblem(command);
     if (problem !== null) return refusedWith(problem);
     const { name, bootId } = command;
@@ -146,7 +142,7 @@ export class NaiveHosts {
     return { value: { kind: "host-registered", hostId: id as HostId, incarnation, dips, refusedRanges } };
   }
 
-  #takeOver(command: RegisterHostCommand, speaksFor: ReadonlySet<NaiveDip>): void {
+  #takeOver(command: CommandOf<"register-host">, speaksFor: ReadonlySet<NaiveDip>): void {
     for (const { tenant, dip: address, vip, protocol, range, count } of command.heldRanges) {
       const dip = [...speaksFor].find((known) => known.tenant === tenant && known.address === address);
       if (dip === undefined) continue;
@@ -193,7 +189,7 @@ export class NaiveHosts {
     return host.incarnation === incarnation ? host : "STALE_INCARNATION";
   }
 
-  protected reportHealth(command: ReportHealthCommand): Expected {
+  protected reportHealth(command: CommandOf<"report-health">): Expected {
     const host = this.speaking(command.hostId, command.incarnation);
     if (typeof host === "string") return refusedWith(host);
     for (const { poolId, dipId, healthy } of command.transitions) {
@@ -207,14 +203,14 @@ export class NaiveHosts {
     return none;
   }
 
-  protected present(hosts: ExpireHostsCommand["hosts"]): readonly NaiveHost[] {
+  protected present(hosts: CommandOf<"expire-hosts">["hosts"]): readonly NaiveHost[] {
     return hosts.flatMap(({ hostId, incarnation }) => {
       const host = this.speaking(hostId, incarnation);
       return typeof host === "string" ? [] : [host];
     });
   }
 
-  protected expireHosts({ hosts }: ExpireHostsCommand): Expected {
+  protected expireHosts({ hosts }: CommandOf<"expire-hosts">): Expected {
     const silent = this.present(hosts);
     const serving = [...this.hosts.values()].filter(({ name }) => this.dipsOf(name).length > 0);
     const out = serving.filter((host) => host.isExpired || silent.includes(host)).length;

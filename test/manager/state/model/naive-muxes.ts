@@ -1,12 +1,6 @@
 /** MUXes by name in the model, with the expected answers when they join, end or drain. */
 import type { IpAddress, MuxId } from "../../../../lib/core/brands.js";
-import type {
-  DrainMuxCommand,
-  JoinMuxCommand,
-  LeaveMuxCommand,
-  LoseMuxCommand,
-  UndrainMuxCommand,
-} from "../../../../manager/state/commands/commands.js";
+import type { CommandOf } from "../../../../manager/state/commands/commands.js";
 import type { CommandValue } from "../../../../manager/state/commands/results.js";
 
 export interface NaiveMux {
@@ -61,7 +55,7 @@ export class NaiveMuxes {
 
   /** Expected answer to a join, or the code of the refusal. `inUse`: required table sizes, and addresses in use. */
   join(
-    { name, bootId, address, addressIpv6, capacity }: JoinMuxCommand,
+    { name, bootId, address, addressIpv6, capacity }: CommandOf<"join-mux">,
     inUse: {
       readonly isUsed: (address: IpAddress) => boolean;
       /** True when there are IPv6 locators. */
@@ -97,7 +91,7 @@ export class NaiveMuxes {
     return joined(mux);
   }
 
-  drain(command: DrainMuxCommand | UndrainMuxCommand, nowMs: number): CommandValue | string {
+  drain(command: CommandOf<"drain-mux" | "undrain-mux">, nowMs: number): CommandValue | string {
     const mux = this.all.get(command.name);
     if (mux === undefined) return "NOT_FOUND";
     const others = this.live().filter((other) => other !== mux && other.drain === undefined).length;
@@ -113,7 +107,7 @@ export class NaiveMuxes {
   }
 
   /** Code of the refusal, or nothing. */
-  end({ kind, muxId, incarnation }: LeaveMuxCommand | LoseMuxCommand): CommandValue | string {
+  end({ kind, muxId, incarnation }: CommandOf<"leave-mux" | "lose-mux">): CommandValue | string {
     const mux = [...this.all.values()][muxId - 1];
     if (mux === undefined) return "NOT_FOUND";
     if (mux.state !== "live" || mux.incarnation !== incarnation) return { kind: "none" };

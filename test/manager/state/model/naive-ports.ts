@@ -1,7 +1,7 @@
 /** Owners of ranges and quarantined ranges in the model, as two Maps by name ("198.51.100.1/6/128"). */
 import { expect } from "vitest";
 import type { IpAddress } from "../../../../lib/core/brands.js";
-import type { HeldRange, RangeBlock } from "../../../../manager/state/commands/commands.js";
+import type { HeldRange, RangeBlock } from "../../../../manager/state/snat/port-ranges.js";
 import { type NaiveVip, takenRanges, versions } from "./naive-objects.js";
 
 /** Ranges of one VIP and protocol: ports 1024 to 65535 in groups of eight. */

@@ -1,5 +1,5 @@
 /** Stored answers by session and sequence in the model: a plain Map of all that may be requested again. */
-import type { Origin } from "../../../../manager/state/commands/commands.js";
+import type { Origin } from "../../../../manager/state/sessions.js";
 import type { CommandResult } from "../../../../manager/state/commands/results.js";
 
 interface NaiveSession {

@@ -8,12 +8,10 @@
 import { expect } from "vitest";
 import type { IpAddress } from "../../../../lib/core/brands.js";
 import type {
-  AllocateSnatCommand,
+  CommandOf,
   Command,
   CommandBatch,
-  ReleaseSnatCommand,
   SubmittedCommand,
-  WithdrawVipCommand,
 } from "../../../../manager/state/commands/commands.js";
 import type { AppliedBatch, CommandResult, CommandValue } from "../../../../manager/state/commands/results.js";
 import { type Expected, NaiveHosts, none, refusedWith } from "./naive-hosts.js";
@@ -205,7 +203,7 @@ export class NaiveSite extends NaiveHosts {
     return vip === undefined || vip.deleting ? null : vip;
   }
 
-  #withdraw(command: WithdrawVipCommand): Expected {
+  #withdraw(command: CommandOf<"withdraw-vip">): Expected {
     const vip = this.#vipNamed(command);
     if (vip === null) return refusedWith("NOT_FOUND");
     if (command.isOverload && this.withdrawals.untilMs.has(vip.id)) return refusedWith("FAILED_PRECONDITION");
@@ -222,7 +220,7 @@ export class NaiveSite extends NaiveHosts {
     return dip?.host === host.name ? dip : "PERMISSION_DENIED";
   }
 
-  #release(command: ReleaseSnatCommand, index: number): Expected {
+  #release(command: CommandOf<"release-snat">, index: number): Expected {
     const dip = this.#requester(command);
     if (typeof dip === "string") return refusedWith(dip);
     const ranges = command.blocks.flatMap(rangesIn);
@@ -233,7 +231,7 @@ export class NaiveSite extends NaiveHosts {
   }
 
   /** VIPs whose outbound names a pool of the DIP, by their newest specs. */
-  #allocate(command: AllocateSnatCommand, result: CommandResult): Expected {
+  #allocate(command: CommandOf<"allocate-snat">, result: CommandResult): Expected {
     const dip = this.#requester(command);
     if (typeof dip === "string") return refusedWith(dip);
     const vips = this.objects.waysOut(dip.tenant, dip.address);

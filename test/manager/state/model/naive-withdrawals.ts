@@ -1,5 +1,5 @@
 /** Withdrawn VIPs and their back-off in the model, as plain Maps. */
-import type { WithdrawVipCommand } from "../../../../manager/state/commands/commands.js";
+import type { CommandOf } from "../../../../manager/state/commands/commands.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -27,7 +27,7 @@ export class NaiveWithdrawals {
     return true;
   }
 
-  withdraw(vip: number, { forSeconds, isOverload }: WithdrawVipCommand, bySpec: number, nowMs: number): void {
+  withdraw(vip: number, { forSeconds, isOverload }: CommandOf<"withdraw-vip">, bySpec: number, nowMs: number): void {
     const before = this.backoffs.get(vip);
     const next = isOverload && before !== undefined ? Math.min(86_400, Math.max(bySpec, 2 * before.seconds)) : bySpec;
     const seconds = forSeconds === 0 ? next : forSeconds;
