@@ -4,7 +4,7 @@
  */
 import { randomInt } from "node:crypto";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { GrantWorkload } from "../../sandbox/grant-workload.js";
 import { changedOwners, doublyOwned, longestGapMs } from "../../sandbox/ownership.js";
 import { exampleObjects } from "../../sandbox/site.js";
@@ -71,7 +71,7 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
   const upgrade = await mixed.ananta("cluster", "upgrade");
   if (upgrade.code !== 0) problems.push(`ananta cluster upgrade exits ${upgrade.code}`);
   say(upgrade.output.trim());
-  problems.push(...(await refusedReplica(mixed)));
+  if (FEATURE_LEVEL_MAX > featureLevel) problems.push(...(await refusedReplica(mixed)));
   const toMs = env.clock.nowMs();
   await grants.stop();
   await objects.stop();

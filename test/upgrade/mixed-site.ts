@@ -3,7 +3,7 @@
  * that the old build's launcher wrote. Those with this build may also use TLS.
  */
 import { spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
@@ -23,6 +23,8 @@ export type Role = "manager" | "mux" | "agent";
 export const OLD: Form = { build: "old", tls: "off" };
 
 const OWN_BUILD = fileURLToPath(new URL("../..", import.meta.url));
+/** Paths of the module that writes the settings of a site, from the newest build to the oldest. */
+const LAUNCHERS = ["sandbox/site.js", "cli/start/site.js", "fabric/site.js"];
 const PROGRAMS: Readonly<Record<Role, string>> = {
   manager: "manager/main.js",
   mux: "mux/main.js",
@@ -49,10 +51,11 @@ export class MixedSite {
   /** Starts all processes with the old build. */
   static async start({ old, seed, portsFrom, client }: MixedSiteOptions): Promise<MixedSite> {
     const builds = { old: join(old, "dist"), new: OWN_BUILD };
-    const launcher = (await import(pathToFileURL(join(builds.old, "fabric", "site.js")).href)) as {
+    const launcherFile = LAUNCHERS.map((path) => join(builds.old, path)).find(existsSync) ?? "";
+    const launcher = (await import(pathToFileURL(launcherFile).href)) as {
       readonly childPlans: typeof childPlans;
     };
-    // The launchers of the releases call a host's machines `vms`.
+    // Launchers up to release 0.2.0 call a host's machines `vms`.
     const plans: typeof childPlans = (given, ...rest) => {
       const hosts = given.hosts.map((host) => ({ ...host, vms: host.machines }));
       return launcher.childPlans({ ...given, hosts }, ...rest);

@@ -79,7 +79,15 @@ const contentOf = ({ metadata, backendPool }: ApiObject): string => {
 };
 
 /** Feature level that each kind of the releases needs. */
-const LEVELS = { Tenant: 1, SecurityGroup: 1, BackendPool: 1, Vip: 1, GlobalEndpoint: 4, MirrorSession: 5 };
+const LEVELS = {
+  Tenant: 1,
+  SecurityGroup: 1,
+  BackendPool: 1,
+  Vip: 1,
+  GlobalEndpoint: 4,
+  MirrorSession: 5,
+  AddressPool: 8,
+};
 const DAY_MS = 86_400_000;
 
 /** One object of each kind that the example site lacks and that a cluster at this level accepts. */
@@ -89,11 +97,18 @@ export function objectsOfLevel(level: number, wallMs: number): readonly ApiObjec
   // oxlint-disable-next-line no-restricted-globals -- reads no clock
   const until = new Date(wallMs + DAY_MS).toISOString().replace(/\.\d+/, "");
   const mirrorSession = { dip: "10.1.1.1", target: "10.1.3.2", until };
+  const addressPool = { addresses: ["203.0.113.200-203.0.113.209"] };
   return [
     { metadata: { name: "kept" }, tenant: {} },
     { metadata, securityGroup: {} },
     ...(level >= LEVELS.GlobalEndpoint ? [{ metadata, globalEndpoint }] : []),
     ...(level >= LEVELS.MirrorSession ? [{ metadata, mirrorSession }] : []),
+    ...(level >= LEVELS.AddressPool
+      ? [
+          { metadata, addressPool },
+          { metadata, vip: { addressPool: "kept" } },
+        ]
+      : []),
   ];
 }
 

@@ -28,8 +28,8 @@ export function parseOptions(args: readonly string[], drawnSeed: number): Option
     const text = inline ?? args[++at] ?? "";
     if (name === "--from") {
       releases = RELEASES.filter(({ version }) => version === text);
-      const versions = RELEASES.map(({ version }) => version).join(" or ");
-      if (releases.length === 0) return { problem: `--from needs ${versions}, not "${text}"` };
+      const versions = RELEASES.map(({ version }) => version).join(", ");
+      if (releases.length === 0) return { problem: `--from needs one of ${versions}, not "${text}"` };
       continue;
     }
     const [min, max] = BOUNDS[name] ?? [0, -1];
