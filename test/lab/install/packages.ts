@@ -1,10 +1,14 @@
 /** Packages of the present sources and of the newest release, made by `npm run package` when a check first needs them. */
+import { readFileSync } from "node:fs";
 import { NEWEST_RELEASE } from "../../released/releases.js";
 import { shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import type { System } from "./system.js";
 
 const BUILD_SECONDS = 600;
+
+/** Version of the present sources. */
+export const VERSION = (JSON.parse(readFileSync("package.json", "utf8")) as { version: string }).version;
 
 /** `script` prints the path of the package as its last line. */
 function madeBy(script: string): () => Promise<string> {

@@ -4,7 +4,7 @@ import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
 import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
-import { fromArchive, purge, removal, upgrade } from "./package-life.js";
+import { fromArchive, purge, removal, upgrade, upgradeOfRelease } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
 
 export const SHORT_CHECKS: readonly Check[] = [
@@ -28,6 +28,7 @@ export const LONG_CHECKS: readonly Check[] = [
   ...disturbedJoins,
   purge,
   fromArchive,
+  upgradeOfRelease,
   renewalUnderLoad,
   ...longAbsences,
 ];

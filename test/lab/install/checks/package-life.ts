@@ -1,10 +1,11 @@
 /** Upgrades and removals of the packages on servers that serve. */
+import { NEWEST_RELEASE } from "../../../released/releases.js";
 import { type Check, expect } from "../../checks/check.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
-import { archive, debianPackage, install, newerDebianPackage } from "../packages.js";
-import { given, leaves, typeCommands, untilServedBy } from "../sites.js";
+import { archive, debianPackage, install, newerDebianPackage, releasedPackage, VERSION } from "../packages.js";
+import { buildSite, given, leaves, typeCommands, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
 
 /** Returns the programs that the three units run. Linux appends " (deleted)" to one whose file is gone. */
@@ -42,6 +43,40 @@ export const upgrade: Check = {
     }
     await untilServedBy(SYSTEMS);
     return (await load.endWithoutFailure()).summary;
+  },
+};
+
+/** Returns the site's feature level, and the versions of its Managers. */
+async function versionsOfSite(): Promise<{ readonly level: number; readonly versions: string }> {
+  const { featureLevel, replicas } = JSON.parse(await WEB1.run("ananta status -o json")) as {
+    readonly featureLevel: number;
+    readonly replicas: readonly { readonly version: string }[];
+  };
+  return { level: featureLevel, versions: [...new Set(replicas.map(({ version }) => version))].join() };
+}
+
+export const upgradeOfRelease: Check = {
+  title: `Servers with the Debian package of release ${NEWEST_RELEASE.version} are upgraded under load`,
+  async run() {
+    await given("bare");
+    leaves(null);
+    await Promise.all(SYSTEMS.map((system) => install(system, releasedPackage)));
+    await buildSite(SYSTEMS);
+    const before = await versionsOfSite();
+    const isRelease = before.versions === NEWEST_RELEASE.version && before.level === NEWEST_RELEASE.featureLevel;
+    expect(isRelease, `${before.versions} at level ${before.level}`);
+    await debianPackage();
+    const load = await Load.begin();
+    for (const system of SYSTEMS) {
+      const former = await programsOf(system);
+      await install(system);
+      await expectNewCopy(system, "/usr/lib/ananta", former);
+    }
+    await untilServedBy(SYSTEMS);
+    const { summary } = await load.endWithoutFailure();
+    const { level, versions } = await versionsOfSite();
+    const seen = `${summary}; ${versions} at level ${level}`;
+    return expect(versions === VERSION && level === before.level, seen);
   },
 };
 
