@@ -16,7 +16,7 @@ import { removeLan, saveJournals, systemNamed, SYSTEMS } from "./lan.js";
 import { debianPackage } from "./packages.js";
 import { recordRelease } from "./record.js";
 import { PACKAGES, whatKernelLacks } from "./requirements.js";
-import { given, leaves } from "./sites.js";
+import { given, leaves, SHARED_SYSTEMS } from "./sites.js";
 
 const VERBS = ["up", "check", "off", "boot", "down", "record", "packages"] as const;
 const OPTIONS = ["--short", "--all"];
@@ -56,7 +56,7 @@ async function check(): Promise<boolean> {
     .filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
   await prepare();
-  const { passed, failed } = await runChecks(checks);
+  const { passed, failed } = await runChecks(checks, { site: SHARED_SYSTEMS });
   print(`${passed} passed, ${failed} failed`);
   print(`RESULT ${JSON.stringify({ ...figures, ...times, passed, failed })}`);
   return failed === 0;

@@ -1,47 +1,55 @@
 /**
- * The states from which checks begin. A check asks for one with `given`, which builds it on new systems unless the last
- * check has left it. A check that ends in another state calls `leaves`.
+ * Brings the systems into the states of `states.ts`. A check asks for one with `given`, which builds it on new systems
+ * unless the last check has left it. A check that ends in another state says so with `leaves`. After each check the
+ * runner compares the systems with the state.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { on, until } from "../site/commands.js";
+import type { SharedSite } from "../runner.js";
+import { until } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
-import { renewLan, systemNamed, SYSTEMS, WEB1, WEB2 } from "./lan.js";
+import { renewLan, systemNamed, SYSTEMS } from "./lan.js";
 import { install } from "./packages.js";
-import { STEPS, VIP } from "./readme.js";
+import { STEPS } from "./readme.js";
+import { differencesFrom, expectNone, namesOf, otherService, type State, type StateName, STATES } from "./states.js";
 import type { System } from "./system.js";
 
 /** Time in s that a busy machine may need until a site is in order. */
 export const SETTLE_SECONDS = 90;
-export const CERTIFICATE_SECONDS = 120;
-
-const STATES = {
-  bare: () => Promise.resolve(),
-  installed: () => Promise.all(SYSTEMS.map((system) => install(system))),
-  "three servers": () => buildSite(SYSTEMS),
-  /** web3 has the package, and belongs to no site. */
-  "two servers": () => buildSite([WEB1, WEB2]),
-  "short certificates": () => buildSite(SYSTEMS, `--certificate-life ${CERTIFICATE_SECONDS}s`),
-} as const;
-
-type State = keyof typeof STATES;
 
 const STATE_FILE = inFolder("state");
 
 /** Records the present state; null: no check can begin from it. */
-export function leaves(state: State | null): void {
+export function leaves(state: StateName | null): void {
   if (state === null) rmSync(STATE_FILE, { force: true });
   else writeFileSync(STATE_FILE, state);
 }
 
-export async function given(state: State): Promise<void> {
-  if (existsSync(STATE_FILE) && readFileSync(STATE_FILE, "utf8") === state) return;
+const presentState = (): StateName | null =>
+  existsSync(STATE_FILE) ? (readFileSync(STATE_FILE, "utf8") as StateName) : null; // written by `leaves`
+
+export async function given(name: StateName): Promise<void> {
+  if (presentState() === name) return;
+  const { hasPackage, servers, initOptions }: State = STATES[name];
+  if (hasPackage) await given(servers.length > 0 ? "installed" : "bare");
   leaves(null);
-  if (state === "bare") await renewLan();
-  else await given(state === "installed" ? "bare" : "installed");
-  leaves(null);
-  await STATES[state]();
-  leaves(state);
+  if (servers.length > 0) await buildSite(servers, initOptions);
+  else if (hasPackage) await Promise.all(SYSTEMS.map((system) => install(system)));
+  else await renewLan();
+  leaves(name);
 }
+
+/** A state says what must hold, so the runner needs no facts of its first reading. */
+export const SHARED_SYSTEMS: SharedSite = {
+  async problems() {
+    const name = presentState();
+    return name === null ? [] : differencesFrom(STATES[name]);
+  },
+  facts: () => Promise.resolve([]),
+  async rebuild() {
+    leaves(null);
+    await given("bare");
+  },
+};
 
 /** Returns the token in the output of a command that prints `ananta join`. */
 export function tokenIn(output: string): string {
@@ -71,17 +79,7 @@ export async function buildSite(servers: readonly System[], initOptions = ""): P
   await untilServedBy(servers);
 }
 
-export const namesOf = (systems: readonly System[]): readonly string[] => systems.map(({ name }) => name);
-
-/** Waits until `ananta status` finds nothing wrong, and these servers and no others answer the client. */
 export async function untilServedBy(servers: readonly System[]): Promise<void> {
-  const [first = WEB1] = servers;
-  await until("a healthy site", SETTLE_SECONDS, () => first.run("ananta status || { sleep 1; false; }"));
-  const wanted = namesOf(servers).join();
-  await until(`answers of ${wanted}`, SETTLE_SECONDS, async () => {
-    const pages = await on("client", `curl -sS --fail-early -m 2 -H 'Connection: close' 'http://${VIP}/[1-40]'`);
-    const seen = [...new Set(pages.trim().split("\n"))].sort().join();
-    if (seen !== wanted) throw new Error(`${seen} answer`);
-    return true;
-  });
+  const what = `a healthy site, and answers of ${namesOf(servers).join()}`;
+  await until(what, SETTLE_SECONDS, async () => expectNone(await otherService(servers)));
 }

@@ -1,14 +1,13 @@
 /** Mistakes and faults while servers join. Each ends soon with a message, and leaves nothing half done. */
-import { type Check, expect, measured } from "../../checks/check.js";
+import { type Check, defer, expect, measured } from "../../checks/check.js";
 import { on, Program, sleep, until } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { VIP } from "../readme.js";
 import { given, leaves, SETTLE_SECONDS, tokenIn, untilServedBy } from "../sites.js";
+import { expectNone, leftFiles, otherMembers } from "../states.js";
 import type { System } from "../system.js";
-import { expectMembers } from "./leaving.js";
 
 const INIT = "ananta init --addresses 10.0.0.50-10.0.0.59";
-const WRITTEN = "find /etc/ananta /var/lib/ananta /etc/systemd/system -type f -path '*ananta*' 2>/dev/null || true";
 
 const newToken = async (options = ""): Promise<string> => tokenIn(await WEB1.run(`ananta token create ${options}`));
 const join = (token: string): string => `ananta join ${WEB1.address} ${token}`;
@@ -28,9 +27,7 @@ const refusedJoin = (what: string, message: RegExp, prepare: () => Promise<strin
   async run() {
     await given("two servers");
     const seen = await refused(WEB3, await prepare(), message);
-    const left = await WEB3.run(WRITTEN);
-    expect(left === "", `files are left:\n${left}`);
-    await expectMembers([WEB1, WEB2]);
+    expectNone([...(await leftFiles(WEB3)), ...(await otherMembers([WEB1, WEB2]))]);
     return seen;
   },
 });
@@ -80,7 +77,7 @@ export const impostor: Check = {
     leaves(null);
     const [ofSite] = await Promise.all([WEB1.run(INIT), WEB2.run("ananta init")]);
     const seen = await refused(WEB3, `ananta join ${WEB2.address} ${tokenIn(ofSite)}`, /not a Manager of the site/);
-    expect((await WEB3.run(WRITTEN)) === "", "files are left");
+    expectNone(await leftFiles(WEB3));
     return seen;
   },
 };
@@ -102,14 +99,11 @@ export const takenAddress: Check = {
     await given("two servers");
     const next = VIP.replace(/\d+$/, (last) => `${Number(last) + 1}`);
     await on("client", `ip address add ${next}/32 dev eth0`);
-    try {
-      const init = await refused(WEB3, `ananta init --addresses ${next}`, new RegExp(`answers for ${next}`));
-      const expose = "ananta expose second --port 80 --to web1,web2";
-      return `${init}; ${await refused(WEB1, expose, new RegExp(`has ${next} too`))}`;
-    } finally {
-      await on("client", `ip address del ${next}/32 dev eth0`);
-      await WEB1.attempt("ananta delete vip second; ananta delete pool second");
-    }
+    defer(() => on("client", `ip address del ${next}/32 dev eth0`));
+    const init = await refused(WEB3, `ananta init --addresses ${next}`, new RegExp(`answers for ${next}`));
+    const expose = await refused(WEB1, "ananta expose second --port 80 --to web1,web2", new RegExp(`has ${next} too`));
+    await WEB1.run("ananta delete vip/second pool/second");
+    return `${init}; ${expose}`;
   },
 };
 
@@ -122,7 +116,6 @@ const growth = (title: string, action: (token: string) => Promise<string>): Chec
     const seen = await action(tokenIn(await WEB1.run(INIT)));
     await WEB1.run("ananta expose web --port 80 --to web1,web2,web3");
     await untilServedBy(SYSTEMS);
-    await expectMembers(SYSTEMS);
     await until("three voters", SETTLE_SECONDS, async () =>
       /Survives: +the loss of any one/.test(await WEB1.run("ananta status")),
     );

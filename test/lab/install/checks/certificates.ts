@@ -4,7 +4,8 @@ import { type Check, expect } from "../../checks/check.js";
 import { sleep, until } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
-import { CERTIFICATE_SECONDS, given, untilServedBy } from "../sites.js";
+import { given, untilServedBy } from "../sites.js";
+import { CERTIFICATE_SECONDS } from "../states.js";
 import type { System } from "../system.js";
 
 const LOAD_MS = 10 * 60_000;

@@ -4,21 +4,11 @@ import { sleep } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
-import { given, leaves, namesOf, tokenIn, untilServedBy } from "../sites.js";
-import type { System } from "../system.js";
+import { given, leaves, tokenIn, untilServedBy } from "../sites.js";
+import { expectNone, otherMembers } from "../states.js";
 
 /** Time in ms in which the processes of a booted server would have reached the Managers. */
 const RETURN_MS = 10_000;
-
-/** Throws unless the site lists these servers, MUXes and hosts, and no others. */
-export async function expectMembers(servers: readonly System[]): Promise<void> {
-  const [first = WEB1] = servers;
-  for (const command of ["server list", "get muxes", "get hosts"]) {
-    const table = await first.run(`ananta ${command}`);
-    const names = [...new Set(table.match(/^web\d\b/gm))].sort();
-    expect(names.join() === namesOf(servers).join(), `ananta ${command}:\n${table}`);
-  }
-}
 
 export const leave: Check = {
   title: "The first server leaves under load, twice, and joins again",
@@ -33,7 +23,7 @@ export const leave: Check = {
     const ofNew = Object.keys(failures).filter((reason) => reason.startsWith("new"));
     expect(ofNew.length === 0, JSON.stringify(failures));
     await expectBareNetwork(WEB1);
-    await expectMembers([WEB2, WEB3]);
+    expectNone(await otherMembers([WEB2, WEB3]));
     await WEB2.run("ananta pool remove web 10.0.0.11");
     await untilServedBy([WEB2, WEB3]);
     await WEB1.run(`ananta join ${WEB2.address} ${tokenIn(await WEB2.run("ananta token create"))}`);
@@ -59,7 +49,7 @@ export const removeDead: Check = {
     await sleep(RETURN_MS);
     const { code, output } = await WEB3.attempt("ananta get vips");
     expect(code !== 0, `the removed server may read:\n${output}`);
-    await expectMembers([WEB1, WEB2]);
+    expectNone(await otherMembers([WEB1, WEB2]));
     const { summary } = await load.endWithoutFailure();
     await WEB3.run("ananta leave");
     await expectBareNetwork(WEB3);
