@@ -148,7 +148,8 @@ export class FairQueue<T> {
       lane.items.splice(0, lane.head);
       lane.head = 0;
     }
-    if (this.#firstLane > 64 && this.#firstLane * 2 > this.#waitingLanes.length) {
+    // Without a minimum: a used slot keeps the handled events of its lane alive, which may be large requests.
+    if (this.#firstLane * 2 > this.#waitingLanes.length) {
       this.#waitingLanes = this.#waitingLanes.slice(this.#firstLane);
       this.#firstLane = 0;
     }

@@ -50,8 +50,9 @@ export class QuarantineQueue {
     const { space } = quarantine;
     space.firstQuarantine = quarantine.nextInSpace;
     if (space.firstQuarantine === null) space.lastQuarantine = null;
-    // Entries are moved only when half of the array is unused, which keeps `shift` O(1) on average.
-    if (this.#head > 1024 && this.#head * 2 > this.#entries.length) {
+    // Entries are moved only when half of the array is unused, which keeps `shift` O(1) on average. An ended
+    // entry must not stay longer: it keeps the port space of a deleted VIP alive.
+    if (this.#head * 2 > this.#entries.length) {
       this.#entries = this.#entries.slice(this.#head);
       this.#head = 0;
     }
