@@ -37,6 +37,7 @@ export const SLOW: readonly string[] = [
   "runtime/reflection",
   "runtime/tls/rotation",
   // Many seeds, much data, or long virtual times.
+  "chaos/soak/memory",
   "dataplane/fastpath",
   "dataplane/former-members",
   "dataplane/pool-changes",
