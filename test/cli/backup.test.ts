@@ -4,48 +4,40 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { EXIT } from "../../cli/terminal/exit-codes.js";
-import { snapshotFileParts } from "../../manager/raft/index.js";
-import { meta, stored } from "../raft/storage-contract.js";
-import { FakeSite, type Run } from "./fake-site.js";
+import { CLUSTER_ID } from "../site/virtual-managers.js";
+import type { Run } from "../site/desk.js";
+import { CliSite } from "./cli-site.js";
 
-const CLUSTER_ID = "0".repeat(32);
 const DAY_MS = 86_400_000;
 
-async function siteWithState(salt: string): Promise<FakeSite> {
-  const site = await new FakeSite(salt).start();
-  const facts = { clusterId: CLUSTER_ID, clusterEpoch: 1, snapshot: stored(meta(9, 2), ["the ", "state"]) };
-  const parts: Uint8Array[] = [];
-  for await (const part of snapshotFileParts(facts, [Buffer.from("the "), Buffer.from("state")])) parts.push(part);
-  site.snapshotParts = parts;
-  return site;
-}
-
-const diskOf = (site: FakeSite) => site.world.disk("desk");
-const backups = (site: FakeSite): readonly string[] => diskOf(site).filePaths.filter((path) => path.endsWith(".snap"));
-const backup = (site: FakeSite, keep = 3): Promise<Run> => site.run(`cluster snapshot backup /backups --keep ${keep}`);
+const diskOf = (site: CliSite) => site.world.disk("desk");
+const backups = (site: CliSite): readonly string[] => diskOf(site).filePaths.filter((path) => path.endsWith(".snap"));
+const backup = (site: CliSite, keep = 3): Promise<Run> => site.run(`cluster snapshot backup /backups --keep ${keep}`);
 
 describe("ananta cluster snapshot backup", () => {
   test("makes a file that status accepts, and keeps the newest ones", async () => {
-    const site = await siteWithState("keep");
+    const site = await CliSite.start("keep");
     const made: string[] = [];
     for (let day = 0; day < 5; day++) {
+      const { index } = site;
       const { code, err, out } = await backup(site);
       expect({ code, err }).toEqual({ code: EXIT.ok, err: "" });
       const path = /File: +(\S+)/.exec(out)?.[1] ?? "";
-      expect(out).toContain("index 9, term 2");
+      expect(out).toContain(`index ${index}, term ${site.whole.managers.manager(1).raftStatus().term}`);
       expect(await site.run(`cluster snapshot status ${path}`)).toMatchObject({ code: EXIT.ok });
       expect(out.includes("removed")).toBe(day >= 3);
       made.push(path);
-      await site.world.advance(DAY_MS);
+      await site.world.advance(100); // the backup is recorded in the log
+      site.world.jumpClock("desk", { wallMs: DAY_MS });
     }
     expect([...backups(site)].sort()).toEqual(made.slice(-3));
   });
 
   test("on a full disk changes nothing, and says so in one line", async () => {
-    const site = await siteWithState("full disk");
+    const site = await CliSite.start("full disk");
     await backup(site, 1);
     const before = backups(site);
-    await site.world.advance(DAY_MS);
+    site.world.jumpClock("desk", { wallMs: DAY_MS });
     diskOf(site).setFreeBytes(100);
     const { code, out, err } = await backup(site, 1);
     expect({ code, out }).toEqual({ code: EXIT.refused, out: "" });
@@ -54,10 +46,10 @@ describe("ananta cluster snapshot backup", () => {
   });
 
   test("does not count an incomplete file, and does not remove it while another backup may write it", async () => {
-    const site = await siteWithState("incomplete");
+    const site = await CliSite.start("incomplete");
     await backup(site);
     const [first = ""] = backups(site);
-    await site.world.advance(DAY_MS);
+    site.world.jumpClock("desk", { wallMs: DAY_MS });
     const partial = "/backups/ananta-20990101T000000Z.snap";
     await site.world.run(site.world.env("desk").disk.openFile(partial));
     await backup(site, 2);
@@ -66,7 +58,7 @@ describe("ananta cluster snapshot backup", () => {
   });
 
   test("keeps the new file when the clock has been set back", async () => {
-    const site = await siteWithState("clock");
+    const site = await CliSite.start("clock");
     await backup(site);
     site.world.jumpClock("desk", { wallMs: -DAY_MS });
     const { out } = await backup(site, 1);
@@ -91,8 +83,8 @@ describe("ananta cluster snapshot restore", () => {
   }
 
   test("changes nothing in a folder that has data, and after a full disk can be repeated", async () => {
-    const site = await siteWithState("restore");
-    await backup(site);
+    const site = await CliSite.start("restore");
+    await site.run("cluster snapshot backup /backups --no-history");
     const words = `cluster snapshot restore ${backups(site)[0] ?? ""} --config ${settingsFile()}`;
     const contents = (): readonly string[] =>
       [...diskOf(site).filePaths, ...diskOf(site).storeFolders].filter((path) => path.startsWith(FOLDER));

@@ -1,11 +1,24 @@
 /** `ananta capture` saves what there is, names what is missing, and says why nothing is captured. */
 import { expect, test } from "vitest";
-import { FakeSite } from "./fake-site.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { operator } from "../../lib/client/methods.js";
+import { CliSite } from "./cli-site.js";
 
-async function siteWith(capturedBy: FakeSite["capturedBy"]): Promise<FakeSite> {
-  const site = await new FakeSite("capture get").start();
-  site.captures = ["dns"];
-  site.capturedBy = capturedBy;
+/** `packets`: their times in µs, by MUX. Null: it has restarted since the captures were listed. */
+async function siteWith(
+  packets: Readonly<Record<string, readonly number[] | null>>,
+  names = ["dns"],
+): Promise<CliSite> {
+  const site = await CliSite.start("capture get");
+  const captures = names.map((name) => ({ name }));
+  site.answer(operator.listCaptures, {
+    places: Object.keys(packets).map((name) => ({ kind: "mux", name, answered: true, captures })),
+  });
+  site.answer(operator.readCapture, ({ place }) => {
+    const times = packets[place ?? ""];
+    if (!times) throw new AnantaError("NOT_FOUND", `${place ?? ""}: there is no such capture here`);
+    return { packets: times.map((timeUs) => ({ timeUs })), next: times.length, end: times.length };
+  });
   return site;
 }
 
@@ -19,8 +32,7 @@ test("a MUX that restarts while its packets are read leaves those of the others"
 });
 
 test("a capture's name in the place of the file is pointed out, if another capture was saved", async () => {
-  const site = await siteWith({ "mux-1": [1_000] });
-  site.captures = ["newest", "dns", "web"];
+  const site = await siteWith({ "mux-1": [1_000] }, ["newest", "dns", "web"]);
   const { code, out, err } = await site.run("capture get dns");
   expect({ code, err }).toEqual({
     code: 0,
@@ -50,10 +62,10 @@ test("a reason that all MUXes and hosts share is the error, and another one is n
     code: "ALREADY_EXISTS",
     reason: "dns has ended",
   });
-  site.captureStarts = [refusing("mux-1"), refusing("mux-2")];
+  site.answer(operator.startCapture, { places: [refusing("mux-1"), refusing("mux-2")] });
   const start = "capture start --vip 203.0.113.10 --name dns";
   expect(await site.run(start)).toEqual({ code: 1, out: "", err: "error: dns has ended (ALREADY_EXISTS)\n" });
-  site.captureStarts = [refusing("mux-1"), { kind: "mux", name: "mux-2", answered: true }];
+  site.answer(operator.startCapture, { places: [refusing("mux-1"), { kind: "mux", name: "mux-2", answered: true }] });
   expect(await site.run(start)).toEqual({
     code: 3,
     out: "dns captures on mux/mux-2 for 5m\n",

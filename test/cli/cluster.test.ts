@@ -4,36 +4,38 @@ import { EXIT } from "../../cli/terminal/exit-codes.js";
 import { untilInterrupted } from "../../cli/terminal/interruption.js";
 import { OUTPUT_LOST } from "../../cli/terminal/shell.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { snapshotFileParts } from "../../manager/raft/index.js";
-import { meta, stored } from "../raft/storage-contract.js";
-import { FakeSite } from "./fake-site.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { cluster, operator } from "../../lib/client/methods.js";
+import { CliSite } from "./cli-site.js";
+
+const ONLY_MANAGERS = { managers: 3, muxes: 0, hosts: [] };
+const METHODS = [cluster.addReplica, cluster.promoteReplica, cluster.removeReplica];
 
 const notYet = (): AnantaError =>
   new AnantaError("FAILED_PRECONDITION", "Not yet: a change is under way.", { retry: true });
 
 /** Every replica returns the next of these answers, and when they are used up does what is requested. */
-async function siteThatSays(
-  salt: string,
-  errors: readonly AnantaError[],
-): Promise<{ site: FakeSite; asked: string[] }> {
-  const site = await new FakeSite(salt).start();
+async function siteThatSays(salt: string, errors: readonly AnantaError[]): Promise<{ site: CliSite; asked: string[] }> {
+  const site = await CliSite.start(salt, ONLY_MANAGERS);
+  for (const method of METHODS) site.answer(method, { members: [{ nodeId: 1, role: "voter" }], leader: 1 });
   const left = [...errors];
   const asked: string[] = [];
-  for (const node of [1, 2, 3])
-    site.mischief.set(node, (method) => {
-      asked.push(method);
-      const error = left.shift();
-      if (error !== undefined) throw error;
-    });
+  site.everywhere((method) => {
+    asked.push(method);
+    const error = left.shift();
+    if (error !== undefined) throw error;
+  });
   return { site, asked };
 }
+
+const changesOf = (site: CliSite) => site.calls.flatMap(({ answers }) => answers);
 
 const forEver = (error: AnantaError): readonly AnantaError[] => Array.from({ length: 10_000 }, () => error);
 
 const CHANGES = [
   "cluster remove 2",
   "cluster promote 4",
-  "cluster add 5 --raft-address manager-5:7400 --api-address manager-5:7401",
+  "cluster add 5 --raft-address manager-5:7400 --api-address manager-5:7400",
 ] as const;
 
 describe.each(CHANGES)("ananta %s", (words) => {
@@ -41,7 +43,7 @@ describe.each(CHANGES)("ananta %s", (words) => {
     const { site, asked } = await siteThatSays("not yet", [notYet(), notYet(), notYet(), notYet()]);
     const run = await site.run(words);
     expect(run).toMatchObject({ code: EXIT.ok });
-    expect(site.memberChanges).toHaveLength(1);
+    expect(changesOf(site)).toHaveLength(1);
     expect(asked).toHaveLength(5);
   });
 
@@ -58,7 +60,7 @@ describe.each(CHANGES)("ananta %s", (words) => {
     const run = await site.run(`--timeout 3s ${words}`);
     expect(run.code).toBe(EXIT.outcomeUnknown);
     expect(run.err).toContain("outcome unknown");
-    expect(site.memberChanges).toEqual([]);
+    expect(changesOf(site)).toEqual([]);
   });
 
   test("that was never possible is refused at the deadline, with the reason", async () => {
@@ -80,58 +82,63 @@ describe.each(CHANGES)("ananta %s", (words) => {
 });
 
 describe("ananta cluster upgrade", () => {
+  /** A site in which one replica answers like a build without feature levels. */
+  async function siteWithOld(old: number, featureLevel: number): Promise<CliSite> {
+    const site = await CliSite.start(`old replica ${old}`, { managers: 3, featureLevel });
+    site.amend(operator.clusterStatus, (status, replica) =>
+      Object.assign(
+        status,
+        replica === old ? { build: "", featureLevel: 0, featureLevelMax: 0 } : { build: "1a2b3c4" },
+      ),
+    );
+    return site;
+  }
+
   test("raises the feature level to the highest one, and says when there is none above it", async () => {
-    const site = await new FakeSite("upgrade").start();
-    site.featureLevelMax = 3;
-    expect((await site.run("status")).out).toContain("Level:     1; all replicas support 3: ananta cluster upgrade\n");
+    const [from, next, last] = [FEATURE_LEVEL_MAX - 2, FEATURE_LEVEL_MAX - 1, FEATURE_LEVEL_MAX];
+    const site = await CliSite.start("upgrade", { featureLevel: from });
+    expect((await site.run("status")).out).toContain(
+      `Level:     ${from}; all replicas support ${last}: ananta cluster upgrade\n`,
+    );
     expect(await site.run("cluster upgrade")).toMatchObject({
       code: EXIT.ok,
-      out: "the cluster is at feature level 2; it was at 1\nthe cluster is at feature level 3; it was at 2\n",
+      out: `the cluster is at feature level ${next}; it was at ${from}\nthe cluster is at feature level ${last}; it was at ${next}\n`,
     });
     expect(await site.run("cluster upgrade")).toMatchObject({
       code: EXIT.ok,
-      out: "the cluster is at feature level 3; its replicas support no higher one\n",
+      out: `the cluster is at feature level ${last}; its replicas support no higher one\n`,
     });
   });
 
   test("lists the replicas with older builds, and changes nothing", async () => {
-    const site = await new FakeSite("old build").start();
-    site.oldReplicas.add(2);
+    const site = await siteWithOld(2, 1);
     const run = await site.run("cluster upgrade");
     expect(run.code).toBe(EXIT.refused);
     expect(run.err).toContain(
-      "feature level 2 needs newer builds: replica 2 at manager-2:7401 runs 1.2.3; nothing was changed",
+      "feature level 2 needs newer builds: replica 2 at manager-2:7400 runs test; nothing was changed",
     );
-    expect(site.featureLevel).toBe(1);
+    expect(site.state.featureLevel).toBe(1);
     const { out } = await site.run("status");
-    expect(out).toContain("Builds:    1.2.3 (1a2b3c4) on 1, 3; 1.2.3 on 2\nLevel:     1\n");
+    expect(out).toContain("Builds:    test (1a2b3c4) on 1, 3; test on 2\nLevel:     1\n");
   });
 
   test("status shows a replica that the others refuse because its build is too old", async () => {
-    const site = await new FakeSite("left behind").start();
-    site.featureLevel = 2;
-    site.oldReplicas.add(3);
+    const site = await siteWithOld(3, 2);
     const run = await site.run("status");
     expect(run.code).toBe(EXIT.unhealthy);
     expect(run.out).toContain(
-      "replica 3 is refused by the others: its build, 1.2.3, supports feature level 1, and the cluster is at level 2",
+      "replica 3 is refused by the others: its build, test, supports feature level 1, and the cluster is at level 2",
     );
   });
 });
 
 describe("ananta cluster snapshot save", () => {
-  async function siteWithState(salt: string): Promise<FakeSite> {
-    const site = await new FakeSite(salt).start();
-    const facts = { clusterId: "c1", clusterEpoch: 1, snapshot: stored(meta(9, 2), ["the ", "state"]) };
-    const parts: Uint8Array[] = [];
-    for await (const part of snapshotFileParts(facts, [Buffer.from("the "), Buffer.from("state")])) parts.push(part);
-    site.snapshotParts = parts;
-    return site;
-  }
+  const siteWithState = (salt: string): Promise<CliSite> => CliSite.start(salt, ONLY_MANAGERS);
 
   test("continues with the next replica when the first is paused, within its share of --timeout", async () => {
     const site = await siteWithState("paused");
     site.world.pause("manager-1");
+    await site.world.advance(2_000); // it may have been the leader
     const startMs = site.world.nowMs;
     const run = await site.run("--timeout 6s cluster snapshot save /backup/a.snapshot");
     expect(run.err).toBe("");
@@ -141,9 +148,11 @@ describe("ananta cluster snapshot save", () => {
 
   test("continues with the next replica when the first ends the stream because it is stopping", async () => {
     const site = await siteWithState("stopping");
-    site.snapshotRefusal.set(1, new AnantaError("CANCELLED", "the server is stopping"));
+    site.mischief.set(1, () => {
+      throw new AnantaError("CANCELLED", "the server is stopping");
+    });
     expect(await site.run("cluster snapshot save /backup/a.snapshot")).toMatchObject({ code: EXIT.ok });
-    expect(site.snapshotsAskedOf).toEqual([1, 2]);
+    expect(site.callsOf(cluster.saveSnapshot).map(({ replica }) => replica)).toEqual([1, 2]);
   });
 
   test("ends at --timeout when no replica sends anything", async () => {
@@ -152,7 +161,7 @@ describe("ananta cluster snapshot save", () => {
     const startMs = site.world.nowMs;
     const run = await site.run("--timeout 6s cluster snapshot save /backup/a.snapshot");
     expect(run.code).toBe(EXIT.unreachable);
-    expect(run.err).toContain("manager-3:7401 sent nothing of the snapshot for 2 s");
+    expect(run.err).toContain("manager-3:7400 sent nothing of the snapshot for 2 s");
     expect(site.world.nowMs - startMs).toBeLessThan(6_500);
   });
 

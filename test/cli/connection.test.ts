@@ -1,7 +1,7 @@
 /** Settings of TLS as `ananta` takes them from its flags and environment. */
 import { describe, expect, test } from "vitest";
 import { tlsSettingsOf } from "../../cli/connection.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { siteWithWeb } from "./cli-site.js";
 
 test("a variable without a value is not set", async () => {
   const site = await siteWithWeb("empty variables");

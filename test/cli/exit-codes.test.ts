@@ -4,7 +4,9 @@ import { createProgress } from "../../cli/terminal/progress.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { FakeSite, type Mischief } from "./fake-site.js";
+import { operator } from "../../lib/client/methods.js";
+import { anantaAlone, startAtDesk } from "../site/desk.js";
+import { CliSite, type Mischief } from "./cli-site.js";
 
 const POOL = "apiVersion: ananta/v1\nkind: BackendPool\nmetadata: {name: web}\nspec: {members: [{dip: 10.1.0.4}]}\n";
 const files = { "pool.yaml": POOL };
@@ -17,8 +19,8 @@ const failing =
 /** Accepts the request and never answers. */
 const silent: Mischief = () => new Promise(() => {});
 
-async function siteWhere(salt: string, mischief: Readonly<Record<number, Mischief>>): Promise<FakeSite> {
-  const site = await new FakeSite(salt).start();
+async function siteWhere(salt: string, mischief: Readonly<Record<number, Mischief>>): Promise<CliSite> {
+  const site = await CliSite.start(salt, { managers: 3, hosts: [["10.1.0.4"]] });
   for (const [node, what] of Object.entries(mischief)) site.mischief.set(Number(node), what);
   return site;
 }
@@ -52,7 +54,7 @@ describe("a change", () => {
       if (site.world.nowMs - startMs > 3_950) throw new AnantaError("STAGE_OVERLOADED", "it waited 3 ms", {});
       throw new AnantaError("UNAVAILABLE", "the restored cluster knows too little yet");
     };
-    for (const node of [1, 2, 3]) site.mischief.set(node, refuse);
+    site.everywhere(refuse);
     const run = await site.run("apply -f pool.yaml --timeout 4s", { files });
     expect(run.err).toContain("no answer within 4 s; the last one was: the restored cluster knows too little yet");
   });
@@ -87,23 +89,21 @@ describe("a change", () => {
   });
 
   it("is executed once when its answer is lost and it is sent to another replica with the same origin", async () => {
-    const site = await new FakeSite("once").start();
+    const site = await siteWhere("once", {});
     // Replica 1 executes it and dies before it can answer.
-    site.mischief.set(1, async (method) => {
-      site.mischief.delete(1);
-      if (method === "Apply") await site.loseAnswer(1);
-    });
+    site.amend(operator.apply, (_, replica) => replica === 1 && site.whole.managers.kill(1));
     const run = await site.run("apply -f pool.yaml", { files });
     expect(run).toEqual({ code: 0, out: "backendpool/web created\n", err: "" });
-    expect(site.origins.map((line) => line.split(" ")[0])).toEqual(["1", "2"]);
-    expect(new Set(site.origins.map((line) => line.slice(2))).size).toBe(1);
+    const calls = site.callsOf(operator.apply);
+    expect(calls.slice(0, 2).map(({ replica }) => replica)).toEqual([1, 2]);
+    expect(new Set(calls.map(({ request }) => JSON.stringify(request.origin))).size).toBe(1);
   });
 
   it("succeeds although some replicas are dead, paused or without a leader", async () => {
     const site = await siteWhere("follows", { 2: failing("NOT_LEADER") });
-    site.world.crash("manager-1");
+    site.whole.managers.kill(1);
     expect((await site.run("apply -f pool.yaml", { files })).code).toBe(0);
-    site.world.restart("manager-1");
+    await site.whole.managers.restart(1);
     site.world.pause("manager-3");
     site.mischief.clear();
     expect((await site.run("get pools")).code).toBe(0);
@@ -123,11 +123,11 @@ describe("a change", () => {
 
 describe("a read", () => {
   it("that is refused exits 1", async () => {
-    const site = await new FakeSite("read refused").start();
+    const site = await CliSite.start("read refused");
     expect(await site.run("get vip web")).toEqual({
       code: 1,
       out: "",
-      err: "error: Vip/default/web does not exist (NOT_FOUND)\n",
+      err: 'error: Vip "web" does not exist in tenant "default" (NOT_FOUND)\n',
     });
   });
 
@@ -139,8 +139,7 @@ describe("a read", () => {
   });
 
   it("exits 4 at once when no process listens, and says how to set other endpoints", async () => {
-    const site = new FakeSite("read nobody");
-    site.world.env("manager-1");
+    const site = await CliSite.start("read nobody");
     const startMs = site.world.nowMs;
     const run = await site.run("get vips --endpoints manager-1:1,manager-1:2");
     expect(run).toEqual({
@@ -153,9 +152,9 @@ describe("a read", () => {
   });
 
   it("names the commands that make a site when no endpoints were given", async () => {
-    const site = new FakeSite("no site");
-    site.world.env("127.0.0.1");
-    const { code, err } = await site.run("status", { variables: { ANANTA_ENDPOINTS: "" } });
+    const world = new VirtualWorld({ seed: testSeed("no site") });
+    world.env("127.0.0.1");
+    const { code, err } = await world.run(startAtDesk(world, "status", { variables: { ANANTA_ENDPOINTS: "" } }));
     expect([code, err]).toEqual([
       4,
       expect.stringMatching(/^error: nothing listens.*\n.*ananta init.*join.*npm start/),
@@ -164,11 +163,11 @@ describe("a read", () => {
 
   it("exits 4 at once when another kind of server listens, and says so", async () => {
     const stranger: Mischief = () => {
-      throw new AnantaError("UNAVAILABLE", "what listens at manager-1:7401 does not speak gRPC", { foreign: true });
+      throw new AnantaError("UNAVAILABLE", "what listens at manager-1:7400 does not speak gRPC", { foreign: true });
     };
     const site = await siteWhere("stranger", { 1: stranger });
     const startMs = site.world.nowMs;
-    const run = await site.run("get vips --endpoints manager-1:7401");
+    const run = await site.run("get vips --endpoints manager-1:7400");
     expect(run.code).toBe(4);
     expect(run.err).toContain("does not speak gRPC; is Ananta running there?");
     expect(site.world.nowMs - startMs).toBeLessThan(500);
@@ -228,17 +227,15 @@ describe("a wrong command line exits 2 and says what is expected", () => {
     { words: "completion csh", says: "Allowed choices are bash, zsh, fish." },
   ];
   it.each(rows)("ananta $words", async ({ words, says }) => {
-    const site = new FakeSite("usage");
-    const run = await site.run(words);
+    const run = await anantaAlone(words);
     expect(run.code).toBe(2);
     expect(run.out).toBe("");
     expect(run.err).toContain(says);
   });
 
   it("but --help succeeds", async () => {
-    const site = new FakeSite("help");
     for (const words of ["--help", "help get", "snat list --help"]) {
-      const run = await site.run(words);
+      const run = await anantaAlone(words);
       expect(run.code).toBe(0);
       expect(run.out).toContain("Usage: ananta");
       expect(run.err).toBe("");
@@ -250,8 +247,8 @@ describe("a progress line", () => {
   it("shows on a terminal what the program waits for, and is removed at the end", async () => {
     const site = await siteWhere("progress", { 1: silent, 2: silent });
     const run = await site.run("get pools", { isTty: true });
-    expect(run.err).toContain("\r\x1b[Kasking manager-1:7401 ... 0 s\r\x1b[Kasking manager-1:7401 ... 1 s\r");
-    expect(run.err).toContain("asking manager-2:7401 (");
+    expect(run.err).toContain("\r\x1b[Kasking manager-1:7400 ... 0 s\r\x1b[Kasking manager-1:7400 ... 1 s\r");
+    expect(run.err).toContain("asking manager-2:7400 (");
     expect(run.err.split("\r\x1b[K").at(-1)).toBe('no BackendPool in tenant "default"\n');
   });
 
@@ -260,10 +257,10 @@ describe("a progress line", () => {
     const written: string[] = [];
     const err = { write: (text: string) => void written.push(text), isTty: true, columns: 30 };
     const progress = createProgress({ env: world.env("desk"), err });
-    progress.show("asking manager-1:7401 (nothing listens there)");
+    progress.show("asking manager-1:7400 (nothing listens there)");
     await world.advance(1_000);
     progress.clear();
-    expect(written).toEqual(["\r\x1b[Kasking manager-1:7401 ... 0 s", "\r\x1b[K"]);
+    expect(written).toEqual(["\r\x1b[Kasking manager-1:7400 ... 0 s", "\r\x1b[K"]);
   });
 
   it("is not written for scripts", async () => {

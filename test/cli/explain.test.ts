@@ -5,10 +5,9 @@ import { checkManifests, parseManifest, type ManifestObject } from "../../cli/ob
 import { describeField, type Field } from "../../lib/documents/schema-fields.js";
 import { KINDS } from "../../lib/objects/kinds.js";
 import { SCHEMAS } from "../../lib/documents/schema.js";
-import { FakeSite } from "./fake-site.js";
+import { anantaAlone } from "../site/desk.js";
 
 const here = (path: string): URL => new URL(`../../${path}`, import.meta.url);
-const run = async (words: string) => (await new FakeSite(`explain ${words}`).start()).run(words);
 
 type Schema = Readonly<Record<string, unknown>>;
 const at = (schema: unknown, ...path: readonly string[]): unknown =>
@@ -16,24 +15,24 @@ const at = (schema: unknown, ...path: readonly string[]): unknown =>
 
 describe("explain", () => {
   test("without a type lists all of them", async () => {
-    const { out } = await run("explain");
+    const { out } = await anantaAlone("explain");
     for (const kind of KINDS) expect(out).toContain(kind);
   });
 
   test("accepts vip.rules for vip.spec.rules, and a list index for any item", async () => {
-    const { out } = await run("explain vip.spec.rules");
+    const { out } = await anantaAlone("explain vip.spec.rules");
     expect(out).toContain("distribution");
-    expect((await run("explain vip.rules")).out).toBe(out);
+    expect((await anantaAlone("explain vip.rules")).out).toBe(out);
   });
 
   test("suggests a field for a misspelt one, also where spec is left out", async () => {
-    expect((await run("explain vip.rulez")).err).toContain('vip has no field "rulez"; did you mean "rules"?');
-    expect((await run("explain vip.xyzzy")).err).toContain("outbound");
-    expect((await run("explain vip.rules.prot")).err).toContain("did you mean");
+    expect((await anantaAlone("explain vip.rulez")).err).toContain('vip has no field "rulez"; did you mean "rules"?');
+    expect((await anantaAlone("explain vip.xyzzy")).err).toContain("outbound");
+    expect((await anantaAlone("explain vip.rules.prot")).err).toContain("did you mean");
   });
 
   test("describes fields of objects that have a default", async () => {
-    expect((await run("explain vip.overload")).out).toContain("restoreAfterSeconds");
+    expect((await anantaAlone("explain vip.overload")).out).toContain("restoreAfterSeconds");
   });
 
   test("has a description for every field of every kind", () => {
@@ -52,12 +51,12 @@ describe("explain", () => {
 
 describe("the JSON Schema", () => {
   test("in schema/ equals the output of `ananta explain --json-schema`", async () => {
-    const { out } = await run("explain --json-schema");
+    const { out } = await anantaAlone("explain --json-schema");
     await expect(out).toMatchFileSnapshot("../../schema/ananta-v1.schema.json"); // `-u` writes it
   });
 
   test("contains required fields, bounds, defaults, values and descriptions", async () => {
-    const schema = JSON.parse((await run("explain vip --json-schema")).out) as Schema;
+    const schema = JSON.parse((await anantaAlone("explain vip --json-schema")).out) as Schema;
     expect(schema).toMatchObject({ type: "object", required: ["apiVersion", "kind", "metadata", "spec"] });
     const rule = at(schema, "properties", "spec", "properties", "rules", "items");
     expect(rule).toMatchObject({ additionalProperties: false, required: ["name", "protocol", "pool"] });
@@ -67,7 +66,7 @@ describe("the JSON Schema", () => {
   });
 
   test("exists only for whole types", async () => {
-    expect((await run("explain vip.rules --json-schema")).code).toBe(2);
+    expect((await anantaAlone("explain vip.rules --json-schema")).code).toBe(2);
   });
 });
 

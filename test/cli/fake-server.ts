@@ -10,7 +10,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import type { Run } from "./fake-site.js";
+import type { Run } from "../site/desk.js";
 
 const UNITS = "/etc/systemd/system";
 const FIRST_START = "/etc/ananta/first-start.env";

@@ -5,7 +5,7 @@ import { checkManifests, type ManifestObject, parseManifest } from "../../cli/ob
 import { scanJson } from "../../lib/core/json-text.js";
 import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
-import { FakeSite } from "./fake-site.js";
+import { CliSite } from "./cli-site.js";
 
 function check(text: string) {
   const read: ManifestObject[] = [];
@@ -135,10 +135,14 @@ describe("apply --in-steps", () => {
   const files = { "all.jsonl": lines([...many(600, vip), ...many(600, (at) => pool(`p${at}`))]) };
 
   it("applies pools before the VIPs that name them, and shows each step", async () => {
-    const site = await new FakeSite("steps").start();
-    const run = await site.run("apply --in-steps -f all.jsonl", { files });
-    expect(run).toMatchObject({ code: 0, err: "step 1 of 2: 1000 objects\nstep 2 of 2: 200 objects\n" });
-    expect([site.stored.size, run.out.split("\n")[0]]).toEqual([1_200, "backendpool/p0 created"]);
+    const site = await CliSite.start("steps", { muxes: 0, hosts: [] });
+    const run = await site.run("apply --in-steps --no-wait -f all.jsonl", { files });
+    const warning = "warning: no MUX is live: nothing is in force until one joins\n";
+    expect(run).toMatchObject({
+      code: 0,
+      err: `step 1 of 2: 1000 objects\n${warning}step 2 of 2: 200 objects\n${warning}`,
+    });
+    expect([site.stored.length, run.out.split("\n")[0]]).toEqual([1_200, "backendpool/p0 created"]);
   });
 
   it("keeps security groups that name each other in one step, behind those that they name", () => {

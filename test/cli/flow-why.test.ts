@@ -2,15 +2,16 @@
 import { describe, expect, test } from "vitest";
 import { timeText } from "../../cli/terminal/times.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { FakeSite } from "./fake-site.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { operator } from "../../lib/client/methods.js";
+import { siteWithWeb } from "./cli-site.js";
 
 const MINUTE = 60_000;
 
 describe("ports that were used twice", () => {
   const flow = { protocol: 6, source: "198.51.100.10", sourcePort: 40_000 };
   const to = { destination: "203.0.113.10", destinationPort: 80 };
-  const start = async (): Promise<{ readonly site: FakeSite; readonly firstMs: number }> => {
+  const mux = { mux: "mux-1", answered: true, inFlowTable: true, packets: 10, countsAll: true };
+  const start = async () => {
     const site = await siteWithWeb("ports that were used twice");
     const nowMs = site.world.env("desk").clock.wallMs();
     const record = (agoMs: number): ananta.v1.FlowRecord.$Properties => {
@@ -19,44 +20,42 @@ describe("ports that were used twice", () => {
       const end = "closed by the remote first";
       return { flow: { ...flow, ...to }, host: "host-1", mux: "mux-1", client: side, server: side, end, ...times };
     };
-    site.flows = [record(MINUTE), record(3 * MINUTE)];
+    const newest = record(MINUTE);
+    site.reportFlows([newest, record(3 * MINUTE)]);
     // The MUX still has the entry of the first connection, so that it counts the packets of both.
-    site.explanation = { muxes: [{ mux: "mux-1", answered: true, inFlowTable: true, packets: 10, countsAll: true }] };
-    return { site, firstMs: nowMs - 3 * MINUTE };
+    site.answer(operator.explainFlow, { muxes: [mux] });
+    return { site, newest, firstMs: nowMs - 3 * MINUTE };
   };
   const command = "flow why tcp 198.51.100.10:40000 203.0.113.10:80 -o json";
 
   test("prove no loss of packets between MUX and host", async () => {
-    const { site } = await start();
+    const { site, newest } = await start();
     const { out, code } = await site.run(command);
     expect(code).toBe(0);
     expect(JSON.parse(out)).toMatchObject({ ledger: null, olderConnections: 1 });
     expect(out).toContain("sent the first packet to the host");
-    site.flows = site.flows.slice(0, 1);
+    site.reportFlows([newest]);
     const text = "5 of 10 packets were lost between MUX and host";
     expect(JSON.parse((await site.run(command)).out), "only one connection").toMatchObject({ ledger: text });
   });
 
   test("prove no loss while packets go on, or if the agent has started since", async () => {
-    const { site } = await start();
-    const [ended] = site.flows;
-    const open = { ...ended, end: "", endedAtMs: 0 };
-    site.flows = [open];
-    for (const node of [1, 2, 3])
-      site.mischief.set(node, (method) => {
-        if (method === "ExplainFlow") site.flows = [{ ...open, client: { ...open.client, packets: 10 } }];
-      });
+    const { site, newest } = await start();
+    const open = { ...newest, end: "", endedAtMs: 0 };
+    site.reportFlows([open]);
+    site.everywhere((method) => {
+      if (method === "ExplainFlow") site.reportFlows([{ ...open, client: { ...open.client, packets: 10 } }]);
+    });
     const ledger = "MUX and host passed on all 10 packets";
     expect(JSON.parse((await site.run(command)).out)).toMatchObject({ ledger, record: { client: { packets: 10 } } });
     site.mischief.clear();
-    site.flows = [{ ...open, openedAtMs: open.firstPacketAtMs ?? 0 }];
+    site.reportFlows([{ ...open, openedAtMs: open.firstPacketAtMs ?? 0 }]);
     expect(JSON.parse((await site.run(command)).out), "no handshake seen").toMatchObject({ ledger: null });
   });
 
   test("have the MUX's newest reset only in the newest connection", async () => {
     const { site, firstMs } = await start();
-    const [mux] = site.explanation.muxes ?? [];
-    site.explanation = { muxes: [{ ...mux, hasReset: true, resetMsAgo: 1_000 }] };
+    site.answer(operator.explainFlow, { muxes: [{ ...mux, hasReset: true, resetMsAgo: 1_000 }] });
     expect(JSON.parse((await site.run(command)).out)).toMatchObject({ verdict: { cause: "reset", by: "mux" } });
     const older = await site.run([...command.split(" "), "--at", timeText(firstMs)].join(" "));
     expect(JSON.parse(older.out)).toMatchObject({ verdict: { cause: "closed", by: "client" }, ledger: null });
@@ -79,10 +78,10 @@ test("segments after the end by an operator do not hide it", async () => {
   const older = [record(5_000, 5_010, "ended by the operator"), record(1_000, 1_010, "closed by the remote first")];
   const command = "flow why tcp 198.51.100.10:40000 203.0.113.10:80 -o json";
   const later = [record(6_010, 6_010, "reset by the machine"), record(6_000, 6_000, "reset by the machine")];
-  site.flows = [...later, ...older];
+  site.reportFlows([...later, ...older]);
   const verdict = { cause: "operator", by: "operator" };
   expect(JSON.parse((await site.run(command)).out)).toMatchObject({ verdict, olderConnections: 1 });
-  site.flows = [record(7_000, 7_010, "reset by the machine"), ...older];
+  site.reportFlows([record(7_000, 7_010, "reset by the machine"), ...older]);
   expect(JSON.parse((await site.run(command)).out)).toMatchObject({ verdict: { cause: "reset" }, olderConnections: 2 });
 });
 
@@ -90,9 +89,9 @@ test("a UDP service that sends no answer is not called silent to the first packe
   const site = await siteWithWeb("udp without answer");
   const end = "no answer to the first packet";
   const flow = { protocol: 17, source: "198.51.100.10", sourcePort: 5_140 };
-  site.flows = [
+  site.reportFlows([
     { flow: { ...flow, destination: "203.0.113.10", destinationPort: 514 }, client: { packets: 7 }, end, endedAtMs: 1 },
-  ];
+  ]);
   const { out } = await site.run("flow why udp 198.51.100.10:5140 203.0.113.10:514");
   expect(out).toContain("no answer from the server to 7 packets, which many UDP services never send");
 });
@@ -106,10 +105,10 @@ test("flows without an answer have the same age, but point to no timer", async (
   };
   const ports = [1, 2, 3, 4, 5, 6];
   for (const end of ["no answer to the first packet", "one side closed, the other never did"]) {
-    site.flows = ports.map((port) => record(port, end));
+    site.reportFlows(ports.map((port) => record(port, end)));
     expect((await site.run("flow why tcp 198.51.100.10:1 203.0.113.10:80")).out, end).not.toContain("Pattern:");
   }
-  site.flows = ports.map((port) => record(port, "reset by the machine"));
+  site.reportFlows(ports.map((port) => record(port, "reset by the machine")));
   const { out } = await site.run("flow why tcp 198.51.100.10:1 203.0.113.10:80");
   expect(out).toContain("6 of 6 such flows ended after 30.0 s: this is a timer of the server, not of Ananta");
 });
@@ -118,7 +117,7 @@ test("a flow that no host knows may be one of a host that does not answer", asyn
   const site = await siteWithWeb("unknown flow");
   const [good, bad] = ["tcp:198.51.100.10:1->203.0.113.10:80", "tcp:198.51.100.10:2->203.0.113.10:80"];
   expect((await site.run(`flow why ${good}`)).out).toContain("Found:        no host has seen it\n");
-  site.silentHosts = ["host-2"];
+  site.world.pause("host-2");
   expect((await site.run(`flow why ${good}`)).out).toContain("Found:        no host that answers has seen it\n");
   const { code, err } = await site.run(`flow diff ${good} ${bad}`);
   expect([code, err]).toEqual([1, expect.stringContaining(`no host knows the flow ${good}; no answer from host-2`)]);
@@ -126,9 +125,9 @@ test("a flow that no host knows may be one of a host that does not answer", asyn
 
 test("captures of MUXes and hosts that do not answer are missing, and the command says so", async () => {
   const site = await siteWithWeb("silent captures");
-  site.captures = ["all"];
+  await site.run("capture start --vip web --name all");
   expect(await site.run("capture list")).toMatchObject({ code: 0, err: "" });
-  site.silentHosts = ["host-2"];
+  site.world.pause("host-2");
   const { code, out, err } = await site.run("capture list");
   expect([code, err]).toEqual([3, "no answer from host/host-2: if they take part, their packets are missing\n"]);
   expect(out).toContain("all ");

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { Context } from "../../cli/context.js";
 import type { Shell } from "../../cli/terminal/shell.js";
 import { allCommands } from "../kit/all-commands.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { anantaAlone } from "../site/desk.js";
 
 const pathsOf = (command: Command, before = ""): readonly string[] => {
   const path = `${before}${command.name()} `;
@@ -14,11 +14,10 @@ const pathsOf = (command: Command, before = ""): readonly string[] => {
 test("every line of --help fits 80 columns", async () => {
   const context = new Context({ env: {}, err: {}, out: {}, variables: {} } as Shell, () => Promise.resolve(""));
   const commands = (await allCommands("")).map((create) => create(context, () => Promise.resolve(0)));
-  const site = await siteWithWeb("help");
   const long: string[] = [];
   for (const path of ["", ...commands.flatMap((command) => pathsOf(command))]) {
     if (path === "start ") continue; // it passes on the text of another program
-    const { code, out } = await site.run(`${path}--help`);
+    const { code, out } = await anantaAlone(`${path}--help`);
     expect(code, path).toBe(0);
     long.push(...out.split("\n").flatMap((line) => (line.length > 80 ? [`${path}: ${line}`] : [])));
   }

@@ -1,6 +1,7 @@
 /** `ananta history`: its columns, filters, pages and gaps. */
 import { describe, expect, test } from "vitest";
-import { FakeSite } from "./fake-site.js";
+import { operator } from "../../lib/client/methods.js";
+import { CliSite } from "./cli-site.js";
 
 const MINUTE_MS = 60_000;
 const START_MS = Date.parse("2026-05-01T12:00:00Z"); // oxlint-disable-line no-restricted-globals -- a constant
@@ -22,9 +23,10 @@ const DRAINED = change(7, {
 });
 const OLD = change(1, { action: "created", kind: "Tenant", tenant: "shop", name: "shop", generation: 1 });
 
-async function site(): Promise<FakeSite> {
-  const made = await new FakeSite("history").start();
-  made.history = [{ changes: [DRAINED] }, {}, { changes: [CREATED, OLD] }];
+async function site(): Promise<CliSite> {
+  const made = await CliSite.start("history");
+  const pages = [{ changes: [DRAINED], nextPage: "1" }, { nextPage: "2" }, { changes: [CREATED, OLD] }];
+  made.answer(operator.history, ({ page }) => pages[Number(page)]!);
   return made;
 }
 
@@ -64,7 +66,7 @@ describe("ananta history", () => {
   test("sends the filters to the Managers", async () => {
     const made = await site();
     await made.run("history vip/web -t shop --by operator/anna --since 2026-05-01 --until 2026-05-02T00:00:00Z");
-    expect(made.historyRequests[0]).toMatchObject({
+    expect(made.callsOf(operator.history)[0]!.request).toMatchObject({
       kind: "Vip",
       name: "web",
       tenant: "shop",
@@ -77,9 +79,9 @@ describe("ananta history", () => {
   });
 
   test("says which changes are not recorded", async () => {
-    const made = await new FakeSite("gaps").start();
+    const made = await CliSite.start("gaps");
     const gaps = [{ fromMs: 0, untilMs: START_MS }];
-    made.history = [{ gaps }];
+    made.answer(operator.history, { gaps });
     expect((await made.run("history")).err).toBe(
       "no change is recorded\nchanges before 2026-05-01T12:00:00.000Z are not recorded\n",
     );

@@ -4,9 +4,9 @@
  */
 import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../cli/objects/resource-types.js";
 import { provokeAll } from "../manager/messages/document.js";
-import type { RunOptions } from "./fake-site.js";
+import type { Desk } from "../site/desk.js";
+import { type CliSite, siteWithWeb, WEB_VIP } from "./cli-site.js";
 import { SITE_FILE } from "./site-file.js";
-import { siteWithWeb } from "./site-with-web.js";
 
 const named = (spec = "address: 203.0.113.20"): string =>
   `{apiVersion: ananta/v1, kind: Vip, metadata: {name: web}, spec: {${spec}}}`;
@@ -18,11 +18,11 @@ const files = {
 };
 const many = Array.from({ length: 1_001 }, (_, at) => named().replace("name: web", `name: v${at}`)).join("\n---\n");
 
-interface Given extends RunOptions {
+interface Given extends Desk {
   /** Names of running captures. */
   readonly captures?: readonly string[];
-  /** Reason why host-1 cannot see into its machines. */
-  readonly hiddenBecause?: string;
+  /** True: no host runs a machine. */
+  readonly isWithoutHosts?: boolean;
   /** True: the command runs on a member of the Vip "looped", which drops flows that lead back. */
   readonly isLooped?: boolean;
 }
@@ -104,7 +104,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   "no capture is running": ["capture stop"],
   '--report: "-o" is not a file name; write for example report.zip': ["scope tcp web 80 --report -o"],
   '--symptom runs no test; leave it out, or leave out "tcp" and its arguments': ["scope tcp web 80 --symptom timeout"],
-  "2 are running; name one of dns, web": ["capture stop", { captures: ["dns", "web"] }],
+  "2 are running; name one of dns, web": ["capture stop", { captures: ["web", "dns"] }],
   "there are no captures": ["capture get packets.pcapng"],
   'there is no capture "web"': ["capture get packets.pcapng web"],
   '--port: "http" is not a port; use 1 to 65535': ["console --port http"],
@@ -115,11 +115,8 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   "name what to test: ananta scope tcp VIP PORT, or --symptom NAME": ["scope"],
   '--symptom: "slow" is not known; use http-STATUS, connection-refused, connection-reset, timeout, tls-certificate, tls-handshake, dns-nxdomain, dns-timeout, no-x-forwarded-for':
     ["scope --symptom slow"],
-  "no host runs 10.1.0.4": ["dip sockets 10.1.0.4"],
-  "host-1 does not see into 10.1.0.4: the machines of a built-in network are simulated": [
-    "dip sockets 10.1.0.4",
-    { hiddenBecause: "the machines of a built-in network are simulated" },
-  ],
+  "no host runs 10.1.0.4": ["dip sockets 10.1.0.4", { isWithoutHosts: true }],
+  "host-1 does not see into 10.1.0.4: the machines of a built-in network are simulated": ["dip sockets 10.1.0.4"],
   '"web" is not VIP:PORT or VIP:PORT/PROTOCOL; write for example 203.0.113.10:40001/tcp': ["snat who web"],
   '--at: "noon" is not a time; write 2026-05-01T12:00:00Z, or how long ago, as 90s or 2h': [
     "snat who 203.0.113.10:40001 --at noon",
@@ -138,16 +135,28 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   ],
 };
 
-provokeAll("On the command line", provocations, async ([words, options]) => {
-  const site = await siteWithWeb("messages");
-  site.captures = options?.captures ?? [];
-  if (options?.hiddenBecause !== undefined)
-    site.dipSockets = { host: "host-1", sockets: { hiddenBecause: options.hiddenBecause } };
-  if (options?.isLooped === true) {
-    const { vip } = site.wire("Vip/default/web");
-    site.put({ metadata: { name: "looped" }, vip: { ...vip, address: "203.0.113.12", hairpin: "drop" } });
-    site.ownAddresses = ["10.1.0.4"];
+/** No provocation changes a site, so those that need nothing special share one. */
+const shared = await siteWithWeb("messages");
+
+async function siteFor({ captures, isWithoutHosts, isLooped }: Given = {}): Promise<CliSite> {
+  if ((captures ?? isWithoutHosts ?? isLooped) === undefined) return shared;
+  const site = await siteWithWeb("messages", isWithoutHosts === true ? { hosts: [] } : {});
+  for (const name of captures ?? []) {
+    await site.run(`capture start --vip web --name ${name}`);
+    await site.world.advance(10); // the newest one is listed first
   }
+  if (isLooped === true) {
+    await site.whole.apply({
+      metadata: { name: "looped" },
+      vip: { ...WEB_VIP.vip, address: "203.0.113.12", hairpin: "drop" },
+    });
+    site.services.addresses = () => ["10.1.0.4"];
+  }
+  return site;
+}
+
+provokeAll("On the command line", provocations, async ([words, options]) => {
+  const site = await siteFor(options);
   const { err } = await site.run(words, options);
   return err.split("\n").map((line) =>
     line

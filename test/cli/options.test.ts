@@ -7,8 +7,8 @@ import { expect, test } from "vitest";
 import { Context } from "../../cli/context.js";
 import type { Shell } from "../../cli/terminal/shell.js";
 import { allCommands } from "../kit/all-commands.js";
-import type { Run } from "./fake-site.js";
-import { siteWithWeb } from "./site-with-web.js";
+import type { Run } from "../site/desk.js";
+import { siteWithWeb } from "./cli-site.js";
 
 /** Command lines to which each option of the command is added. */
 const LINES: readonly string[] = [
@@ -21,7 +21,7 @@ const LINES: readonly string[] = [
   ...["describe vip web", "describe mux mux-1"],
   ...["delete vip web gone --ignore-not-found", "delete -f web.yaml --ignore-not-found"],
   ...["status", "version", "cluster status", "cluster promote 3"],
-  "cluster add 4 --raft-address manager-4:7301 --api-address manager-4:7401",
+  "cluster add 4 --raft-address manager-4:7301 --api-address manager-4:7400",
   ...["snat list", "snat who 203.0.113.10:1024", "snat usage", "snat forecast"],
   ...["host drain host-1", "host fence host-1 --reason gone", "mux drain mux-1"],
   ...["vip show", "vip withdraw web --reason test", "vip restore web"],
@@ -103,11 +103,11 @@ const manifest =
 /** All that a command line does. */
 async function effectOf(line: string): Promise<Run & { readonly requests: readonly string[] }> {
   const site = await siteWithWeb("options");
-  site.inForce = false; // a change waits, unless it is told not to
-  site.shares = [{ vip: "203.0.113.10", protocol: 6, tenant: "default", dip: "10.1.0.4", owned: 64 }];
-  site.connection = { result: "open", source: "198.51.100.7", sourcePort: 40_000, tookMs: 1 };
+  site.neverInForce(); // a change waits, unless it is told not to
+  site.services.connect = () =>
+    Promise.resolve({ result: "open", source: "198.51.100.7", sourcePort: 40_000, tookMs: 1 });
   const run = await site.run(line, { files: { "web.yaml": manifest }, interruptAfterMs: 3_000 });
-  return { ...run, requests: site.requests };
+  return { ...run, requests: site.calls.map(({ path, request }) => `${path} ${JSON.stringify(request)}`) };
 }
 
 test("the lines below have every command that talks to a site and has options", () => {

@@ -1,7 +1,7 @@
 /** `ananta plan` and `ananta diff`: they show what apply would change, without changing anything. */
 import { describe, expect, test } from "vitest";
-import { AnantaError } from "../../lib/core/errors.js";
-import { FakeSite } from "./fake-site.js";
+import { operator } from "../../lib/client/methods.js";
+import { CliSite } from "./cli-site.js";
 
 const manifest = (weight: number, extra = ""): string => `apiVersion: ananta/v1
 kind: BackendPool
@@ -19,15 +19,18 @@ spec:
 `;
 const [poolOnly = ""] = manifest(0, "    - {dip: 10.1.0.5}\n").split("---");
 
-async function siteWith(salt: string, text: string): Promise<FakeSite> {
-  const site = await new FakeSite(salt).start();
+async function siteWith(salt: string, text: string): Promise<CliSite> {
+  const site = await CliSite.start(salt, {
+    hosts: [["10.1.0.4", "10.1.0.5", "10.1.0.6", "10.1.0.9"]],
+    featureLevel: 1,
+  });
   await site.run("apply -f web.yaml", { files: { "web.yaml": text } });
   return site;
 }
 
 describe("plan", () => {
   test("of new objects shows new DIPs and the SNAT ports per DIP; nothing is stored", async () => {
-    const site = await new FakeSite("plan new").start();
+    const site = await CliSite.start("plan new", { featureLevel: 1 });
     const run = await site.run("plan -f web.yaml", { files: { "web.yaml": manifest(100) } });
     expect(run).toEqual({
       code: 0,
@@ -41,7 +44,7 @@ SNAT ports per protocol, after it:
 plan: 2 to create, 0 to configure, 0 unchanged
 `,
     });
-    expect(site.stored.size).toBe(0);
+    expect(site.stored).toEqual([]);
   });
 
   test.each([
@@ -49,8 +52,7 @@ plan: 2 to create, 0 to configure, 0 unchanged
     [7, "", "64512"],
     [7, ", maxPorts: 1024", "1024"],
   ])("at feature level %i and with '%s' shows %s ports for a DIP", async (level, stated, ports) => {
-    const site = await new FakeSite("plan limit").start();
-    [site.featureLevel, site.featureLevelMax] = [level, level];
+    const site = await CliSite.start("plan limit", { featureLevel: level });
     const run = await site.run("plan -f web.yaml", {
       files: { "web.yaml": manifest(100).replace("64}", `64${stated}}`) },
     });
@@ -80,20 +82,13 @@ plan: 0 to create, 1 to configure, 0 unchanged
   });
 
   test("says how many VIPs a guaranteed minimum needs if one is not enough, and shows the Managers' answer", async () => {
-    const site = await new FakeSite("plan promise").start();
-    site.mischief.set(1, (method) => {
-      if (method === "Apply")
-        throw new AnantaError("FAILED_PRECONDITION", "no", {
-          problems: JSON.stringify([{ object: 1, path: "spec.outbound.minPorts", code: "X", message: "too many" }]),
-          problemCount: 1,
-        });
-    });
+    const site = await CliSite.start("plan promise");
     const greedy = manifest(100).replace("minPorts: 64", "minPorts: 1024");
     const run = await site.run("plan -f web.yaml", { files: { "web.yaml": greedy } });
     expect(run.code).toBe(1);
     expect(run.out).toContain("102400     3\n");
     expect(run.err).toBe(
-      "web.yaml:13:38: spec.outbound.minPorts: too many\nerror: 1 problem in web.yaml; it would be refused\n",
+      "web.yaml:13:38: spec.outbound.minPorts: VIP default/web: minPorts 1024 for up to 100 members are 102400 ports, more than 75 % of the 64512 of one VIP; 3 VIPs have that many\nerror: 1 problem in web.yaml; it would be refused\n",
     );
   });
 
@@ -182,7 +177,9 @@ describe("vip withdraw and restore", () => {
     const site = await siteWith("withdraw", manifest(100));
     const run = await site.run("vip withdraw web --reason flood --for 10m");
     expect(run).toEqual({ code: 0, out: "vip/web withdrawn; announced again by itself after 10 m\n", err: "" });
-    expect(site.withdrawn.get("Vip/default/web")).toBe("flood for 600");
+    expect(site.callsOf(operator.withdrawVip)).toMatchObject([
+      { request: { name: "web", reason: "flood", forSeconds: 600 } },
+    ]);
     expect((await site.run("vip restore web")).out).toBe("vip/web restored\n");
     expect(await site.run("vip restore web")).toEqual({
       code: 1,
@@ -196,7 +193,9 @@ describe("vip withdraw and restore", () => {
     expect((await site.run("vip withdraw web --reason test")).out).toBe(
       "vip/web withdrawn; announced again by itself after spec.overload.restoreAfterSeconds\n",
     );
-    expect(site.withdrawn.get("Vip/default/web")).toBe("test for 0");
+    expect(site.callsOf(operator.withdrawVip)).toMatchObject([
+      { request: { name: "web", reason: "test", forSeconds: 0 } },
+    ]);
     for (const span of ["5s", "25h", "1.5", "soon"]) {
       const run = await site.run(`vip withdraw web --reason test --for ${span}`);
       expect(run.code).toBe(2);

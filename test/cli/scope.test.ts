@@ -5,18 +5,20 @@ import { judgeOutbound } from "../../cli/scope/outbound.js";
 import { symptom, SYMPTOMS } from "../../cli/scope/symptoms.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { TrialResult } from "../../lib/runtime/service-client.js";
-import type { FakeSite } from "./fake-site.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { operator, snat } from "../../lib/client/methods.js";
+import { anantaAlone } from "../site/desk.js";
+import { type CliSite, siteWithWeb } from "./cli-site.js";
 import { decoded } from "../kit/decoded.js";
 
+const RULE = { tenant: "default", pool: "web", rule: "p80" };
+
 test("a symptom of HTTP, TLS or DNS is not made by the load balancer, and one of L4 may be", async () => {
-  const site = await siteWithWeb("symptoms");
-  const http = await site.run("scope --symptom http-503");
+  const http = await anantaAlone("scope --symptom http-503");
   expect(http.out).toContain("HTTP 503 is not made by the L4 load balancer");
   expect(http.out).toContain("behind the backend");
   expect(http.code).toBe(2);
   const codes = new Map<string, number>();
-  for (const name of SYMPTOMS.slice(1)) codes.set(name, (await site.run(`scope --symptom ${name}`)).code);
+  for (const name of SYMPTOMS.slice(1)) codes.set(name, (await anantaAlone(`scope --symptom ${name}`)).code);
   const ours = [...codes].filter(([, code]) => code === 0).map(([name]) => name);
   expect(ours).toEqual(["connection-refused", "connection-reset", "timeout"]);
   expect([symptom("http-999"), symptom("toString")]).toEqual([null, null]);
@@ -24,7 +26,7 @@ test("a symptom of HTTP, TLS or DNS is not made by the load balancer, and one of
 
 test("a machine of the pool is warned before it sends anything", async () => {
   const site = await siteWithWeb("own member");
-  site.ownAddresses = ["127.0.0.1", "10.1.0.5"];
+  site.services.addresses = () => ["127.0.0.1", "10.1.0.5"];
   const { code, err } = await site.run("scope tcp web 80");
   expect(err).toContain("this machine is 10.1.0.5, a member of the VIP's own pool");
   expect(code).toBe(1);
@@ -32,10 +34,10 @@ test("a machine of the pool is warned before it sends anything", async () => {
 
 test("a joined server of the pool is warned, and its test goes on", async () => {
   const site = await siteWithWeb("own joined member");
-  site.ownAddresses = ["127.0.0.1", "10.1.0.5"];
-  site.connection = { source: "10.1.0.5", sourcePort: 40_000, result: "open", tookMs: 1 };
+  site.services.addresses = () => ["127.0.0.1", "10.1.0.5"];
+  site.services.connect = () => Promise.resolve({ source: "10.1.0.5", sourcePort: 40_000, result: "open", tookMs: 1 });
   const members = [{ dip: "10.1.0.4", answered: true, packetsIn: 3 }];
-  site.memberChecks = { tenant: "default", pool: "web", rule: "p80", members };
+  site.answer(operator.checkMembers, { ...RULE, members });
   const { code, err } = await site.run("scope tcp web 80", { hasJoined: true });
   expect(err).toMatch(/^warning: this machine is 10.1.0.5, a member of the VIP's own pool/);
   expect(code).toBe(0);
@@ -43,13 +45,15 @@ test("a joined server of the pool is warned, and its test goes on", async () => 
 
 describe("connections that open", () => {
   const flow = { source: "198.51.100.10", sourcePort: 40_000, destination: "203.0.113.10", destinationPort: 80 };
-  const start = async (name: string): Promise<FakeSite> => {
+  const start = async (name: string): Promise<CliSite> => {
     const site = await siteWithWeb(name);
-    site.connection = { source: flow.source, sourcePort: flow.sourcePort, result: "open", tookMs: 1 };
-    site.memberChecks = { tenant: "default", pool: "web", rule: "p80", members: [{ dip: "10.1.0.4", answered: true }] };
+    site.services.connect = () =>
+      Promise.resolve({ source: flow.source, sourcePort: flow.sourcePort, result: "open", tookMs: 1 });
+    site.answer(operator.checkMembers, { ...RULE, members: [{ dip: "10.1.0.4", answered: true }] });
+    site.answer(operator.explainFlow, {});
     return site;
   };
-  const said = async (site: FakeSite, words = "tcp web 80"): Promise<readonly unknown[]> => {
+  const said = async (site: CliSite, words = "tcp web 80"): Promise<readonly unknown[]> => {
     const { code, out } = await site.run(`scope ${words} -o json`);
     const { outcome, cause, text } = JSON.parse(out) as Record<string, unknown>;
     return [code, outcome, cause, text];
@@ -63,27 +67,27 @@ describe("connections that open", () => {
     const site = await start("foreign answer");
     expect(await said(site)).toEqual(foreign("no MUX saw the connections"));
     expect(await said(site, "tcp web 80 --attempts 1")).toEqual(foreign("no MUX saw the connection"));
-    site.memberChecks = {};
+    site.answer(operator.checkMembers, {});
     expect(await said(site, "tcp web 81")).toEqual(foreign("VIP web has no rule for this port"));
     expect(await said(site, "tcp 203.0.113.99 80")).toEqual(foreign("no VIP has this address", "203.0.113.99"));
   });
 
   test("are in order if a host has a record, a MUX knows the flow, or the machine got packets", async () => {
     const site = await start("seen");
-    site.flows = [{ flow }];
+    site.reportFlows([{ flow }]);
     expect(await said(site), "record").toEqual(fine);
-    site.flows = [];
-    site.explanation = { muxes: [{ mux: "mux-1", answered: true, inFlowTable: true }] };
+    site.reportFlows([]);
+    site.answer(operator.explainFlow, { muxes: [{ mux: "mux-1", answered: true, inFlowTable: true }] });
     expect(await said(site), "MUX").toEqual(fine);
-    site.explanation = {};
-    site.memberChecks = { ...site.memberChecks, members: [{ dip: "10.1.0.4", answered: true, packetsIn: 3 }] };
+    site.answer(operator.explainFlow, {});
+    site.answer(operator.checkMembers, { ...RULE, members: [{ dip: "10.1.0.4", answered: true, packetsIn: 3 }] });
     expect(await said(site), "machine").toEqual(fine);
   });
 
   test("are no reason to hide a dead MUX, also if an endpoint belongs to no Manager", async () => {
     const site = await start("more endpoints than Managers");
-    site.flows = [{ flow }];
-    site.muxConnectedTo = [];
+    site.reportFlows([{ flow }]);
+    site.amend(operator.clusterStatus, ({ muxes }) => (muxes[0]!.connectedHere = false));
     const { out } = await site.run(`scope tcp web 80 --endpoints ${site.endpoints},manager-1:9`);
     expect(out).toContain("Also noticed:\n  MUX mux-1 holds a lease but is connected to no replica");
   });
@@ -92,9 +96,9 @@ describe("connections that open", () => {
     const site = await start("late record");
     let questions = 0;
     const record = (method: string): void => {
-      if (method === "FindFlows" && ++questions === 3) site.flows = [{ flow }];
+      if (method === "FindFlows" && ++questions === 3) site.reportFlows([{ flow }]);
     };
-    for (const node of [1, 2, 3]) site.mischief.set(node, record);
+    site.everywhere(record);
     expect(await said(site)).toEqual(fine);
     expect(questions).toBe(3);
   });
@@ -107,20 +111,20 @@ describe("connections that open", () => {
         firstPacketAtMs: site.world.env("desk").clock.wallMs() + 1_000,
         client: { firstByteAtMs },
       }));
-    site.flows = behind(8);
+    site.reportFlows(behind(8));
     expect(await said(site)).toEqual(fine);
-    site.flows = behind(7);
+    site.reportFlows(behind(7));
     expect(await said(site), "too few").toEqual(foreign("no MUX saw the connections"));
-    site.flows = behind(8, 1);
+    site.reportFlows(behind(8, 1));
     expect(await said(site), "with data").toEqual(foreign("no MUX saw the connections"));
   });
 
   test("may have come to a MUX or host that does not answer now", async () => {
     const site = await start("silent witnesses");
-    site.explanation = { muxes: [{ mux: "mux-1", answered: false }] };
+    site.answer(operator.explainFlow, { muxes: [{ mux: "mux-1", answered: false }] });
     expect(await said(site), "MUX").toEqual(fine);
-    site.explanation = {};
-    site.silentHosts = ["host-2"];
+    site.answer(operator.explainFlow, {});
+    site.reportFlows([], ["host-2"]);
     expect(await said(site), "host").toEqual(fine);
   });
 });
@@ -128,16 +132,17 @@ describe("connections that open", () => {
 describe("connections that fail", () => {
   type Port = "open" | "refused" | "silent";
   const OWN = { source: "198.51.100.10", sourcePort: 40_000 };
-  const start = async (name: string, result: TrialResult, ports: readonly Port[]): Promise<FakeSite> => {
+  const start = async (name: string, result: TrialResult, ports: readonly Port[]): Promise<CliSite> => {
     const site = await siteWithWeb(name);
-    site.connection = { ...OWN, result, tookMs: 1 };
+    site.services.connect = () => Promise.resolve({ ...OWN, result, tookMs: 1 });
     const members = ports.map((port, at) => {
       return { dip: `10.1.0.${at + 4}`, answered: true, port: 8_080, ports: [{ port: 8_080, result: port }] };
     });
-    site.memberChecks = { tenant: "default", pool: "web", rule: "p80", members };
+    site.answer(operator.checkMembers, { ...RULE, members });
+    site.answer(operator.explainFlow, {});
     return site;
   };
-  const said = async (site: FakeSite): Promise<Record<string, unknown>> => {
+  const said = async (site: CliSite): Promise<Record<string, unknown>> => {
     const { out } = await site.run("scope tcp web 80 -o json");
     const { cause, hop, text, others } = JSON.parse(out) as Record<string, unknown>;
     return { cause, hop, text, others };
@@ -148,11 +153,11 @@ describe("connections that fail", () => {
     const text = "10.1.0.4, 10.1.0.6: nothing listens on port 8080";
     const expected = { cause: "not-listening", hop: "machine", text, others: [] };
     expect(await said(site)).toEqual(expected);
-    site.connection = { source: "", sourcePort: 0, result: "refused", tookMs: 1 };
+    site.services.connect = () => Promise.resolve({ source: "", sourcePort: 0, result: "refused", tookMs: 1 });
     expect(await said(site), "own address unknown").toEqual(expected);
     // The members have left the pool since, so new connections go to others.
-    site.connection = { ...OWN, result: "refused", tookMs: 1 };
-    site.explanation = { dip: "10.1.0.5", muxes: [{ mux: "mux-1", answered: true }] };
+    site.services.connect = () => Promise.resolve({ ...OWN, result: "refused", tookMs: 1 });
+    site.answer(operator.explainFlow, { dip: "10.1.0.5", muxes: [{ mux: "mux-1", answered: true }] });
     expect(await said(site), "pool changed").toEqual(expected);
   });
 
@@ -161,7 +166,8 @@ describe("connections that fail", () => {
     for (const result of results)
       for (const port of ["refused", "silent"] as const) {
         const site = await start(`${result} ${port}`, result, [port, "open"]);
-        site.connection = { source: "", sourcePort: result === "unreachable" ? 1 : 0, result, tookMs: 1 };
+        site.services.connect = () =>
+          Promise.resolve({ source: "", sourcePort: result === "unreachable" ? 1 : 0, result, tookMs: 1 });
         const { cause, hop } = await said(site);
         expect([cause, hop], `${result}, and a member is ${port}`).not.toContain("unknown");
       }
@@ -177,7 +183,7 @@ describe("connections that fail", () => {
 
   test("blame the client only if it cannot send", async () => {
     const site = await start("no route", "unreachable", ["open"]);
-    site.connection = { source: "", sourcePort: 0, result: "unreachable", tookMs: 0 };
+    site.services.connect = () => Promise.resolve({ source: "", sourcePort: 0, result: "unreachable", tookMs: 0 });
     expect(await said(site)).toMatchObject({ cause: "not-sent", hop: "client" });
   });
 
@@ -185,10 +191,12 @@ describe("connections that fail", () => {
     const site = await start("refused before", "refused", ["open"]);
     const foreign = "something else answers at 203.0.113.10: no MUX saw the connections";
     expect(await said(site)).toMatchObject({ cause: "foreign-answer", text: foreign });
-    site.explanation = { muxes: [{ mux: "mux-1", answered: true, inFlowTable: true, dip: "10.1.0.4" }] };
+    site.answer(operator.explainFlow, {
+      muxes: [{ mux: "mux-1", answered: true, inFlowTable: true, dip: "10.1.0.4" }],
+    });
     expect(await said(site)).toMatchObject({ cause: "unknown", hop: "unknown" });
-    const [member] = site.memberChecks.members ?? [];
-    site.memberChecks = { ...site.memberChecks, members: [{ ...member, packetsIn: 1, packetsOut: 1 }] };
+    const member = { dip: "10.1.0.4", answered: true, port: 8_080, ports: [{ port: 8_080, result: "open" }] };
+    site.answer(operator.checkMembers, { ...RULE, members: [{ ...member, packetsIn: 1, packetsOut: 1 }] });
     const text = "10.1.0.4: it has refused a connection, and accepts others now";
     expect(await said(site)).toMatchObject({ cause: "not-listening", hop: "machine", text });
   });
@@ -201,9 +209,9 @@ describe("connections of a machine to the outside", () => {
 
   test("fail without a port, also if the host has more such machines than it lists", async () => {
     const site = await siteWithWeb("outbound");
-    site.shares = [share];
+    site.answer(snat.usage, { shares: [share] });
     expect((await site.run("scope outbound 10.1.0.4")).code).toBe(0);
-    site.flows = [{ state: "snat_hold_expired" }, { state: "security_group" }, { state: "snat_hold_full" }];
+    site.reportFlows([{ state: "snat_hold_expired" }, { state: "security_group" }, { state: "snat_hold_full" }]);
     const { code, out } = await site.run("scope outbound 10.1.0.4 -o json");
     expect([code, JSON.parse(out)]).toMatchObject([
       1,

@@ -9,7 +9,7 @@ import { agentSettings } from "../../agent/settings.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
 import { readSettings } from "../../lib/runtime/settings.js";
-import { FakeSite, type Run } from "./fake-site.js";
+import { anantaAlone, type Run } from "../site/desk.js";
 import { CLUSTER_ID, SITE_FILE } from "./site-file.js";
 
 const LIST = "out/rendered.sha256";
@@ -17,7 +17,7 @@ const MUX = "out/lb1/etc/ananta/mux.json";
 
 /** Runs `ananta site render` on these files, which it changes. */
 const render = (files: Record<string, string>, options = ""): Promise<Run> =>
-  new FakeSite("site render").run(`site render site.yaml --out out ${options}`, { files });
+  anantaAlone(`site render site.yaml --out out ${options}`, { files });
 
 async function rendered(text = SITE_FILE): Promise<Record<string, string>> {
   const files = { "site.yaml": text };

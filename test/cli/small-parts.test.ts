@@ -11,7 +11,7 @@ import {
 import { UsageError } from "../../cli/terminal/exit-codes.js";
 import { createTable, renderFields } from "../../cli/terminal/table.js";
 import { parsePastTime } from "../../cli/terminal/times.js";
-import { FakeSite } from "./fake-site.js";
+import { anantaAlone } from "../site/desk.js";
 
 const plain = (_style: unknown, text: string): string => text;
 
@@ -184,7 +184,7 @@ test("a folder that may not be read is a wrong argument, not a defect with an un
 describe("completion", () => {
   /** Completions that bash offers for a line, with a substitute for the program itself. */
   async function offers(...words: readonly string[]): Promise<readonly string[]> {
-    const { out } = await new FakeSite("completion").run("completion bash");
+    const { out } = await anantaAlone("completion bash");
     const quoted = words.map((word) => `'${word}'`).join(" ");
     const script = `${out}\nananta() { printf 'vip/web\\nvip/api\\n'; }\nCOMP_WORDS=(ananta ${quoted}); COMP_CWORD=${words.length}; _ananta; printf '%s\\n' "\${COMPREPLY[@]}"`;
     return execFileSync("bash", ["-c", script], { encoding: "utf8" }).trim().split("\n").sort();
@@ -206,9 +206,8 @@ describe("completion", () => {
   });
 
   it("is generated for zsh and fish from the same commands", async () => {
-    const site = new FakeSite("completion others");
-    expect((await site.run("completion zsh")).out).toMatch(/^#compdef ananta\n/);
-    const fish = (await site.run("completion fish")).out;
+    expect((await anantaAlone("completion zsh")).out).toMatch(/^#compdef ananta\n/);
+    const fish = (await anantaAlone("completion fish")).out;
     expect(fish).toContain("complete -c ananta -n '__fish_use_subcommand' -a apply -d");
     expect(fish).toContain(
       "'__fish_seen_subcommand_from mux; and __fish_seen_subcommand_from drain' -a '(__ananta_names mux)'",

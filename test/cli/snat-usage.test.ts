@@ -1,6 +1,7 @@
 /** `ananta snat usage`: owned ports, and the reports of hosts. `snat forecast`: its options. */
 import { expect, it } from "vitest";
-import { siteWithWeb } from "./site-with-web.js";
+import { snat } from "../../lib/client/methods.js";
+import { siteWithWeb } from "./cli-site.js";
 
 const share = (dip: string, more: object) => ({
   vip: "203.0.113.10",
@@ -19,7 +20,7 @@ const share = (dip: string, more: object) => ({
 
 async function site(...shares: readonly object[]) {
   const made = await siteWithWeb("snat usage");
-  made.shares = shares as typeof made.shares;
+  made.answer(snat.usage, { shares });
   return made;
 }
 

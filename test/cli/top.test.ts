@@ -1,20 +1,20 @@
 /** `ananta top` while it runs, and `describe` without numbers. test/site/traffic.test.ts has the numbers. */
 import { expect, test } from "vitest";
+import { operator } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { FakeSite } from "./fake-site.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { type CliSite, siteWithWeb } from "./cli-site.js";
 
-/** All replicas refuse questions about traffic with this error, from the nth one on. */
-function refuse(site: FakeSite, error: AnantaError, from = 1): void {
+/** The Manager refuses questions about traffic with this error, from the nth one on. */
+function refuse(site: CliSite, error: AnantaError, from = 1): void {
   let asked = 0;
-  for (const node of [1, 2, 3])
-    site.mischief.set(node, (method) => {
-      if (method === "GetTraffic" && ++asked >= from) throw error;
-    });
+  site.everywhere((method) => {
+    if (method === "GetTraffic" && ++asked >= from) throw error;
+  });
 }
 
 test("shows a frame for each interval until Ctrl-C, in place on a terminal", async () => {
   const site = await siteWithWeb("top");
+  site.answer(operator.getTraffic, ({ windowMs }) => ({ windowMs: windowMs ?? 0 }));
   const piped = await site.run("top web", { interruptAfterMs: 5_000 });
   expect(piped.code).toBe(0);
   expect(piped.out.match(/rates over 2 s\n\nVIP .*\n\nMEMBER .*\n\nCLIENT .*\n/g)).toHaveLength(3);

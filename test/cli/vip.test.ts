@@ -1,7 +1,8 @@
 /** `ananta vip` and `ananta pool`: rules of a VIP, and states of members. A VIP is given by name or address. */
 import { describe, expect, test } from "vitest";
 import { ananta } from "../../proto/gen/wire.js";
-import { siteWithWeb } from "./site-with-web.js";
+import { operator } from "../../lib/client/methods.js";
+import { siteWithWeb } from "./cli-site.js";
 
 const { RULE_PROTOCOL_TCP_UDP, RULE_PROTOCOL_ALL } = ananta.v1.RuleProtocol;
 
@@ -29,7 +30,7 @@ describe("vip show", () => {
 
   test("shows for each kind of rule which port the machine gets", async () => {
     const site = await siteWithWeb("vip show forms");
-    site.put({
+    await site.whole.apply({
       metadata: { name: "forms" },
       vip: {
         address: "203.0.113.12",
@@ -71,7 +72,9 @@ test("vip withdraw and restore accept the address as well as the name, for VIPs 
   expect((await site.run("vip withdraw 203.0.113.11 --reason flood --for 10m")).out).toBe(
     "vip/dns withdrawn; announced again by itself after 10 m\n",
   );
-  expect([...site.withdrawn]).toEqual([["Vip/bank/dns", "flood for 600"]]);
+  expect(site.callsOf(operator.withdrawVip)).toMatchObject([
+    { request: { tenant: "bank", name: "dns", reason: "flood", forSeconds: 600 } },
+  ]);
   expect((await site.run("vip restore 203.0.113.11")).out).toBe("vip/dns restored\n");
   const unknown = await site.run("vip withdraw 203.0.113.99 --reason flood");
   expect([unknown.code, unknown.err]).toEqual([1, "error: no Vip has the address 203.0.113.99 (NOT_FOUND)\n"]);
@@ -79,35 +82,44 @@ test("vip withdraw and restore accept the address as well as the name, for VIPs 
 
 describe("pool health", () => {
   test("lists every member with its state and the reason, and exits 3 when one is not up", async () => {
-    const site = await siteWithWeb("pool health");
+    const site = await siteWithWeb("pool health", {
+      hosts: [["10.1.0.4", { dip: "10.1.0.6", tenant: "bank" }], ["10.1.0.5"]],
+    });
+    const report = (health: object): void =>
+      site.amendObjects(({ status }) => Object.assign(status?.members[1] ?? {}, health));
     expect(await site.run("pool health web")).toEqual({
       code: 0,
       out: "POOL   DIP        HOST     HEALTH   REASON\nweb    10.1.0.4   host-1   up       <none>\nweb    10.1.0.5   host-2   up       <none>\n",
       err: "",
     });
-    site.memberHealth.set("10.1.0.5", { health: "down", reason: "connection refused" });
+    report({ health: "down", reason: "connection refused" });
     const down = await site.run("pool health");
     expect(down.code).toBe(3);
     expect(down.out).toContain("web    10.1.0.5   host-2   down     connection refused\n");
     const { items } = JSON.parse((await site.run("pool health -o json")).out) as { items: unknown[] };
     expect(items[1]).toMatchObject({ kind: "MemberHealth", pool: "web", dip: "10.1.0.5", health: "down" });
-    site.memberHealth.set("10.1.0.5", { health: "draining", reason: "its weight is 0; 20 s left" });
+    report({ health: "draining", reason: "its weight is 0; 20 s left" });
     expect((await site.run("pool health")).code, "an operator has set this").toBe(0);
     expect((await site.run("pool health nope")).code).toBe(1);
-    site.put({ metadata: { name: "web", tenant: "bank" }, backendPool: { members: [{ dip: "10.1.0.4" }] } });
-    expect((await site.run("pool health -A")).out).toMatch(/^web +10\.1\.0\.4 +host-1 +up +<none> +bank$/m);
+    await site.whole.apply({
+      metadata: { name: "web", tenant: "bank" },
+      backendPool: { members: [{ dip: "10.1.0.6" }] },
+    });
+    expect((await site.run("pool health -A")).out).toMatch(/^web +10\.1\.0\.6 +host-1 +up +<none> +bank$/m);
   });
 });
 
 test("clients can use a VIP whose machines wait for SNAT ports, and none that is withdrawn", async () => {
   const site = await siteWithWeb("reach");
   const waiting = { type: "SnatPortsShared", reason: "Recalling", message: "default/10.1.0.4 waits" };
-  site.conditions = [{ type: "Ready", status: true }, waiting];
+  const report = (condition: object): void =>
+    site.amendObjects(({ status }) => Object.assign(status!, { conditions: [condition, waiting] }));
+  report({ type: "Ready", status: true });
   const reach = "reach --from 10.9.0.0/16 --to web";
   expect(await site.run(reach)).toMatchObject({
     code: 0,
     out: "10.9.0.0/16 can use vip default/web (203.0.113.10)\n",
   });
-  site.conditions = [{ type: "Announced", reason: "Withdrawn", message: "flood" }, waiting];
+  report({ type: "Announced", reason: "Withdrawn", message: "flood" });
   expect(await site.run(reach)).toMatchObject({ code: 3, out: expect.stringContaining(": flood\n") as string });
 });

@@ -2,10 +2,10 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { type ClientOptions, noAnswer } from "../../lib/client/client.js";
 import { checkEndpoints } from "../../lib/client/endpoints.js";
-import { operator } from "../../lib/client/methods.js";
+import { cluster, operator } from "../../lib/client/methods.js";
 import { ObjectClient } from "../../lib/client/object-client.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FakeSite, type Mischief } from "../cli/fake-site.js";
+import { CliSite, type Mischief } from "../cli/cli-site.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 
 const pool = (name: string) => ({ metadata: { name }, backendPool: { members: [{ dip: "10.1.0.4" }] } });
@@ -15,12 +15,12 @@ let client: ObjectClient | null = null;
 afterEach(() => client?.close());
 
 async function scene(salt: string, options: Partial<ClientOptions> = {}) {
-  const site = await new FakeSite(salt).start();
+  const site = await CliSite.start(salt, { managers: 3, hosts: [] });
   const endpoints = site.endpoints.split(",");
-  const opened = new ObjectClient({ env: site.world.env("program"), endpoints, timeoutMs: 4_000, ...options });
+  const opened = new ObjectClient({ env: site.world.env("desk"), endpoints, timeoutMs: 4_000, ...options });
   client = opened;
-  /** Names of the replicas that received changes, in order. */
-  const asked = (): readonly string[] => site.origins.map((line) => line.split(" ")[0] ?? "");
+  /** Names of the replicas that answered changes, in order. */
+  const asked = () => site.callsOf(operator.apply).flatMap(({ replica, answers }) => answers.map(() => replica));
   return { site, world: site.world, client: opened, asked };
 }
 
@@ -35,21 +35,22 @@ describe("a client", () => {
     expect(await world.run(client.get({ kind: "BackendPool", name: "one" }))).toBeNull();
     expect(await world.run(client.get({ kind: "BackendPool", name: "two" }))).toMatchObject(pool("two"));
     client.close();
-    await finishesCleanly(world, ["program"]);
+    await finishesCleanly(world, ["desk"]);
   });
 
   test("sends changes to the leader once it is known, and finds a new leader", async () => {
     const { site, world, client, asked } = await scene("leader", { followLeader: true });
-    site.leader = 3;
+    if (site.leader !== 3) await site.whole.managers.call(site.leader, cluster.transferLeadership, { nodeId: 3 });
+    await world.runUntil(() => site.leader === 3, 1_000);
     await world.run(client.apply([pool("first")]));
     await world.run(client.apply([pool("second")]));
-    expect(asked()).toEqual(["1", "3"]);
-    world.crash("manager-3");
-    site.leader = 2;
+    expect(asked()).toEqual([1, 3]);
+    site.whole.managers.kill(3);
+    await world.runUntil(() => site.whole.managers.leader() !== null, 5_000);
     await world.run(client.apply([pool("third")]));
     await world.run(client.apply([pool("fourth")]));
     await world.run(client.apply([pool("fifth")]));
-    expect(asked().at(-1)).toBe("2");
+    expect(asked().at(-1)).toBe(site.leader);
   });
 
   test("uses the response of a slow replica while the next one does not respond", async () => {
@@ -59,7 +60,7 @@ describe("a client", () => {
     site.mischief.set(2, silent);
     site.mischief.set(3, silent);
     expect((await world.run(client.apply([pool("one")]))).outcomes).toHaveLength(1);
-    expect(asked()).toEqual(["1"]);
+    expect(asked()).toEqual([1]);
   });
 
   test("waits for busy replicas when it asks all of them, but not for one that is silent alone", async () => {
@@ -87,7 +88,7 @@ describe("a client", () => {
 
   test("distinguishes changes that may have been executed from those that were not", async () => {
     const { site, world, client } = await scene("unknown");
-    for (const node of [1, 2, 3]) site.mischief.set(node, silent);
+    site.everywhere(silent);
     const lost = await world.run(client.apply([pool("one")]).catch(AnantaError.from));
     expect(lost).toMatchObject({ code: "DEADLINE_EXCEEDED", outcomeUnknown: true });
     site.mischief.clear();
@@ -110,11 +111,12 @@ describe("a client", () => {
 
   test("begins a new session after a long pause and when many changes are under way", async () => {
     const { site, world, client } = await scene("sessions");
-    const sessions = (): number => new Set(site.origins.map((line) => line.split(" ")[1])).size;
+    const sessions = (): number =>
+      new Set(site.callsOf(operator.apply).map(({ request }) => request.origin?.session)).size;
     await world.run(client.apply([pool("one")]));
     await world.run(client.apply([pool("two")]));
     expect(sessions()).toBe(1);
-    await world.advance(301_000);
+    world.jumpClock("desk", { monotonicMs: 301_000, wallMs: 301_000 });
     await world.run(client.apply([pool("three")]));
     expect(sessions()).toBe(2);
     await world.run(Promise.all(Array.from({ length: 40 }, (_, at) => client.apply([pool(`pool-${at}`)]))));
@@ -128,7 +130,7 @@ describe("a client", () => {
     await world.advance(100);
     client.close();
     expect(await world.run(call)).toMatchObject({ code: "CANCELLED" });
-    await finishesCleanly(world, ["program"]);
+    await finishesCleanly(world, ["desk"]);
   });
 });
 

@@ -3,27 +3,36 @@ import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { managerConfig, type ManagerOptions, type ReplicaAddresses } from "../../manager/config.js";
 import { createManager, type Manager } from "../../manager/manager.js";
-import type { Env, Method } from "../../lib/runtime/env.js";
+import type { Env, Handler, Method } from "../../lib/runtime/env.js";
 import type { VirtualWorld } from "../kit/virtual-world.js";
 
 export const CLUSTER_ID = "c1".padEnd(32, "0");
 
 export const replicaName = (id: number): string => `manager-${id}`;
 
+/** Returns the handler that a replica serves in the place of its own. */
+export type HandlerFilter = (handler: Handler, replica: number) => Handler;
+
 export class VirtualManagers {
   readonly world: VirtualWorld;
   readonly replicas: readonly ReplicaAddresses[];
   readonly #managers = new Map<number, Manager>();
   readonly #overrides: Partial<ManagerOptions>;
+  readonly #filter: HandlerFilter;
   /** Errors that ended a replica. Must stay empty. */
   readonly failures: string[] = [];
 
   constructor(
     world: VirtualWorld,
-    options: { readonly count?: number; readonly overrides?: Partial<ManagerOptions> } = {},
+    options: {
+      readonly count?: number;
+      readonly overrides?: Partial<ManagerOptions>;
+      readonly filter?: HandlerFilter | undefined;
+    } = {},
   ) {
     this.world = world;
     this.#overrides = options.overrides ?? {};
+    this.#filter = options.filter ?? ((handler) => handler);
     this.replicas = Array.from({ length: options.count ?? 5 }, (_, position) => {
       return addressesOf(position + 1);
     });
@@ -49,8 +58,15 @@ export class VirtualManagers {
   }
 
   async start(id: number, settings: Partial<ManagerOptions> = {}): Promise<void> {
+    const env = this.world.env(replicaName(id));
+    const serve: Env["network"]["serve"] = (address, handlers, options) =>
+      env.network.serve(
+        address,
+        handlers.map((handler) => this.#filter(handler, id)),
+        options,
+      );
     const manager = createReplica(
-      this.world.env(replicaName(id)),
+      { ...env, network: { ...env.network, serve } },
       { nodeId: nodeId(id), replicas: this.replicas, ...this.#overrides, ...settings },
       (error) => this.failures.push(`${replicaName(id)}: ${error.stack ?? error.message}`),
     );

@@ -24,7 +24,7 @@ import type { DatagramSocket } from "../../lib/runtime/env.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { withOldBootId } from "./old-boot-id.js";
-import { replicaName, VirtualManagers } from "./virtual-managers.js";
+import { type HandlerFilter, replicaName, VirtualManagers } from "./virtual-managers.js";
 import { address, AGENT_LAYOUT, MUX_LAYOUT, type SiteShape, VirtualSite } from "./virtual-site.js";
 
 export { poolObject, ruleObject, vipObject } from "./site-objects.js";
@@ -50,6 +50,7 @@ export interface WholeSiteOptions extends SiteShape {
   /** Sizes of tables, if `MUX_LAYOUT` and `AGENT_LAYOUT` are too small. */
   readonly muxLayout?: Partial<typeof MUX_LAYOUT>;
   readonly agentLayout?: Partial<typeof AGENT_LAYOUT>;
+  readonly filter?: HandlerFilter;
   /** Returns true for packets that the router drops, probes included. */
   readonly firewall?: (packet: Uint8Array, port: RouterPort) => boolean;
 }
@@ -81,6 +82,7 @@ export class WholeSite extends VirtualSite {
         builtInNetwork: options.isBuiltIn === true ? 7_400 : null,
         initialFeatureLevel: options.featureLevel,
       },
+      filter: options.filter,
     });
     if (options.hasIdentities === true) this.#identify();
     this.#api = new ManagerApi(this.world.env("operator"), this.managers.apiAddresses);
@@ -100,7 +102,7 @@ export class WholeSite extends VirtualSite {
       10_000,
       "all MUXes",
     );
-    await site.apply(...objects);
+    if (objects.length > 0) await site.apply(...objects);
     const vips = objects.filter(({ vip }) => vip !== undefined && vip !== null).length;
     await world.runUntil(() => site.muxes.every((mux) => mux.status().announced.length === vips), 5_000, "all routes");
     await world.advance(500); // the agents get their reserve of SNAT ports
