@@ -17,7 +17,7 @@ import { FlowGenerator, type FlowStatistics } from "./flow-generator.js";
 import { GrantWorkload } from "./grant-workload.js";
 import { hostDies } from "./host-death.js";
 import { clockText } from "./live-view.js";
-import { longestGapMs } from "./ownership.js";
+import { longestGapMs, portsWithoutOwner } from "./ownership.js";
 import { bulkObjects, DEMO_VIP, exampleObjects, IPV6_VIP, SERVER_PORT } from "./site.js";
 import { leaderOf, muxesOf } from "./site-status.js";
 import { UdpProber } from "./udp-prober.js";
@@ -74,7 +74,8 @@ export class Demo {
   #muxKillGapMs = Number.NaN;
   #failedAfterHostDeath = Number.NaN;
   readonly #bulk = new BulkCheck();
-  #ownedBefore: readonly OwnedPorts[] = [];
+  #ownedByHosts: readonly OwnedPorts[] = [];
+  #lostByHosts: readonly string[] = [];
 
   constructor(site: EmbeddedSite, options: DemoOptions) {
     this.#site = site;
@@ -227,7 +228,6 @@ export class Demo {
     this.#say(
       `${GRANT_DIPS.length} requesters of a third-party client, ${length} grants in ${ms(env.clock.nowMs() - startedMs)}, through all ${this.#site.api.endpoints.length} replicas`,
     );
-    this.#ownedBefore = (await listPorts(this.#site, null)).blocks;
   }
 
   /** Waits for a grant after `sinceMs`, and until `forMs` have passed since then. */
@@ -343,6 +343,8 @@ export class Demo {
 
   async #endFlows(): Promise<void> {
     await this.#grants.stop();
+    this.#ownedByHosts = (await listPorts(this.#site, null)).blocks.filter(({ host }) => host !== GRANT_HOST);
+    this.#lostByHosts = portsWithoutOwner(this.#outbound.seenSources(), this.#ownedByHosts);
     const spreadMs = this.#requestIntervalMs / 2;
     for (const flows of [this.#inbound, this.#outbound]) flows.finish(spreadMs);
     await this.#site.wait.until("all flows to end", () => {
@@ -377,8 +379,8 @@ export class Demo {
     const failures = storyFailure === null ? [] : [storyFailure];
     await this.#grants.stop();
     const { ledger } = this.#grants;
-    const ownedByHosts = this.#ownedBefore.filter((block) => block.host !== GRANT_HOST);
-    const { lost, doubled, failure } = await finalOwnership(site, ledger, ownedByHosts);
+    const { lost: lostByClient, doubled, failure } = await finalOwnership(site, ledger);
+    const lost = [...lostByClient, ...this.#lostByHosts];
     if (failure !== null) failures.push(`check: ${failure}`);
     const inbound = this.#inbound.statistics();
     const outbound = this.#outbound.statistics();
@@ -411,7 +413,7 @@ export class Demo {
     row("requests answered", `${inbound.answers + outbound.answers} of ${inbound.requests + outbound.requests}`);
     row("UDP datagrams answered", `${this.#udp.answered} of ${this.#udp.asked}`);
     row("grants given to the third-party client", String(ledger.grants));
-    row("ranges owned by the hosts' own VMs", String(ownedByHosts.reduce((sum, block) => sum + block.count, 0)));
+    row("ranges owned by the hosts' own VMs", String(this.#ownedByHosts.reduce((sum, block) => sum + block.count, 0)));
     row("grants lost", String(lost.length));
     row("ranges with two owners", String(doubled.length));
     row("longest time without a grant, leader killed", ms(this.#leaderKillGapMs));

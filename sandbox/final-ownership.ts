@@ -1,5 +1,5 @@
 /** Check at the end of the demo: every granted port still has its owner, and only one, on every replica. */
-import type { OwnedPorts, SnatListing } from "./control/manager-api.js";
+import type { SnatListing } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
 import { changedOwners, doublyOwned, type GrantLedger } from "./ownership.js";
 
@@ -15,12 +15,7 @@ export interface FinalOwnership {
 export const listPorts = (site: EmbeddedSite, endpoint: number | null): Promise<SnatListing> =>
   site.wait.answer("the list of SNAT ports", () => site.api.snatList({ endpoint, stale: endpoint !== null }));
 
-/** `before`: ports that were owned at an earlier time and never returned. */
-export async function finalOwnership(
-  site: EmbeddedSite,
-  ledger: GrantLedger,
-  before: readonly OwnedPorts[],
-): Promise<FinalOwnership> {
+export async function finalOwnership(site: EmbeddedSite, ledger: GrantLedger): Promise<FinalOwnership> {
   const doubled = new Set(ledger.conflicts);
   let lost: readonly string[] = ["the state could not be read"];
   try {
@@ -30,7 +25,7 @@ export async function finalOwnership(
       const behind = replicas.filter((replica) => replica === null || replica.appliedIndex < final.index).length;
       return behind === 0 ? null : { text: `${behind} are behind index ${final.index}`, count: behind };
     });
-    lost = [...ledger.lost(final.blocks), ...changedOwners(before, final.blocks)];
+    lost = ledger.lost(final.blocks);
     for (const [endpoint] of site.api.endpoints.entries()) {
       const listing = await listPorts(site, endpoint);
       for (const range of doublyOwned(listing.blocks)) doubled.add(range);

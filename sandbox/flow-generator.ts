@@ -185,6 +185,14 @@ export class FlowGenerator {
     return [...this.#flows].filter(({ answeredMs }) => answeredMs === null || answeredMs <= sinceMs).length;
   }
 
+  /** Returns the source address of each open flow, by the "address:port" that its far end sees. */
+  seenSources(): ReadonlyMap<string, string> {
+    const sources = new Map<string, string>();
+    for (const { saw, handle } of this.#flows)
+      if (saw !== null && handle !== null) sources.set(saw, handle.tuple.source);
+    return sources;
+  }
+
   /** Returns the longest wait since the last call, for a table by steps. */
   takeLongestStallMs(): number {
     const { longestStallMs } = this.statistics();

@@ -2,6 +2,7 @@
  * [pure] Checks of the project's invariant: a (VIP, protocol, range) has one owner and changes it only after a
  * release. They compare the answers to clients with the listings of replicas, range by range.
  */
+import { rangeOfPort } from "../lib/core/ports.js";
 import type { OwnedPorts, PortBlock } from "./control/manager-api.js";
 
 /** Key of one range of 8 ports, such as "203.0.113.10/tcp/128". */
@@ -43,6 +44,24 @@ export function changedOwners(before: readonly OwnedPorts[], after: readonly Own
     }
   }
   return changed;
+}
+
+/**
+ * Returns the TCP ports in use that a listing does not give to their user. `inUse` has the DIP of each "VIP:port". Only
+ * such ports of a Host Agent must stay: it returns idle ones when it likes.
+ */
+export function portsWithoutOwner(
+  inUse: ReadonlyMap<string, string>,
+  blocks: readonly OwnedPorts[],
+): readonly string[] {
+  const now = index(blocks);
+  return [...inUse].flatMap(([endpoint, dip]) => {
+    const [, vip = "", port = ""] = /^\[?(.*?)\]?:(\d+)$/.exec(endpoint) ?? [];
+    const range = rangeOfPort(Number(port));
+    const found = now.get(rangeKey({ vip, protocol: "tcp", range, count: 1 }, range));
+    if (found?.state === "owned" && found.dip === dip) return [];
+    return [`${endpoint}: used by ${dip}, ${found === undefined ? "nobody's" : `${found.state} by ${found.dip}`}`];
+  });
 }
 
 function index(blocks: readonly OwnedPorts[]): ReadonlyMap<string, OwnedPorts> {

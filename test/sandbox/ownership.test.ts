@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { OwnedPorts, PortBlock } from "../../sandbox/control/manager-api.js";
-import { changedOwners, doublyOwned, GrantLedger, longestGapMs } from "../../sandbox/ownership.js";
+import { changedOwners, doublyOwned, GrantLedger, longestGapMs, portsWithoutOwner } from "../../sandbox/ownership.js";
 
 const block = (range: number, count = 1): PortBlock => ({ vip: "203.0.113.10", protocol: "tcp", range, count });
 const owned = (dip: string, range: number, count = 1, state: OwnedPorts["state"] = "owned"): OwnedPorts => ({
@@ -17,6 +17,16 @@ describe("the check of ownership", () => {
     expect(doublyOwned([owned("10.1.1.1", 128, 4), owned("10.1.1.2", 131, 2)])).toEqual([
       "203.0.113.10/tcp/131: 10.1.1.1 and 10.1.1.2",
     ]);
+  });
+
+  it("demands that a port in use is owned by its user, and nothing of idle ports", () => {
+    const blocks = [owned("10.1.1.1", 128), owned("10.1.1.1", 129, 1, "quarantined")];
+    const lost = (endpoint: string, dip: string) =>
+      portsWithoutOwner(new Map([[endpoint, dip]]), [...blocks, { ...owned("fd00::1", 128), vip: "2001:db8::10" }]);
+    expect([...lost("203.0.113.10:1031", "10.1.1.1"), ...lost("[2001:db8::10]:1024", "fd00::1")]).toEqual([]);
+    expect(lost("203.0.113.10:1031", "10.1.1.2")).toEqual(["203.0.113.10:1031: used by 10.1.1.2, owned by 10.1.1.1"]);
+    expect(lost("203.0.113.10:1032", "10.1.1.1")).toEqual([expect.stringContaining("quarantined by 10.1.1.1")]);
+    expect(lost("203.0.113.10:1040", "10.1.1.1")).toEqual([expect.stringContaining("nobody's")]);
   });
 
   it("accepts an owner that released, but not another owner nor none", () => {
