@@ -361,7 +361,8 @@ export class LinuxIo implements PacketIo {
     for (const [name, refusal] of this.#interfaces.keep(wanted)) refusals.set(name, refusal);
     attempt("bridges", "a bridge cannot be served", () => this.#sideWays.keepBridges(this.#interfaces.all, this.#dips));
     // An agent whose start fails leaves no table.
-    if (!refusals.has(config.interface)) this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
+    if (this.#quarantine.hasBegun || !refusals.has(config.interface))
+      this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
     this.#connectAll();
     if (uplink !== null) this.#followUplink(uplink);
     this.#report(uplink, plan?.problem ?? null, refusals);

@@ -16,8 +16,11 @@ import { type Chain, NftTable } from "../kernel/netfilter/nft-table.js";
 import type { ServedInterface } from "./served-interfaces.js";
 
 export const QUARANTINE_TABLE = "ananta_quarantine";
-/** Time in ms after a failed write before the next one. A server without `nft` fails each time. */
-const RETRY_MS = 30_000;
+/**
+ * Bounds in ms of the pause after a failed write, which doubles. Outdated rules drop packets, but a server without
+ * `nft` fails each time.
+ */
+const RETRY_MS = { min: 500, max: 30_000 };
 
 type Served = readonly Pick<ServedInterface, "name" | "index">[];
 
@@ -51,6 +54,9 @@ export class Quarantine {
   #chains: readonly Chain[] | null = null;
   #failure: string | null = null;
   #retryAtMs = -Infinity;
+  #pauseMs = 0;
+  /** True after the first `keep`. From then on the rules must follow every interface, whatever fails elsewhere. */
+  hasBegun = false;
 
   constructor(clock: Clock, log: Log) {
     this.#clock = clock;
@@ -59,6 +65,7 @@ export class Quarantine {
 
   /** Call it every second, after attaching programs: it also puts back a table that other software has flushed. */
   keep(uplink: string, dips: readonly DipConfig[], served: Served): void {
+    this.hasBegun = true;
     this.#chains = quarantineChains(uplink, dips, served);
     this.#write();
   }
@@ -75,7 +82,8 @@ export class Quarantine {
       if (failure !== null && failure !== this.#failure)
         this.#log.warn("connections may not survive an interface that is made again", { problem: failure });
       this.#failure = failure;
-      if (failure !== null) this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
+      this.#pauseMs = failure === null ? 0 : Math.min(RETRY_MS.max, Math.max(RETRY_MS.min, 2 * this.#pauseMs));
+      if (failure !== null) this.#retryAtMs = this.#clock.nowMs() + this.#pauseMs;
       else if (chains !== this.#chains) this.#write();
     });
   }
