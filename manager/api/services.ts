@@ -6,10 +6,11 @@
 import { assertNever } from "../../lib/core/assert.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
-import { bidi, serverStream, unary, type Handler } from "../../lib/runtime/env.js";
+import { bidi, type CallContext, type Handler, serverStream, unary } from "../../lib/runtime/env.js";
 import { DEFAULT_DEADLINE_MS, handlerError } from "../../lib/runtime/serving.js";
 import type { Guard } from "./access/guard.js";
 import { budget } from "./commit.js";
+import { operator } from "./methods.js";
 import { CLUSTER_ROWS } from "./tables/cluster.js";
 import { OPERATOR_ROWS } from "./tables/operator.js";
 import { AGENT_ROWS, MUX_ROWS, REPLICA_ROWS } from "./tables/processes.js";
@@ -36,18 +37,22 @@ export const strangerHandlers = (api: Api, guard: Guard): readonly Handler[] =>
   ENROLMENT_ROWS.map((row) => handlerOf(row, api, guard));
 
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {
+  const { clock } = api.replica.env;
+  const isStatus = row.method.path === operator.clusterStatus.path; // it must show a replica that catches up
   /** Other replicas have confirmed their own callers, and must be heard also by a replica that is behind. */
   const confirming = (identity: Identity | null, deadlineMs: number): Promise<Api> | undefined =>
     identity === null || identity.role === "manager"
       ? undefined
-      : guard.removed?.confirm(identity, deadlineMs).then((replica) => ({ ...api, replica }));
+      : guard.removed?.confirm(identity, deadlineMs, isStatus).then((replica) => ({ ...api, replica }));
   switch (row.kind) {
     case "unary":
-      return unary(row.method, async (request, call) => {
+      return unary(row.method, async (request, arrived) => {
         requireLoaded(api);
-        const limit = guard.limit(row, call.identity);
-        const confirmation = confirming(call.identity, budget(call));
+        const limit = guard.limit(row, arrived.identity);
+        const sinceMs = clock.nowMs();
+        const confirmation = confirming(arrived.identity, budget(arrived));
         const parts = confirmation === undefined ? api : await confirmation;
+        const call = confirmation === undefined ? arrived : shortened(arrived, clock.nowMs() - sinceMs);
         const answer =
           limit === null
             ? () => row.handle(parts, request, call)
@@ -73,6 +78,10 @@ function handlerOf(row: Row, api: Api, guard: Guard): Handler {
     default:
       return assertNever(row);
   }
+}
+
+function shortened({ peer, identity, signal, deadlineMs }: CallContext, usedMs: number): CallContext {
+  return { peer, identity, signal, deadlineMs: Math.max(0, deadlineMs - usedMs) };
 }
 
 function requireLoaded({ isLoaded }: Api): void {

@@ -61,11 +61,12 @@ export class RemovedServers implements CallerFilter {
 
   /**
    * (R2) Resolves with the replica as the handler of a call may use it. Rejects with UNAUTHENTICATED if the key is
-   * refused, and with UNAVAILABLE or BEHIND if this replica has a leader, but not its state in time.
+   * refused, and with UNAVAILABLE or BEHIND if this replica has a leader, but not its state in time. With
+   * `mayBeBehind`, a replica that catches up goes on like one without a majority.
    */
-  async confirm(identity: Identity, deadlineMs: number): Promise<ReplicaView> {
+  async confirm(identity: Identity, deadlineMs: number, mayBeBehind: boolean): Promise<ReplicaView> {
     const replica = this.#replica;
-    const isNewest = await this.#readNewest(deadlineMs);
+    const isNewest = await this.#readNewest(deadlineMs, mayBeBehind);
     this.check(identity);
     if (isNewest) return replica;
     return {
@@ -84,7 +85,7 @@ export class RemovedServers implements CallerFilter {
   }
 
   /** Resolves with false if this replica has no leader, and has had time to find one. */
-  async #readNewest(deadlineMs: number): Promise<boolean> {
+  async #readNewest(deadlineMs: number, mayBeBehind: boolean): Promise<boolean> {
     const replica = this.#replica;
     const { clock } = replica.env;
     const untilMs = clock.nowMs() + deadlineMs;
@@ -94,7 +95,7 @@ export class RemovedServers implements CallerFilter {
     try {
       await readPoint(replica, false, Math.min(ELECTION_MS, deadlineMs));
     } catch {
-      if (hasNoMajority()) return false;
+      if (mayBeBehind || hasNoMajority()) return false;
       await readPoint(replica, false, Math.max(0, untilMs - clock.nowMs()));
     }
     return true;

@@ -107,3 +107,12 @@ test("a Manager that restarts gives no answer from a state that is half loaded",
   await starting;
   expect(new Set(await site.world.run(Promise.all(counts)))).toEqual(new Set([null, 2]));
 });
+
+test("a call that waits for an election in vain is refused within its deadline", async () => {
+  const site = await siteWithRobot("deadline", 3);
+  const at = followerOf(site);
+  for (const n of [1, 2, 3]) if (n !== at) site.kill(n);
+  const request = { origin: { session: "0b".repeat(16), sequence: 1 }, host: "web1", reason: "robot" };
+  const write = site.connectAs(ROBOT, "operator", at).call(operator.fenceHost, request, { deadlineMs: 3_000 });
+  expect(await site.world.run(outcome(write), 10_000)).toBe("UNAVAILABLE");
+});
