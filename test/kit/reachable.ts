@@ -20,8 +20,11 @@ interface Snapshot {
 const HARNESS = /^(Virtual[A-Z]|Fake[A-Z]|Module$|global|system \/ NativeContext)/;
 /** Folder of the tests. Their functions, such as those of `Env`, are not followed either. */
 const TESTS = fileURLToPath(new URL("..", import.meta.url));
-/** References of V8 that lead to data. The others lead to code, shapes and modules. */
-const INTERNAL_DATA = /^(context|previous|table|elements|properties|buffer|backing_store|first|second|parent|\d+)$/;
+/** References of V8 that lead to data, also from a key to its value in a WeakMap. Others lead to code and shapes. */
+const INTERNAL_DATA =
+  /^(context|previous|table|elements|properties|buffer|backing_store|first|second|parent|\d+|\d+ \/ part of key .*)$/s;
+/** The table of a weak collection keeps its largest size, which depends on when the garbage collector ran. */
+const WEAK = /^Weak(Map|Set)$/;
 
 class ReachableRoots extends Array<object> {}
 
@@ -63,6 +66,7 @@ export async function reachableBytes(objects: readonly object[]): Promise<readon
     const places = new Map([[root, ""]]);
     for (const [node, place] of places) {
       bytes.set(place, (bytes.get(place) ?? 0) + field(node, "self_size"));
+      if (typeOf(node) === "object" && WEAK.test(nameOf(node))) continue;
       const owner = nameOf(node).replace(/^system \/ Context.*/, "closure");
       const isOwner = typeOf(node) === "object" && !/^(Object|Array|Map|Set)$/.test(owner);
       for (const { type, name, to } of edgesOf(node)) {
