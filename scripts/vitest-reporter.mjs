@@ -2,7 +2,12 @@
 // ANANTA_TEST_SUMMARY.
 import { writeFileSync } from "node:fs";
 
-const firstLine = (error) => String(error?.message ?? error).split("\n")[0];
+/** One line for an error. Vitest's message shortens a value to `[ Array(1) ]`, so the value that was found follows. */
+function lineOf(error) {
+  const [message] = String(error?.message ?? error).split("\n");
+  if (typeof error?.actual !== "string" || !/Array\(\d|…/.test(message)) return message;
+  return `${message}; found ${error.actual.replace(/\s+/g, " ").slice(0, 400)}`;
+}
 
 export default class SummaryReporter {
   onTestRunEnd(modules, unhandledErrors) {
@@ -10,7 +15,7 @@ export default class SummaryReporter {
     const failures = [];
     const fail = (where, errors) => {
       counts.failed += 1;
-      failures.push(`${where}: ${errors.length > 0 ? firstLine(errors[0]) : "did not finish"}`);
+      failures.push(`${where}: ${errors.length > 0 ? lineOf(errors[0]) : "did not finish"}`);
     };
     for (const error of unhandledErrors) fail("outside the tests", [error]);
     for (const module of modules) {
