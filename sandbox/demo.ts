@@ -4,6 +4,7 @@
  *
  * The last line, RESULT, has the numbers:
  *   a flow is broken when it is reset, answered by another DIP, or 30 s without progress;
+ *   a UDP flow may move to another DIP only after the site has taken a backend out;
  *   a grant is lost when its owner changed without a release;
  *   a range is doubly owned when any replica, or the answers to clients, give it to two DIPs.
  */
@@ -20,6 +21,7 @@ import { clockText } from "./live-view.js";
 import { longestGapMs, portsWithoutOwner } from "./ownership.js";
 import { bulkObjects, DEMO_VIP, exampleObjects, IPV6_VIP, SERVER_PORT } from "./site.js";
 import { leaderOf, muxesOf } from "./site-status.js";
+import { hasTakenOutBackends } from "./taken-out.js";
 import { UdpProber } from "./udp-prober.js";
 
 export interface DemoOptions {
@@ -355,7 +357,15 @@ export class Demo {
   }
 
   async #killHost(): Promise<void> {
-    this.#site.fabric.remove(this.#udp); // its flows move to other DIPs
+    const { fabric, plan, folder } = this.#site;
+    fabric.remove(this.#udp); // its flows move to other DIPs
+    const { moved } = this.#udp;
+    if (moved > 0) {
+      const text = `${moved} times a UDP flow was answered by another DIP`;
+      const logs = [...plan.managers, ...plan.muxes].map(({ name }) => folder.logPath(name));
+      if (!hasTakenOutBackends(logs)) throw new StepFailed(text);
+      this.#say(`so far, ${text}: backends were taken out while they did not answer`);
+    }
     const destinations = DEMO_VIPS.map((address) => ({ address, port: HTTP }));
     this.#failedAfterHostDeath = await hostDies(this.#site, destinations, (text) => this.#say(text));
     if (this.#failedAfterHostDeath > 0) throw new StepFailed(`${this.#failedAfterHostDeath} connections failed`);
@@ -394,7 +404,6 @@ export class Demo {
         `${badPackets} packets reached an endpoint damaged or at the wrong address: ${describe(counters.badPackets)}`,
       );
     if (broken.length > 0 && storyFailure === null) failures.push(`${broken.length} flows broken`);
-    if (this.#udp.moved > 0) failures.push(`${this.#udp.moved} UDP answers came from another DIP`);
 
     const { dataPaths } = await site.watch.refresh(true);
     const row = (name: string, value: string): void => options.print(`  ${name.padEnd(44)} ${value}`);

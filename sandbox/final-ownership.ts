@@ -29,8 +29,10 @@ export async function finalOwnership(site: EmbeddedSite, ledger: GrantLedger): P
     for (const [endpoint] of site.api.endpoints.entries()) {
       const listing = await listPorts(site, endpoint);
       for (const range of doublyOwned(listing.blocks)) doubled.add(range);
-      for (const range of changedOwners(final.blocks, listing.blocks))
-        doubled.add(`replica ${endpoint + 1} differs: ${range}`);
+      // A replica that is further on may lack idle ranges, which Host Agents return when they like.
+      const differences =
+        listing.index === final.index ? changedOwners(final.blocks, listing.blocks) : ledger.lost(listing.blocks);
+      for (const range of differences) doubled.add(`replica ${endpoint + 1} differs: ${range}`);
     }
     return { lost, doubled: [...doubled], failure: null };
   } catch (caught) {

@@ -28,7 +28,7 @@ interface Probe {
 export class UdpProber {
   asked = 0;
   answered = 0;
-  /** Number of answers from another DIP than the flow's first one. */
+  /** Number of answers from another DIP than the flow's answer before. */
   moved = 0;
   readonly #plan: UdpPlan;
   readonly #probes: Probe[] = [];
@@ -68,8 +68,8 @@ export class UdpProber {
       const answer = parseAnswer(this.#decoder.decode(payload).trimEnd());
       if (answer === null) return;
       this.answered++;
-      probe.by ??= answer.by;
-      if (answer.by !== probe.by) this.moved++;
+      if (probe.by !== null && answer.by !== probe.by) this.moved++;
+      probe.by = answer.by;
     });
   }
 }

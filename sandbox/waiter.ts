@@ -19,7 +19,7 @@ const POLL_MS = 200;
 /** Share of working time below which a line blames the machine. */
 const BUSY_SHARE = 0.5;
 
-/** What is missing, in words; null: nothing. A `count` that falls below all earlier ones is progress. */
+/** Describes the missing part; null: nothing. A `count` that falls below all earlier ones is progress. */
 export type Missing = string | { readonly text: string; readonly count: number } | null;
 
 export interface WaiterOptions {
