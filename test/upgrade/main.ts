@@ -46,7 +46,7 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
   const grants = new GrantWorkload(mixed.client.env, mixed.client.api, {
     host: GRANTS.name,
     dips: DIPS,
-    periodMs: 160,
+    periodMs: 400, // 20 grants and releases a second leave most of two cores to the processes that start
     blocksKept: 50,
   });
   const objects = new ObjectsLoad(env, api);
