@@ -14,8 +14,24 @@ if (process.env["ANANTA_TEST_SEED_SHOWN"] !== seed) {
  * Folders with tests that replace no modules and leave no processes running. They run in two processes that load the
  * sources once, instead of one process per file.
  */
-const SHARED =
-  /^test\/(agent|cli|client|core|dataplane|kubernetes|linearizability|manager|mutants|mux|packet|raft|released|sandbox|site|tidy)\//;
+const SHARED = [
+  "agent",
+  "cli",
+  "client",
+  "core",
+  "dataplane",
+  "kubernetes",
+  "linearizability",
+  "manager",
+  "mutants",
+  "mux",
+  "packet",
+  "raft",
+  "released",
+  "sandbox",
+  "site",
+  "tidy",
+];
 /** Tests in those folders that do so nevertheless. */
 const ALONE = [
   "test/manager/state/pool-work.test.ts",
@@ -49,7 +65,7 @@ const isSlow = (file: string): boolean => SLOW.some((name) => file === `test/${n
 
 function groupOf(file: string): string {
   if (file.startsWith("test/e2e/")) return "e2e";
-  return SHARED.test(file) && !ALONE.includes(file) ? "unit-shared" : "unit";
+  return SHARED.some((folder) => file.startsWith(`test/${folder}/`)) && !ALONE.includes(file) ? "unit-shared" : "unit";
 }
 
 /** Two projects for the files of a group: GROUP, and GROUP-slow with those that test/slow.ts lists. */
@@ -61,7 +77,7 @@ function projects(group: string, test: object = {}): readonly TestProjectInlineC
   ];
 }
 
-/** Time limit in ms of a test: a guard against loops. It is above the deadline of `until`, which says what is missing. */
+/** Time limit in ms of a test: a guard against loops. It is above the deadline of `until`, which says more. */
 const LIMIT_MS = 600_000;
 
 export default defineConfig({

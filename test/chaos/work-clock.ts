@@ -1,4 +1,4 @@
-/** Record of the working time of the site (`sandbox/working-time.ts`), in which the chaos run counts its time limits. */
+/** Record of the site's working time (`sandbox/working-time.ts`), in which the chaos run counts its time limits. */
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { WorkingTime } from "../../sandbox/working-time.js";
 

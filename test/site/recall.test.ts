@@ -122,7 +122,8 @@ it("a rule waits for the flows on its range, breaks none, and takes effect after
     reason: "PortsLent",
     message: expect.stringMatching(
       new RegExp(
-        `rule "r${wanted}" waits for port ${wanted}/tcp: DIP default/.* of host ${host.name} uses SNAT ports .*recalled`,
+        `rule "r${wanted}" waits for port ${wanted}/tcp: ` +
+          `DIP default/.* of host ${host.name} uses SNAT ports .*recalled`,
       ),
     ) as string,
   });

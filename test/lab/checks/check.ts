@@ -1,4 +1,4 @@
-/** What a check is made of. `runner.ts` runs checks. */
+/** Type and helpers of a check. `runner.ts` runs checks. */
 export interface Check {
   /** A sentence that says what the check shows. */
   readonly title: string;

@@ -61,7 +61,8 @@ export const fairPorts: Check = {
     const counts = (await Promise.all([greedy.stop(), second.stop()])).map((line) => line.trim().split(" "));
     return expect(
       source === ADDRESS && counts.every(([succeeded, failed]) => Number(succeeded) > 0 && failed === "0"),
-      `first connection as ${source} in ${measured("firstOutboundMs", Number(seconds) * 1_000)}, half of the ports after ${tookSeconds} s; ` +
+      `first connection as ${source} in ${measured("firstOutboundMs", Number(seconds) * 1_000)}, ` +
+        `half of the ports after ${tookSeconds} s; ` +
         counts.map(([succeeded, failed]) => `${failed} of ${succeeded} failed`).join(" and "),
     );
   },

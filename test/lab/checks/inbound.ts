@@ -20,7 +20,7 @@ import { defer, expect, type Check } from "./check.js";
 import { captured } from "./tcpdump.js";
 import { listening, randomFile } from "./tools.js";
 
-/** So many that chance leaves out a machine in one run of a billion. */
+/** With this many connections, chance leaves out a machine in one run of a billion. */
 const CONNECTIONS = 80;
 const MEGABYTES = 200;
 /** Has 12 bytes. */

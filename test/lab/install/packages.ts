@@ -1,4 +1,4 @@
-/** Packages of the present sources and of the newest release, made by `npm run package` when a check first needs them. */
+/** Packages of the present sources and of the newest release, made by `npm run package` at their first use. */
 import { readFileSync } from "node:fs";
 import { NEWEST_RELEASE } from "../../released/releases.js";
 import { shell } from "../site/commands.js";

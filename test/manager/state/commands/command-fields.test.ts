@@ -1,4 +1,4 @@
-/** What rows may use beyond the recordings of released commands, and the types that follow from rows. */
+/** Kinds of fields that no recorded command has, and the types that follow from rows. */
 import { expect, expectTypeOf, test } from "vitest";
 import type { HostId } from "../../../../lib/core/brands.js";
 import * as field from "../../../../manager/state/commands/command-fields.js";
