@@ -90,6 +90,19 @@ describe.skipIf(!isRoot)(`an interface that has no programs yet (${needsRoot})`,
     await expectAlive(calls);
   });
 
+  it("gets rules of its own while the uplink is missing, because the former ones would drop its packets", async () => {
+    await start(CONTAINER);
+    ip("link", "del", "eth0");
+    try {
+      ip("link", "del", "con0");
+      ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
+      site.connectMachine("container", "far1");
+      await untilQuarantined("con0");
+    } finally {
+      site.connectUplink();
+    }
+  });
+
   it("passes the resets of the server's own connections again once it has the programs", async () => {
     await start(SERVER);
     remakeUplink();

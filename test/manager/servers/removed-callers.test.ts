@@ -116,3 +116,18 @@ test("a call that waits for an election in vain is refused within its deadline",
   const write = site.connectAs(ROBOT, "operator", at).call(operator.fenceHost, request, { deadlineMs: 3_000 });
   expect(await site.world.run(outcome(write), 10_000)).toBe("UNAVAILABLE");
 });
+
+test("a Manager that is slow to learn the newest state shows its status, and lets other calls wait", async () => {
+  const site = await siteWithRobot("slow", 3);
+  const at = followerOf(site);
+  site.world.links.setOneWay(`web${at}`, `web${site.leader}`, { delayMs: [5_000, 5_000] });
+  const channel = site.connectAs(ROBOT, "operator", at);
+  const answered: string[] = [];
+  const calls = [
+    channel.call(servers.listServers, { stale: true }, OPTIONS).finally(() => answered.push("list")),
+    channel.call(operator.clusterStatus, {}, OPTIONS).finally(() => answered.push("status")),
+  ].map(outcome);
+  await site.world.advance(3_000);
+  expect(answered).toEqual(["status"]);
+  expect(await site.world.run(calls[1]!)).toBe("accepted");
+});
