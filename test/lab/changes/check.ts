@@ -16,7 +16,7 @@ import { BOX, BRIDGE, Network, otherNumber, type Server } from "./network.js";
 const DOWNLOADS = 100;
 /** Time in ms after a change within which new connections should work. */
 const WORKING_MS = 3_000;
-/** Time in s after which a condition counts as never reached, however busy the machine is. */
+/** Time in s within which routes, status and new connections must follow a change, also on a busy machine. */
 const PATIENCE_SECONDS = 30;
 /** Time in s for which a download may pause without an outage: twice TCP's longest pause, and a margin. */
 const DOWNLOADS_SECONDS = 270;

@@ -1,6 +1,7 @@
 /** The MUX's announcer, with BIRD, FRR and GoBGP as its routers, and with BIRD and FRR on the MUX's own server. */
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
+import { until } from "../../kit/until.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { BgpRoutesConfig } from "../../../mux/config.js";
 import { Announcer, VIPS } from "../peers/announcer.js";
@@ -16,7 +17,7 @@ import {
   type Daemon,
 } from "../peers/daemons.js";
 import { ADDRESSES, makeEthernet, onProcesses, removeEthernet, server, signal } from "../peers/network.js";
-import { Program, sleep, until } from "../site/commands.js";
+import { Program, sleep } from "../site/commands.js";
 import { expect, type Check } from "./check.js";
 
 const ROUTERS: BgpRoutesConfig["routers"] = [
@@ -40,7 +41,7 @@ const hasNone = (text: string): boolean => !VIPS.some((vip) => text.includes(vip
 /** Waits until the daemon's routes match. Resolves with the time in ms that it took. */
 async function changed(what: string, daemon: Daemon, test: (routes: string) => boolean): Promise<number> {
   const startMs = performance.now();
-  await until(what, 30, async () => test(await daemon.routes()));
+  await until(what, async () => test(await daemon.routes()));
   return Math.round(performance.now() - startMs);
 }
 
@@ -68,8 +69,8 @@ const speaks = onEthernet(
     expect(/as_path: 4200000001\n/.test(atBird) && atBird.includes("(64513,77)"), atBird);
     expect(/ 150 /.test(atFrr), atFrr);
     await mux.until("BFD with BIRD and FRR", ({ sessions }) => sessions.filter(({ isBfdUp }) => isBfdUp).length === 2);
-    await until("BFD at BIRD", 10, async () => / Up /.test(await bird.bfd()));
-    await until("BFD at FRR", 10, async () => /Status: up/.test(await frr.bfd()));
+    await until("BFD at BIRD", async () => / Up /.test(await bird.bfd()));
+    await until("BFD at FRR", async () => /Status: up/.test(await frr.bfd()));
 
     await mux.send({ kind: "drain" });
     for (const daemon of [bird, frr, gobgp]) await changed("the withdrawal", daemon, hasNone);
@@ -79,7 +80,7 @@ const speaks = onEthernet(
     expect(atDrain.length > 0, "FRR saw no local preference of 0");
 
     await mux.send({ kind: "stop" });
-    await until("the end", 10, () => readFileSync(bird.log, "utf8").includes('shutdown: "MUX mux-1 stops"'));
+    await until("the end", () => readFileSync(bird.log, "utf8").includes('shutdown: "MUX mux-1 stops"'));
     return "all three had both routes, were asked to prefer others, and lost them";
   },
 );

@@ -1,7 +1,8 @@
 /** Follows docs/real-servers.md on three servers that have only what that page describes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { on, Program, shell, until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
+import { on, Program, shell } from "../site/commands.js";
 import { removeNamespaces } from "../site/namespaces.js";
 import { CLIENT, CLIENT_ROUTER, inFolder, SITE } from "../site/plan.js";
 import { expect, type Check } from "./check.js";
@@ -16,8 +17,6 @@ const ALL = ["router", "client", ...Object.keys(ADDRESSES)];
 
 /** A server with a kernel and a systemd of its own, which takes the place of the namespace `lb1`. */
 export interface PageServer {
-  /** Time limit in s of each step. */
-  readonly patienceSeconds: number;
   /** Puts the far end of its `eth0` into this namespace, with the name "lb1". */
   plugInto(namespace: string): Promise<void>;
   /** Copies a folder into its /etc, as scp does. */
@@ -102,7 +101,7 @@ const start = (name: string, command: string): Program => new Program(server(nam
 async function checkAndStart(page: string, name: "lb1" | "web1"): Promise<Program> {
   moveSettings(name);
   const [check = "false"] = commandsOn(page, name);
-  await until(check, 20, () => on(server(name), `${PATH} ${moved(check, name)}`));
+  await until(check, () => on(server(name), `${PATH} ${moved(check, name)}`));
   return start(name, startCommand(name));
 }
 
@@ -115,7 +114,6 @@ async function checkAndStartWithSystemd(page: string, lb1: PageServer): Promise<
 /** Resolves with a summary if curl reaches nginx. Without `lb1`, all servers are namespaces. */
 export async function followPage(lb1: PageServer | null = null): Promise<string> {
   const page = readFileSync(resolve("docs", "real-servers.md"), "utf8");
-  const seconds = lb1?.patienceSeconds ?? 30;
   await removeNamespaces(ALL.map(namespace));
   await makeServers(lb1);
   const programs: Program[] = [];
@@ -132,8 +130,8 @@ export async function followPage(lb1: PageServer | null = null): Promise<string>
     else await checkAndStartWithSystemd(page, lb1);
     const [, certificate = "", apply = ""] = /^(ananta certs create operator.*)\n([^`]*)^```$/m.exec(page) ?? [];
     await shell(`cd ${OWN}; ${PATH} ${certificate}`);
-    await until("the Manager to take the VIP", seconds, () => on(server("ctl1"), `cd ${OWN}; ${PATH}\n${apply}`));
-    const seen = await until("the VIP", seconds, () => on(server("client"), "curl -sS -m 2 http://203.0.113.10/"));
+    await until("the Manager to take the VIP", () => on(server("ctl1"), `cd ${OWN}; ${PATH}\n${apply}`));
+    const seen = await until("the VIP", () => on(server("client"), "curl -sS -m 2 http://203.0.113.10/"));
     return expect(seen.trim() === CLIENT.ipv4, `both servers are fit, and nginx saw ${seen.trim()}`);
   } catch (caught) {
     const last = programs.map(({ output }) => output.trimEnd().split("\n").slice(-3).join("\n"));

@@ -1,10 +1,10 @@
 /** Requests of the client to the VIP, which go on during a check. */
 import { resolve } from "node:path";
+import { until } from "../../kit/until.js";
 import { expect } from "../checks/check.js";
 import type { LoadReport } from "../programs/web-load.js";
-import { Program, until } from "../site/commands.js";
+import { Program } from "../site/commands.js";
 import { VIP } from "./readme.js";
-import { SETTLE_SECONDS } from "./sites.js";
 
 const PROGRAM = resolve("dist", "test", "lab", "programs", "web-load.js");
 
@@ -22,12 +22,12 @@ export class Load {
     const before = this.#program.output.length;
     this.#program.write(`${line}\n`);
     const answer = (): string | undefined => /^.*\n/.exec(this.#program.output.slice(before))?.[0];
-    return JSON.parse(await until("a report of the client", SETTLE_SECONDS, answer)) as LoadReport;
+    return JSON.parse(await until("a report of the client", answer)) as LoadReport;
   }
 
   /** Returns the first report that passes the test. */
   until(what: string, test: (report: LoadReport) => boolean): Promise<LoadReport> {
-    return until(what, SETTLE_SECONDS, async () => {
+    return until(what, async () => {
       const report = await this.report();
       if (!test(report)) throw new Error(JSON.stringify(report));
       return report;

@@ -1,7 +1,8 @@
 /** Compares the network of a system with that of its first boot. */
 import { readFileSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { expect } from "../checks/check.js";
-import { on, until } from "../site/commands.js";
+import { on } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import type { System } from "./system.js";
 
@@ -21,7 +22,7 @@ const stateOf = async (system: System): Promise<readonly string[]> =>
 export async function recordBareNetwork(system: System): Promise<void> {
   const hasLinkLocal = async (): Promise<boolean> =>
     (await on(system.name, "ip -6 address show dev eth0 -tentative")).includes("fe80::");
-  await until(`the IPv6 address of ${system.name}`, 30, hasLinkLocal);
+  await until(`the IPv6 address of ${system.name}`, hasLinkLocal);
   writeFileSync(fileOf(system), (await stateOf(system)).join("\n"));
 }
 

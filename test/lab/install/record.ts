@@ -4,12 +4,13 @@
  * `said/` what the release itself reports about them.
  */
 import { copyFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import { NEWEST_RELEASE } from "../../released/releases.js";
-import { Program, until } from "../site/commands.js";
+import { DEADLINE_SECONDS, Program } from "../site/commands.js";
 import { WEB1, WEB2 } from "./lan.js";
 import { install, releasedPackage } from "./packages.js";
 import { VIP } from "./readme.js";
-import { buildSite, given, leaves, SETTLE_SECONDS } from "./sites.js";
+import { buildSite, given, leaves } from "./sites.js";
 
 const OPEN_CONNECTIONS = 16;
 /** The least `snapshotEveryEntries`. More changes than this give the folder a snapshot, and a log after it. */
@@ -42,7 +43,7 @@ const CHANGES = `
   sed -i '1a "snapshotEveryEntries": ${SNAPSHOT_ENTRIES},' /etc/ananta/manager.json
   systemctl restart ananta-manager
   END=$(date -u -d '1 hour' +%FT%TZ)
-  ananta apply --timeout ${SETTLE_SECONDS}s -f - <<EOF
+  ananta apply --timeout ${DEADLINE_SECONDS}s -f - <<EOF
 ${OBJECTS}
 EOF
   cd /var/lib/ananta/server
@@ -81,7 +82,7 @@ export async function recordRelease(): Promise<string> {
   client.write(
     `for n in $(seq ${OPEN_CONNECTIONS}); do exec {socket}<>/dev/tcp/${VIP}/80; ${request}; done; echo open\n`,
   );
-  await until("the connections", SETTLE_SECONDS, () => client.output.includes("open"));
+  await until("the connections", () => client.output.includes("open"));
   await WEB1.run(ARCHIVE);
   await client.stop("SIGKILL");
   const path = `test/released/stored/${NEWEST_RELEASE.version}.tar.gz`;

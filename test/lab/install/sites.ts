@@ -4,17 +4,14 @@
  * runner compares the systems with the state.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { until } from "../../kit/until.js";
 import type { SharedSite } from "../runner.js";
-import { until } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import { renewLan, systemNamed, SYSTEMS } from "./lan.js";
 import { install } from "./packages.js";
 import { STEPS } from "./readme.js";
 import { differencesFrom, expectNone, namesOf, otherService, type State, type StateName, STATES } from "./states.js";
 import type { System } from "./system.js";
-
-/** Time in s that a busy machine may need until a site is in order. */
-export const SETTLE_SECONDS = 90;
 
 const STATE_FILE = inFolder("state");
 
@@ -81,5 +78,5 @@ export async function buildSite(servers: readonly System[], initOptions = ""): P
 
 export async function untilServedBy(servers: readonly System[]): Promise<void> {
   const what = `a healthy site, and answers of ${namesOf(servers).join()}`;
-  await until(what, SETTLE_SECONDS, async () => expectNone(await otherService(servers)));
+  await until(what, async () => expectNone(await otherService(servers)));
 }

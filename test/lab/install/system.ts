@@ -6,7 +6,8 @@
 import { spawn } from "node:child_process";
 import { closeSync, copyFileSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { CommandError, on, shell, until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
+import { CommandError, on, shell } from "../site/commands.js";
 import { removeNamespaces } from "../site/namespaces.js";
 import { makeServer, plugIn } from "../site/network.js";
 import { inFolder, SITE } from "../site/plan.js";
@@ -14,7 +15,6 @@ import { lastLines, logFile } from "../site/processes.js";
 import { IMAGE } from "./debian-image.js";
 import { CGROUPS } from "./requirements.js";
 
-const BOOT_SECONDS = 90;
 const COMMAND_SECONDS = 180;
 
 const NSPAWN_OPTIONS = [
@@ -91,7 +91,7 @@ export class System {
     }).unref();
     closeSync(log);
     try {
-      await until(`the boot of ${this.name}`, BOOT_SECONDS, () => this.run("systemctl is-active nginx"));
+      await until(`the boot of ${this.name}`, () => this.run("systemctl is-active nginx"));
     } catch (caught) {
       throw new Error(`the console of ${this.name}:\n${lastLines(this.name, 10)}`, { cause: caught });
     }
@@ -103,7 +103,7 @@ export class System {
     if (this.isOn) {
       writeFileSync(`${this.#cgroup}/cgroup.kill`, "1");
       const events = `${this.#cgroup}/cgroup.events`;
-      await until(`the end of ${this.name}`, 60, () => readFileSync(events, "utf8").includes("populated 0"));
+      await until(`the end of ${this.name}`, () => readFileSync(events, "utf8").includes("populated 0"));
       await shell(`find ${this.#cgroup} -depth -type d -delete`);
     }
     await removeNamespaces([`${SITE}-${this.name}`]);

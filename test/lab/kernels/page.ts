@@ -4,13 +4,12 @@ import { join } from "node:path";
 import type { Check } from "../checks/check.js";
 import { followPage, type PageServer } from "../checks/real-servers.js";
 import { on } from "../site/commands.js";
-import { type Card, type Guest, PATIENCE_SECONDS } from "./guest.js";
+import type { Card, Guest } from "./guest.js";
 
 export const PAGE_CARD: Card = { name: "lb1", queues: 1 };
 
 export function pageCheck(guest: Guest): Check {
   const lb1: PageServer = {
-    patienceSeconds: PATIENCE_SECONDS,
     async plugInto(namespace) {
       await on("router", `ip link set ${PAGE_CARD.name} netns ${namespace}`);
       await guest.run(`ip link set lo up; ip link set ${PAGE_CARD.name} name eth0`);

@@ -1,9 +1,9 @@
 /** A MUX's announcer in a separate process (speaker.ts), which a check can stop and kill. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
+import { until } from "../../kit/until.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { RoutesConfig } from "../../../mux/config.js";
-import { until } from "../site/commands.js";
 import { SITE } from "../site/plan.js";
 import { ADDRESSES, server } from "./network.js";
 import type { Answer, Command } from "./speaker.js";
@@ -41,7 +41,7 @@ export class Announcer {
 
   /** Resolves once `test` accepts the state. */
   async until(what: string, test: (answer: Answer) => boolean): Promise<Answer> {
-    return until(what, 30, async () => {
+    return until(what, async () => {
       const answer = await this.send({ kind: "status" });
       return test(answer) ? answer : null;
     });

@@ -2,7 +2,8 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { on, Program, shell, until } from "../site/commands.js";
+import { until } from "../../kit/until.js";
+import { on, Program, shell } from "../site/commands.js";
 import { inFolder, SITE } from "../site/plan.js";
 import { ADDRESSES, server } from "./network.js";
 
@@ -128,7 +129,7 @@ export async function startFrr(peer: "frr" | "mux"): Promise<Daemon & { readonly
       `/usr/lib/frr/${daemon} -f ${file} -i ${folder}/${daemon}.pid --vty_socket ${folder} \
          -z ${folder}/zserv.api -P 0 ${options}`,
     );
-    await until(`${daemon} of FRR`, 20, () => on(server(peer), `test -e ${folder}/${daemon}.vty`).then(() => true));
+    await until(`${daemon} of FRR`, () => on(server(peer), `test -e ${folder}/${daemon}.vty`).then(() => true));
   };
   await start("zebra");
   await start("bfdd", `--bfdctl ${folder}/bfdd.sock`);

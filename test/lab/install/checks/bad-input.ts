@@ -1,9 +1,10 @@
 /** Mistakes and faults while servers join. Each ends soon with a message, and leaves nothing half done. */
+import { until } from "../../../kit/until.js";
 import { type Check, defer, expect, measured } from "../../checks/check.js";
-import { on, Program, sleep, until } from "../../site/commands.js";
+import { DEADLINE_SECONDS, on, Program, sleep } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { VIP } from "../readme.js";
-import { given, leaves, SETTLE_SECONDS, tokenIn, untilServedBy } from "../sites.js";
+import { given, leaves, tokenIn, untilServedBy } from "../sites.js";
 import { expectNone, leftFiles, otherMembers } from "../states.js";
 import type { System } from "../system.js";
 
@@ -65,7 +66,7 @@ export const refusedJoins: readonly Check[] = [
   ),
   refusedJoin("a port in use", /7400/, async () => {
     new Program("web3", `'${process.execPath}' -e 'require("net").createServer().listen(7400)'`);
-    await until("a listener", 30, () => on("web3", "ss -Hltn sport 7400 | grep ."));
+    await until("a listener", () => on("web3", "ss -Hltn sport 7400 | grep ."));
     return join(await newToken());
   }),
 ];
@@ -116,16 +117,14 @@ const growth = (title: string, action: (token: string) => Promise<string>): Chec
     const seen = await action(tokenIn(await WEB1.run(INIT)));
     await WEB1.run("ananta expose web --port 80 --to web1,web2,web3");
     await untilServedBy(SYSTEMS);
-    await until("three voters", SETTLE_SECONDS, async () =>
-      /Survives: +the loss of any one/.test(await WEB1.run("ananta status")),
-    );
+    await until("three voters", async () => /Survives: +the loss of any one/.test(await WEB1.run("ananta status")));
     leaves("three servers");
     return seen;
   },
 });
 
 const untilWritten = (system: System, path: string): Promise<string> =>
-  system.run(`timeout ${SETTLE_SECONDS} sh -c 'until [ -e ${path} ]; do sleep 0.02; done'`);
+  system.run(`timeout ${DEADLINE_SECONDS} sh -c 'until [ -e ${path} ]; do sleep 0.02; done'`);
 
 export const disturbedJoins: readonly Check[] = [
   growth("Two servers join at once", async (token) => {
@@ -141,7 +140,7 @@ export const disturbedJoins: readonly Check[] = [
     const { code, output } = await joining;
     const tookMs = Math.round(performance.now() - offMs);
     await WEB1.boot();
-    await until("the start of the Manager", SETTLE_SECONDS, () => WEB1.run("systemctl is-active ananta-manager"));
+    await until("the start of the Manager", () => WEB1.run("systemctl is-active ananta-manager"));
     await WEB3.run(join(token));
     return `exit code ${code} after ${tookMs} ms, "${output.trim().split("\n").at(-1) ?? ""}"`;
   }),

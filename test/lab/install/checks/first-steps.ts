@@ -1,10 +1,11 @@
 /** From bare systems to the first answer. */
+import { until } from "../../../kit/until.js";
 import { type Check, expect } from "../../checks/check.js";
-import { on, until } from "../../site/commands.js";
+import { on } from "../../site/commands.js";
 import { figures } from "../figures.js";
 import { SYSTEMS, WEB1 } from "../lan.js";
 import { PROMISE, VIP } from "../readme.js";
-import { given, leaves, SETTLE_SECONDS, typeCommands, untilServedBy } from "../sites.js";
+import { given, leaves, typeCommands, untilServedBy } from "../sites.js";
 
 export const bareSystems: Check = {
   title: "The systems have systemd and nginx, no Node.js and no router, and no right to change this machine",
@@ -48,7 +49,7 @@ export const readmeCommands: Check = {
     leaves(null);
     const startMs = performance.now();
     const outputs = await typeCommands(SYSTEMS);
-    await until("an answer to curl", SETTLE_SECONDS, () => on("client", `curl -fsS -m 1 http://${VIP}/`));
+    await until("an answer to curl", () => on("client", `curl -fsS -m 1 http://${VIP}/`));
     const tookMs = performance.now() - startMs;
     figures.commands = outputs.length;
     figures.secondsToFirstAnswer = Math.round(tookMs / 100) / 10;
