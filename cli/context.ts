@@ -17,6 +17,13 @@ import type { Shell } from "./terminal/shell.js";
 import { painter } from "./terminal/style.js";
 import type { Paint } from "./terminal/table.js";
 
+interface ActionOptions {
+  readonly isChange?: boolean;
+}
+
+/** Carries out a command. */
+type Run<Arguments extends unknown[]> = (context: Context, ...given: Arguments) => Promise<ExitCode>;
+
 export class Context {
   readonly shell: Shell;
   readonly paint: Paint;
@@ -85,7 +92,7 @@ export class Context {
   /** Wraps the action of a command: any error becomes an exit code and at most one message. */
   action<Arguments extends unknown[]>(
     run: (...given: Arguments) => Promise<ExitCode>,
-    options: { readonly isChange?: boolean } = {},
+    options: ActionOptions = {},
   ): (...given: Arguments) => Promise<void> {
     return async (...given) => {
       this.#isChange = options.isChange === true;
@@ -98,6 +105,16 @@ export class Context {
         this.#client?.close();
       }
     };
+  }
+
+  /** Returns the action that calls `run` with the operands, the options and the command. */
+  runsWithOptions<Arguments extends unknown[]>(run: Run<Arguments>, options?: ActionOptions) {
+    return this.action((...given: Arguments) => run(this, ...given), options);
+  }
+
+  /** Returns the action that calls `run` with the operands and the command, from which it reads any options. */
+  runs<Arguments extends [...unknown[], Command]>(run: Run<Arguments>, options?: ActionOptions) {
+    return this.action((...given: unknown[]) => run(this, ...(given.toSpliced(-2, 1) as Arguments)), options);
   }
 
   #fail(caught: unknown): ExitCode {

@@ -44,7 +44,7 @@ export function applyCommand(context: Context): Command {
     .option("--no-wait", "do not wait until every live MUX uses the change")
     .option("-t, --tenant <tenant>", "tenant of objects that name none")
     .addOption(outputOption())
-    .action(context.action((_options: unknown, command: Command) => apply(context, command), { isChange: true }));
+    .action(context.runs(apply, { isChange: true }));
 }
 
 async function apply(context: Context, command: Command) {

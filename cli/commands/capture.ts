@@ -49,21 +49,17 @@ export function captureCommand(context: Context): Command {
     .option("--snaplen <bytes>", "keep only the beginning of each packet", String(BYTES.max))
     .option("--name <name>", "name of the capture (default: a random one)")
     .addHelpText("after", "\nExits 3 when a MUX or host does not take part.\n")
-    .action(context.action((_options: unknown, command: Command) => start(context, command), { isChange: true }));
+    .action(context.runs(start, { isChange: true }));
   capture
     .command("stop")
     .description("end a capture; its packets can be read for a day")
     .argument("[name]", "default: the only one that is running")
-    .action(
-      context.action((name: string | undefined, _options: unknown, command: Command) => stop(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(stop, { isChange: true }));
   capture
     .command("list")
     .description("captures, running and ended")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((_options: unknown, command: Command) => list(context, command)));
+    .action(context.runs(list));
   capture
     .command("get")
     .description("save the packets of a capture as a new pcapng file")

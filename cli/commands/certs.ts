@@ -54,7 +54,7 @@ export function certsCommand(context: Context): Command {
     .option("--trust-domain <name>", `name of the site in all identities (default: "${TRUST_DOMAIN}")`)
     .option("--days <count>", "lifetime", String(CA_DAYS))
     .option("--rotate", "add a new CA, which signs from now on; the present one stays trusted until `remove-ca`")
-    .action(context.action((options: CaOptions) => createCa(context, options)));
+    .action(context.runsWithOptions(createCa));
   certs
     .command("remove-ca <id>")
     .description("trust an earlier CA no longer; `show` has its id")
@@ -70,7 +70,7 @@ export function certsCommand(context: Context): Command {
     .option("--out <folder>", `folder for the three files (default: "${FOLDER}/<identity>")`)
     .option("--overwrite", "replace the files, to renew a certificate; it keeps the names given with --host")
     .addHelpText("after", IDENTITIES_HELP)
-    .action(context.action((name: string, options: CreateOptions) => create(context, name, options)));
+    .action(context.runsWithOptions(create));
   certs
     .command("show [paths...]")
     .description("show certificates in files and folders, and check them")

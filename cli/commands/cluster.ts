@@ -25,35 +25,30 @@ export function clusterCommand(context: Context): Command {
     .command("status")
     .description("the replicas with their role in the membership and their progress")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((_options: unknown, command: Command) => status(context, command)));
+    .action(context.runs(status));
   cluster
     .command("add <node-id>")
     .description("add a new replica as a learner: it gets the log, but does not count towards the quorum")
     .requiredOption("--raft-address <host:port>", "its address for Raft")
     .requiredOption("--api-address <host:port>", "its address for the API")
-    .action(context.action((id: string, _options: unknown, command: Command) => add(context, id, command), change));
+    .action(context.runs(add, change));
   cluster
     .command("promote <node-id>")
     .description("make a learner a voter; waits until it has caught up, at most --timeout")
     .option("--replacing <node-id>", "voter that is removed in the same step")
-    .action(context.action((id: string, _options: unknown, command: Command) => promote(context, id, command), change));
+    .action(context.runs(promote, change));
   cluster
     .command("remove <node-id>")
     .description("remove a replica; its node id is never used again")
-    .action(context.action((id: string, _options: unknown, command: Command) => remove(context, id, command), change));
+    .action(context.runs(remove, change));
   cluster
     .command("transfer [node-id]")
     .description("transfer leadership to this voter, or to the most up-to-date one")
-    .action(
-      context.action(
-        (id: string | undefined, _options: unknown, command: Command) => transfer(context, id, command),
-        change,
-      ),
-    );
+    .action(context.runs(transfer, change));
   cluster
     .command("upgrade")
     .description("raise the feature level, permanently, to the highest one that the builds of all replicas support")
-    .action(context.action((_options: unknown, command: Command) => upgrade(context, command), change));
+    .action(context.runs(upgrade, change));
   cluster.addCommand(snapshotCommand(context));
   return cluster;
 }

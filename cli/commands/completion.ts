@@ -13,7 +13,7 @@ export function completionCommand(context: Context): Command {
   return new Command("completion")
     .description("print a completion script; for bash: source <(ananta completion bash)")
     .addArgument(new Argument("<shell>", "shell to complete in").choices(["bash", "zsh", "fish"]))
-    .action(context.action((shell: ShellName, _options: unknown, command: Command) => print(context, shell, command)));
+    .action(context.runs(print));
 }
 
 // oxlint-disable-next-line typescript/require-await -- all actions are asynchronous

@@ -36,12 +36,7 @@ export function deleteCommand(context: Context): Command {
     .option("--no-wait", "do not wait until no MUX uses them any more")
     .option("-t, --tenant <tenant>", "tenant of the objects", undefined)
     .addOption(outputOption())
-    .action(
-      context.action(
-        (words: readonly string[], _options: unknown, command: Command) => remove(context, words, command),
-        { isChange: true },
-      ),
-    );
+    .action(context.runs(remove, { isChange: true }));
 }
 
 async function remove(context: Context, words: readonly string[], command: Command) {

@@ -31,11 +31,7 @@ export function describeCommand(context: Context): Command {
     .argument("<target...>", `TYPE NAME... or TYPE/NAME...; types: ${TYPE_WORDS}`)
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
     .option(...STALE)
-    .action(
-      context.action((words: readonly string[], _options: unknown, command: Command) =>
-        describe(context, words, command),
-      ),
-    );
+    .action(context.runs(describe));
 }
 
 async function describe(context: Context, words: readonly string[], command: Command) {

@@ -21,7 +21,7 @@ export function dipListCommand(context: Context): Command {
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the machines", DEFAULT_TENANT)
     .option("-A, --all-tenants", "machines of all tenants")
-    .action(context.action((options: ListOptions, command: Command) => list(context, options, command)));
+    .action(context.runsWithOptions(list));
 }
 
 async function list(context: Context, options: ListOptions, command: Command): Promise<ExitCode> {

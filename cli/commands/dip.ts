@@ -25,11 +25,7 @@ export function dipCommand(context: Context): Command {
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the machine", DEFAULT_TENANT)
     .addHelpText("after", "\nExits 2 when the sockets are unknown, for example those of a virtual machine.\n")
-    .action(
-      context.action((address: string, options: SocketsOptions, command: Command) =>
-        sockets(context, address, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(sockets));
   return dip;
 }
 

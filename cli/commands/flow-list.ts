@@ -36,7 +36,7 @@ export function flowListCommand(context: Context): Command {
     .option("--limit <flows>", `maximum number of flows, up to ${LIMIT_MAX}`, "100")
     .addOption(formatOption(["table", "json", "yaml"]))
     .addHelpText("after", "\nExits 3 when a host gave no answer: its flows are missing.\n")
-    .action(context.action((_options: unknown, command: Command) => list(context, command)));
+    .action(context.runs(list));
 }
 
 interface ListOptions {

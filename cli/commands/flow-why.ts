@@ -30,9 +30,7 @@ export function flowWhyCommand(context: Context): Command {
     .option("--at <time>", "the connection of this time, within 2 s, if the ports were used several times")
     .addOption(formatOption(["table", "json", "yaml"]))
     .addHelpText("after", "\nExits 0 for a healthy flow, and 3 for one that failed or that no host knows.\n")
-    .action(
-      context.action((words: readonly string[], _options: unknown, command: Command) => why(context, words, command)),
-    );
+    .action(context.runs(why));
 }
 
 interface Answer {

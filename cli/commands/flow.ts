@@ -23,11 +23,7 @@ export function flowCommand(context: Context): Command {
     .argument("<flow...>", "tcp SOURCE:PORT DESTINATION:PORT, or tcp:SOURCE:PORT->DESTINATION:PORT (in quotes)")
     .addOption(formatOption(["table", "json", "yaml"]))
     .addHelpText("after", "\nExits 3 when its packets are dropped, or lead to a DIP that no host has.\n")
-    .action(
-      context.action((words: readonly string[], _options: unknown, command: Command) =>
-        explain(context, words, command),
-      ),
-    );
+    .action(context.runs(explain));
   flow
     .command("reset")
     .description("end open flows: both ends of a TCP connection are reset; new flows begin as before")
@@ -36,7 +32,7 @@ export function flowCommand(context: Context): Command {
     .option("-t, --tenant <tenant>", "tenant of the DIP, or of the VIP's name", DEFAULT_TENANT)
     .addOption(new Option("--protocol <name>", "only these").choices(["tcp", "udp"]))
     .addHelpText("after", "\nExits 3 when a host or MUX gave no answer: its flows may continue.\n")
-    .action(context.action((_options: unknown, command: Command) => reset(context, command), { isChange: true }));
+    .action(context.runs(reset, { isChange: true }));
   for (const create of [flowWhyCommand, flowListCommand, flowDiffCommand]) flow.addCommand(create(context));
   return flow;
 }

@@ -43,9 +43,7 @@ export function getCommand(context: Context): Command {
     .option(...STALE)
     .option("-w, --watch", "after the present state, show changes as they come")
     .option("--from-index <index>", "with --watch: only changes after this log index, as get -o json shows it")
-    .action(
-      context.action((words: readonly string[], _options: unknown, command: Command) => get(context, words, command)),
-    );
+    .action(context.runs(get));
 }
 
 async function get(context: Context, words: readonly string[], command: Command) {

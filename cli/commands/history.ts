@@ -51,11 +51,7 @@ export function historyCommand(context: Context): Command {
     .option("--until <time>", "up to this time")
     .option("--limit <count>", "maximum number of changes", "100")
     .option(...STALE)
-    .action(
-      context.action((words: readonly string[], options: HistoryOptions, command: Command) =>
-        history(context, words, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(history));
 }
 
 async function history(context: Context, words: readonly string[], options: HistoryOptions, command: Command) {

@@ -14,38 +14,22 @@ export function hostCommand(context: Context): Command {
     .command("drain <host>")
     .description("prepare a host for a reboot: its machines get no new connections; prints how many are still open")
     .option("--reason <text>", "reason, shown to others", "drained by an operator")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => drain(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(drain, { isChange: true }));
   host
     .command("undrain <host>")
     .description("let its machines get new connections again")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => undrain(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(undrain, { isChange: true }));
   host
     .command("fence <host>")
     .description(
       "declare a host dead: its SNAT ports begin to rest and its present agent is refused. Only when it is switched off or cut from the network",
     )
     .requiredOption("--reason <text>", "reason, shown to others later")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => fence(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(fence, { isChange: true }));
   host
     .command("remove <host>")
     .description("remove a fenced host from the state and from all lists")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => remove(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(remove, { isChange: true }));
   return host;
 }
 

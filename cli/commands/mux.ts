@@ -22,32 +22,17 @@ export function muxCommand(context: Context): Command {
     .argument("<mux>", "name of the MUX")
     .option("--reason <text>", "reason, shown to others", "drained by an operator")
     .option("--force", "also if it is the last one that announces: then no traffic arrives")
-    .action(
-      context.action(
-        (name: string, options: DrainOptions, command: Command) => drain(context, name, options, command),
-        {
-          isChange: true,
-        },
-      ),
-    );
+    .action(context.runsWithOptions(drain, { isChange: true }));
   mux
     .command("undrain")
     .description("announce its routes again")
     .argument("<mux>", "name of the MUX")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => undrain(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(undrain, { isChange: true }));
   mux
     .command("remove")
     .description("remove a MUX that has left or is lost from the state and from all lists")
     .argument("<mux>", "name of the MUX")
-    .action(
-      context.action((name: string, _options: unknown, command: Command) => remove(context, name, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runs(remove, { isChange: true }));
   return mux;
 }
 

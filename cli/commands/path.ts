@@ -25,9 +25,7 @@ export function pathCommand(context: Context): Command {
     .argument("<name>", "VIP or global endpoint: name, address or DNS name")
     .option("-t, --tenant <tenant>", "tenant of the name", DEFAULT_TENANT)
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(
-      context.action((name: string, options: ShowOptions, command: Command) => show(context, name, options, command)),
-    );
+    .action(context.runsWithOptions(show));
   return path;
 }
 

@@ -38,13 +38,13 @@ export function planCommand(context: Context): Command {
     .description("what apply would change: fields, DIPs that are added, drained or removed, SNAT ports per DIP")
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("--detailed-exitcode", `exit ${EXIT.wouldChange} when something would change`)
-    .action(context.action((_options: unknown, command: Command) => plan(context, command)));
+    .action(context.runs(plan));
 }
 
 export function diffCommand(context: Context): Command {
   return fileCommand("diff")
     .description(`fields that apply would change; exits ${EXIT.wouldChange} when there are some`)
-    .action(context.action((_options: unknown, command: Command) => diff(context, command)));
+    .action(context.runs(diff));
 }
 
 const fileCommand = (name: string): Command =>

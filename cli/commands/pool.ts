@@ -30,11 +30,7 @@ export function poolCommand(context: Context): Command {
     .option("-t, --tenant <tenant>", "tenant of the pools", DEFAULT_TENANT)
     .option("-A, --all-tenants", "pools of all tenants")
     .option(...STALE)
-    .action(
-      context.action((names: readonly string[], options: HealthOptions, command: Command) =>
-        health(context, names, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(health));
   addMemberCommands(context, pool);
   return pool;
 }

@@ -27,7 +27,7 @@ export function reachCommand(context: Context): Command {
     .requiredOption("--to <name>", "VIP or global endpoint: name, address or DNS name")
     .option("-t, --tenant <tenant>", "tenant of the name", DEFAULT_TENANT)
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((options: ReachOptions, command: Command) => reach(context, options, command)));
+    .action(context.runsWithOptions(reach));
 }
 
 /** Answer for one VIP. */

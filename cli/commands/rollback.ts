@@ -21,13 +21,7 @@ export function rollbackCommand(context: Context): Command {
     .argument("<target...>", "TYPE NAME, or TYPE/NAME")
     .option("--to <generation>", "the generation; default: the one before the current one")
     .option("-t, --tenant <tenant>", "tenant of the object", DEFAULT_TENANT)
-    .action(
-      context.action(
-        (words: readonly string[], options: RollbackOptions, command: Command) =>
-          rollback(context, words, options, command),
-        { isChange: true },
-      ),
-    );
+    .action(context.runsWithOptions(rollback, { isChange: true }));
 }
 
 async function rollback(context: Context, words: readonly string[], options: RollbackOptions, command: Command) {

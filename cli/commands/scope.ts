@@ -128,11 +128,7 @@ export function scopeCommand(context: Context): Command {
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the machine", DEFAULT_TENANT)
     .addHelpText("after", '\nExits 0 for "L4 OK", and 1 for "LB configuration".\n')
-    .action(
-      context.action((dip: string, options: ScopeOptions, command: Command) =>
-        scopeOutbound(context, dip, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(scopeOutbound));
   return scope;
 }
 

@@ -25,18 +25,14 @@ export function serverCommand(context: Context): Command {
     .description("list the servers, with the state of their Manager, MUX and host")
     .option(...STALE)
     .addOption(formatOption(["table", "json", "yaml", "name"]))
-    .action(context.action((options: Options, command: Command) => list(context, options, command)));
+    .action(context.runsWithOptions(list));
   server
     .command("remove")
     .description("remove a server, also a dead one: its Manager, its MUX, its host, and the trust in its certificates")
     .argument("<server>", "name of the server")
     .option("--dry-run", "check the removal, and change nothing")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(
-      context.action((name: string, options: Options, command: Command) => remove(context, name, options, command), {
-        isChange: true,
-      }),
-    );
+    .action(context.runsWithOptions(remove, { isChange: true }));
   return server;
 }
 

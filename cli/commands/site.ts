@@ -22,7 +22,7 @@ export function siteCommand(context: Context): Command {
     .description("check a site file, and write settings and systemd units for each of its servers")
     .requiredOption("--out <folder>", "folder with one folder per server")
     .option("--overwrite", "replace files that were changed by hand")
-    .action(context.action((file: string, options: RenderOptions) => render(context, file, options)));
+    .action(context.runsWithOptions(render));
   return site;
 }
 

@@ -50,7 +50,7 @@ export function snapshotCommand(context: Context): Command {
       ),
     )
     .option(...NO_HISTORY)
-    .action(context.action((file: string, _options: unknown, command: Command) => save(context, file, command)));
+    .action(context.runs(save));
   snapshot
     .command("backup <folder>")
     .description("save the state to a new file in this folder, check it, and remove the oldest files")
@@ -65,12 +65,12 @@ export function snapshotCommand(context: Context): Command {
     .command("status <file>")
     .description("check a snapshot file and show what it contains")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((file: string, _options: unknown, command: Command) => status(context, file, command)));
+    .action(context.runs(status));
   snapshot
     .command("restore <file>")
     .description("make the empty data folder of one replica from it; the cluster begins a new epoch")
     .requiredOption("--config <file>", "the replica's settings, with the new clusterEpoch and all replicas")
-    .action(context.action((file: string, _options: unknown, command: Command) => restore(context, file, command)));
+    .action(context.runs(restore));
   return snapshot;
 }
 

@@ -43,7 +43,7 @@ export function snatReportCommands(context: Context): readonly Command[] {
     .option("--dip <address>", "only ports of this DIP")
     .option("-t, --tenant <tenant>", "only DIPs of this tenant")
     .option(...STALE)
-    .action(context.action((_options: unknown, command: Command) => reportUsage(context, command)));
+    .action(context.runs(reportUsage));
   const forecast = new Command("forecast")
     .description("when the ports of VIPs run out, and how many VIPs are needed")
     .addOption(formatOption(...TABLE_FORMAT))
@@ -51,7 +51,7 @@ export function snatReportCommands(context: Context): readonly Command[] {
     .option("--window <time>", "period of the past that is used, 1m to 720h", "24h")
     .option("--horizon <time>", "VIPs needed at this time from now, 1m to 8760h", "168h")
     .option(...STALE)
-    .action(context.action((_options: unknown, command: Command) => reportForecast(context, command)));
+    .action(context.runs(reportForecast));
   return [who, usage, forecast];
 }
 

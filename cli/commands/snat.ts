@@ -34,7 +34,7 @@ export function snatCommand(context: Context): Command {
     .option("--dip <address>", "only ports of this DIP")
     .option("-t, --tenant <tenant>", "tenant of the DIP or of the VIP's name")
     .option(...STALE)
-    .action(context.action((_options: unknown, command: Command) => list(context, command)));
+    .action(context.runs(list));
   for (const report of snatReportCommands(context)) snat.addCommand(report);
   return snat;
 }

@@ -22,7 +22,7 @@ export function statusCommand(context: Context): Command {
     .description("health of replicas, MUXes and hosts; exits 3 when something is not as it should be")
     .addOption(formatOption(["table", "wide", "json", "yaml"]))
     .addHelpText("after", COLUMNS_HELP)
-    .action(context.action((_options: unknown, command: Command) => status(context, command)));
+    .action(context.runs(status));
 }
 
 const COLUMNS_HELP = `

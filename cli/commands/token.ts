@@ -28,7 +28,7 @@ export function tokenCommand(context: Context): Command {
     .option("--life <span>", "time until it expires", "24h")
     .option("--uses <count>", "number of servers that may join with it (default: any)")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((options: CreateOptions, command: Command) => create(context, options, command), isChange));
+    .action(context.runsWithOptions(create, isChange));
   token
     .command("list")
     .description("list the tokens, without their secrets")
@@ -38,9 +38,7 @@ export function tokenCommand(context: Context): Command {
     .command("revoke")
     .description("let no further server join with a token")
     .argument("<id>", "id of the token, or the whole token")
-    .action(
-      context.action((id: string, _options: unknown, command: Command) => revoke(context, id, command), isChange),
-    );
+    .action(context.runs(revoke, isChange));
   return token;
 }
 

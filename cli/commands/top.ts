@@ -60,11 +60,7 @@ export function topCommand(context: Context): Command {
     .option("--once", "measure once and end, as with -o json and -o yaml")
     .addOption(formatOption(["table", "json", "yaml"]))
     .addHelpText("after", HELP)
-    .action(
-      context.action((vip: string | undefined, options: TopOptions, command: Command) =>
-        top(context, vip, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(top));
 }
 
 /** The question to the Managers, and how to show its answers. */

@@ -17,7 +17,7 @@ export function versionCommand(context: Context): Command {
     .description("version of this program and of the replicas")
     .option("--client", "only of this program")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(context.action((_options: unknown, command: Command) => version(context, command)));
+    .action(context.runs(version));
 }
 
 async function version(context: Context, command: Command) {

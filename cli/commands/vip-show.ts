@@ -31,11 +31,7 @@ export function vipShowCommand(context: Context): Command {
     .option("-t, --tenant <tenant>", "tenant of the VIPs", DEFAULT_TENANT)
     .option("-A, --all-tenants", "VIPs of all tenants")
     .option(...STALE)
-    .action(
-      context.action((vips: readonly string[], options: ShowOptions, command: Command) =>
-        show(context, vips, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(show));
 }
 
 async function show(context: Context, named: readonly string[], options: ShowOptions, command: Command) {

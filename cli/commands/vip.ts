@@ -28,14 +28,7 @@ export function vipCommand(context: Context): Command {
     .requiredOption("--reason <text>", "reason, shown to others")
     .option("--for <span>", "30s to 24h; default: the VIP's spec.overload.restoreAfterSeconds")
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
-    .action(
-      context.action(
-        (vip: string, options: WithdrawOptions, command: Command) => withdraw(context, vip, options, command),
-        {
-          isChange: true,
-        },
-      ),
-    );
+    .action(context.runsWithOptions(withdraw, { isChange: true }));
   vip
     .command("restore")
     .description("announce the VIP again before its time")

@@ -51,11 +51,7 @@ export function waitCommand(context: Context): Command {
     .option(SELECTOR_FLAGS, "all objects of the types whose labels match")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
     .addOption(outputOption())
-    .action(
-      context.action((words: readonly string[], options: WaitOptions, command: Command) =>
-        wait(context, words, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(wait));
 }
 
 async function wait(context: Context, words: readonly string[], options: WaitOptions, command: Command) {
