@@ -2,7 +2,6 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import type { CallContext } from "../../lib/runtime/env.js";
-import type { ananta } from "../../proto/gen/wire.js";
 import { checkName } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type Command } from "../state/commands/commands.js";
@@ -10,17 +9,13 @@ import { budget, commit } from "./commit.js";
 import { hostConnections } from "./flows/host-connections.js";
 import { whenMuxesHave } from "./in-force.js";
 import { refOf } from "./operator-service.js";
-import type { Parts } from "./parts.js";
+import type { OperatorHandlers } from "./parts.js";
 import { onNewestState, readPoint } from "./read-state.js";
 
 /** Maximum length in characters of the reason for a fence, a withdrawal or a drain. */
 const REASON_MAX = 256;
 
-export async function withdrawVip(
-  { replica }: Parts,
-  request: ananta.v1.WithdrawVipRequest,
-  call: CallContext,
-): Promise<ananta.v1.WithdrawVipResponse.$Properties> {
+export const withdrawVip: OperatorHandlers["withdrawVip"] = async ({ replica }, request, call) => {
   const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant, name: request.name }, "vip");
   const reason = checkReason(request.reason);
   const forSeconds = request.forSeconds;
@@ -29,78 +24,50 @@ export async function withdrawVip(
   const command: Command = { kind: "withdraw-vip", tenant, name, reason, forSeconds, isOverload: false };
   const { index } = await commit(replica, request, call, command, "none");
   return { index };
-}
+};
 
-export async function restoreVip(
-  { replica }: Parts,
-  request: ananta.v1.RestoreVipRequest,
-  call: CallContext,
-): Promise<ananta.v1.RestoreVipResponse.$Properties> {
+export const restoreVip: OperatorHandlers["restoreVip"] = async ({ replica }, request, call) => {
   const { tenant, name } = refOf({ kind: "Vip", tenant: request.tenant, name: request.name }, "vip");
   const { index } = await commit(replica, request, call, { kind: "restore-vip", tenant, name }, "none");
   return { index };
-}
+};
 
-export async function fenceHost(
-  { replica }: Parts,
-  request: ananta.v1.FenceHostRequest,
-  call: CallContext,
-): Promise<ananta.v1.FenceHostResponse.$Properties> {
+export const fenceHost: OperatorHandlers["fenceHost"] = async ({ replica }, request, call) => {
   const reason = checkReason(request.reason);
   const command: Command = { kind: "fence-host", name: checkName(request.host, "host"), reason };
   const { index, value } = await commit(replica, request, call, command, "host-fenced");
   return { ranges: value.ranges, index };
-}
+};
 
-export async function removeHost(
-  { replica }: Parts,
-  request: ananta.v1.RemoveRequest,
-  call: CallContext,
-): Promise<ananta.v1.RemoveResponse.$Properties> {
+export const removeHost: OperatorHandlers["removeHost"] = async ({ replica }, request, call) => {
   const name = checkName(request.name, "name");
   const { index } = await commit(replica, request, call, { kind: "remove-host", name }, "none");
   return { index };
-}
+};
 
-export async function removeMux(
-  { replica }: Parts,
-  request: ananta.v1.RemoveRequest,
-  call: CallContext,
-): Promise<ananta.v1.RemoveResponse.$Properties> {
+export const removeMux: OperatorHandlers["removeMux"] = async ({ replica }, request, call) => {
   const name = checkName(request.name, "name");
   const { index } = await commit(replica, request, call, { kind: "remove-mux", name }, "none");
   return { index };
-}
+};
 
-export async function drainMux(
-  { replica }: Parts,
-  request: ananta.v1.DrainMuxRequest,
-  call: CallContext,
-): Promise<ananta.v1.DrainMuxResponse.$Properties> {
+export const drainMux: OperatorHandlers["drainMux"] = async ({ replica }, request, call) => {
   const name = checkName(request.name, "name");
   const reason = checkReason(request.reason);
   const command: Command = { kind: "drain-mux", name, reason, force: request.force };
   const { index, value, leftMs } = await commit(replica, request, call, command, "mux-drained");
   const { changed, announcing } = value;
   return { index, changed, announcing, inForce: await whenMuxesHave(replica, index, leftMs()) };
-}
+};
 
-export async function undrainMux(
-  { replica }: Parts,
-  request: ananta.v1.UndrainMuxRequest,
-  call: CallContext,
-): Promise<ananta.v1.UndrainMuxResponse.$Properties> {
+export const undrainMux: OperatorHandlers["undrainMux"] = async ({ replica }, request, call) => {
   const command: Command = { kind: "undrain-mux", name: checkName(request.name, "name") };
   const { index, value, leftMs } = await commit(replica, request, call, command, "mux-undrained");
   const { changed, announcing } = value;
   return { index, changed, announcing, inForce: await whenMuxesHave(replica, index, leftMs()) };
-}
+};
 
-export async function drainHost(
-  parts: Parts,
-  request: ananta.v1.DrainHostRequest,
-  call: CallContext,
-): Promise<ananta.v1.DrainHostResponse.$Properties> {
+export const drainHost: OperatorHandlers["drainHost"] = async (parts, request, call) => {
   const { replica } = parts;
   const name = checkName(request.host, "host");
   const command: Command = { kind: "drain-host", name, reason: checkReason(request.reason) };
@@ -111,18 +78,14 @@ export async function drainHost(
   const counting = onNewestState(replica, call, () => hostConnections(parts, { host: name }));
   const connections = await counting.catch(() => ({ answered: false, open: 0 }));
   return { index, changed: value.changed, inForce, connections };
-}
+};
 
-export async function undrainHost(
-  { replica }: Parts,
-  request: ananta.v1.UndrainHostRequest,
-  call: CallContext,
-): Promise<ananta.v1.UndrainHostResponse.$Properties> {
+export const undrainHost: OperatorHandlers["undrainHost"] = async ({ replica }, request, call) => {
   const command: Command = { kind: "undrain-host", name: checkName(request.host, "host") };
   await checkDrainLevel(replica, call);
   const { index, value, leftMs } = await commit(replica, request, call, command, "host-undrained");
   return { index, changed: value.changed, inForce: await whenMuxesHave(replica, index, leftMs()) };
-}
+};
 
 async function checkDrainLevel(replica: ReplicaView, call: CallContext): Promise<void> {
   const { state } = replica;

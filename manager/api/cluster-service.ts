@@ -14,7 +14,7 @@ import { actorOf, recordAction } from "./audit.js";
 import { budget, throwIfRefused } from "./commit.js";
 import { cluster } from "./methods.js";
 import { askReplica } from "./other-replicas.js";
-import type { Parts } from "./parts.js";
+import type { ClusterHandlers, Parts } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 type SnapshotStream = MessageStream<ananta.v1.SnapshotFilePart.$Properties, never>;
@@ -27,16 +27,12 @@ const SNAPSHOT_READ_MS = 5_000;
 const HOST_PORT = /^(\[[0-9a-fA-F:]+\]|[^\s:[\]]+):([0-9]{1,5})$/;
 const ADDRESS_LENGTH_MAX = 255;
 
-export async function listMembers(
-  { replica }: Parts,
-  request: ananta.v1.MembersRequest,
-  call: CallContext,
-): Promise<Members> {
+export const listMembers: ClusterHandlers["members"] = async ({ replica }, request, call) => {
   await readPoint(replica, request.stale, budget(call));
   return membersNow(replica);
-}
+};
 
-export function addReplica(parts: Parts, request: ananta.v1.AddReplicaRequest, call: CallContext): Promise<Members> {
+export const addReplica: ClusterHandlers["addReplica"] = (parts, request, call) => {
   const member = {
     id: checkNode(request.nodeId, "node_id"),
     address: checkAddress(request.raftAddress, "raft_address"),
@@ -46,36 +42,24 @@ export function addReplica(parts: Parts, request: ananta.v1.AddReplicaRequest, c
     throw new AnantaError("INVALID_ARGUMENT", `raft_address and api_address are both ${member.address}`);
   const change = { kind: "add-learner", member } as const;
   return changeMembers(parts, cluster.addReplica, request, call, { change, id: member.id, action: "added" });
-}
+};
 
-export function promoteReplica(
-  parts: Parts,
-  request: ananta.v1.PromoteReplicaRequest,
-  call: CallContext,
-): Promise<Members> {
+export const promoteReplica: ClusterHandlers["promoteReplica"] = (parts, request, call) => {
   const id = checkNode(request.nodeId, "node_id");
   const replacing = request.replacing === 0 ? null : checkNode(request.replacing, "replacing");
   if (replacing === id) throw new AnantaError("INVALID_ARGUMENT", `replacing: node ${id} cannot replace itself`);
   const action = replacing === null ? "promoted" : `promoted in place of ${replacing}`;
   const change = { kind: "promote", id, replacing } as const;
   return changeMembers(parts, cluster.promoteReplica, request, call, { change, id, action });
-}
+};
 
-export function removeReplica(
-  parts: Parts,
-  request: ananta.v1.RemoveReplicaRequest,
-  call: CallContext,
-): Promise<Members> {
+export const removeReplica: ClusterHandlers["removeReplica"] = (parts, request, call) => {
   const id = checkNode(request.nodeId, "node_id");
   const change = { kind: "remove", id } as const;
   return changeMembers(parts, cluster.removeReplica, request, call, { change, id, action: "removed" });
-}
+};
 
-export function transferLeadership(
-  parts: Parts,
-  request: ananta.v1.TransferLeadershipRequest,
-  call: CallContext,
-): Promise<ananta.v1.TransferLeadershipResponse.$Properties> {
+export const transferLeadership: ClusterHandlers["transferLeadership"] = (parts, request, call) => {
   const target = request.nodeId === 0 ? null : checkNode(request.nodeId, "node_id");
   return atLeader(parts, cluster.transferLeadership, request, call, {
     action: "made leader",
@@ -87,13 +71,9 @@ export function transferLeadership(
       return { leader: raft.status().leader ?? 0, before };
     },
   });
-}
+};
 
-export async function raiseFeatureLevel(
-  { replica }: Parts,
-  request: ananta.v1.RaiseFeatureLevelRequest,
-  call: CallContext,
-): Promise<ananta.v1.RaiseFeatureLevelResponse.$Properties> {
+export const raiseFeatureLevel: ClusterHandlers["raiseFeatureLevel"] = async ({ replica }, request, call) => {
   const level = request.featureLevel;
   if (level < 1 || level > FEATURE_LEVEL_MAX) {
     const message = `feature_level: this build supports levels 1 to ${FEATURE_LEVEL_MAX}, not ${level}`;
@@ -108,7 +88,7 @@ export async function raiseFeatureLevel(
     await replica.whenApplied(result.index, budget(call));
   }
   return { featureLevel: state.featureLevel };
-}
+};
 
 /** Sends the bytes of a snapshot file as fast as the caller reads them. */
 export function saveSnapshot({ replica }: Parts, request: ananta.v1.SaveSnapshotRequest, stream: SnapshotStream): void {

@@ -1,21 +1,15 @@
 /** Export of the DNS server's zones for `ananta dns zone`, in pages. */
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../lib/runtime/env.js";
 import { canonicalName } from "../../lib/documents/dns-name.js";
 import { linesOf, linesOfTop, namesOf } from "../dns/master-file.js";
 import { budget } from "./commit.js";
-import type { Parts } from "./parts.js";
+import type { OperatorHandlers } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 /** Number of names in a page: some 100 kB, which take a few ms. */
 const PAGE_NAMES = 1_000;
 
-export async function dnsZone(
-  { replica, dns }: Parts,
-  request: ananta.v1.DnsZoneRequest,
-  call: CallContext,
-): Promise<ananta.v1.DnsZoneResponse.$Properties> {
+export const dnsZone: OperatorHandlers["dnsZone"] = async ({ replica, dns }, request, call) => {
   const text = request.zone;
   const page = request.page;
   if (dns === null)
@@ -38,4 +32,4 @@ export async function dnsZone(
     ageMs,
     nextPage: names.length > shown.length ? (shown.at(-1) ?? "") : "",
   };
-}
+};

@@ -3,7 +3,6 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX, LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import { wireApplyObject, type WireObject } from "../../lib/documents/wire.js";
 import type { ObjectRef, ObjectSpec } from "../../lib/objects/kinds.js";
-import type { CallContext } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { checkOrigin } from "../projection/origin.js";
 import { displayName } from "../state/apply/object-request.js";
@@ -11,30 +10,26 @@ import type { AnyStoredObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { budget } from "./commit.js";
 import { applyObjects, existingObject, refOf } from "./operator-service.js";
-import type { Parts } from "./parts.js";
+import type { OperatorHandlers } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
 const { ApplyRequest } = ananta.v1;
 
-export async function getGeneration(
-  { replica }: Parts,
-  request: ananta.v1.GetRequest,
-  call: CallContext,
-): Promise<ananta.v1.GetGenerationResponse.$Properties> {
+export const getGeneration: OperatorHandlers["getGeneration"] = async ({ replica }, request, call) => {
   const ref = refOf(request.ref ?? {}, "ref");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const current = existingObject(replica.state, ref);
   const generation = request.ref?.generation || current.generation - 1;
   const object = versionOf(replica.state, current, generation, generation);
   return { object, kept: [current.generation, ...replica.state.earlierGenerations(ref)], index, ageMs };
-}
+};
 
 /** A rollback is an Apply, with all its checks. It is refused if the object changes between the read and the write. */
-export async function rollback(
-  parts: Parts,
-  { origin, ref: named, toGeneration, dryRun }: ananta.v1.RollbackRequest,
-  call: CallContext,
-): Promise<ananta.v1.ApplyResponse.$Properties> {
+export const rollback: OperatorHandlers["rollback"] = async (
+  parts,
+  { origin, ref: named, toGeneration, dryRun },
+  call,
+) => {
   const { replica } = parts;
   const ref = refOf(named ?? {}, "ref");
   await readPoint(replica, false, budget(call));
@@ -46,7 +41,7 @@ export async function rollback(
   const object = versionOf(replica.state, current, generation, condition);
   const request = { origin: origin ?? null, objects: [object], dryRun, featureLevel: FEATURE_LEVEL_MAX };
   return applyObjects(parts, ApplyRequest.decode(ApplyRequest.encode(request).finish()), call);
-}
+};
 
 /** Message of a kept generation, with `shown` as its `metadata.generation`. */
 function versionOf(state: StateMachine, current: AnyStoredObject, generation: number, shown: number): WireObject {

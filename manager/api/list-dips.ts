@@ -1,14 +1,11 @@
 /** `ananta dip list`: the machines that hosts run, with their names and identities. */
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Parts } from "./parts.js";
+import type { OperatorHandlers } from "./parts.js";
 
 /** Number of DIPs from which a page ends with its host. The largest page has less than 2 MB. */
 const PAGE_DIPS = 2_000;
 
-export function listDips(
-  { replica: { state } }: Parts,
-  { tenant, afterHostId }: ananta.v1.ListDipsRequest,
-): Promise<ananta.v1.ListDipsResponse.$Properties> {
+export const listDips: OperatorHandlers["listDips"] = ({ replica: { state } }, { tenant, afterHostId }) => {
   const dips: ananta.v1.RunningDip.$Properties[] = [];
   for (const host of state.hosts()) {
     if (host.hostId <= afterHostId) continue;
@@ -21,4 +18,4 @@ export function listDips(
     if (dips.length >= PAGE_DIPS) return Promise.resolve({ dips, lastHostId: host.hostId });
   }
   return Promise.resolve({ dips });
-}
+};

@@ -23,17 +23,13 @@ import { objectPage } from "./objects/pages.js";
 import { leavesOutMaxPorts, withPortLimits } from "./objects/port-limits.js";
 import { warningsOf, wireObject } from "./objects/status.js";
 import { checkVipPrefixes } from "./objects/vip-prefixes.js";
-import type { Parts } from "./parts.js";
+import type { OperatorHandlers } from "./parts.js";
 import { objectsFromWire } from "../../lib/documents/wire.js";
 import { readPoint } from "./read-state.js";
 
 const OBJECTS_MAX = 1_000;
 
-export async function applyObjects(
-  { replica, tenantShares }: Parts,
-  request: ananta.v1.ApplyRequest,
-  call: CallContext,
-): Promise<ananta.v1.ApplyResponse.$Properties> {
+export const applyObjects: OperatorHandlers["apply"] = async ({ replica, tenantShares }, request, call) => {
   const { config, env, state } = replica;
   const messages = checkCount(request.objects, "objects");
   const given = unique(objectsFromWire(messages)).map((object) => (request.create ? asNew(object) : object));
@@ -59,7 +55,7 @@ export async function applyObjects(
   if (problems[0] !== undefined) throw problemsError(problems[0].code, problems);
   if (!request.dryRun) tenantShares.useSession(tenant, checkOrigin(request.origin).session);
   return tenantShares.during({ tenant, objects }, store);
-}
+};
 
 async function write(
   replica: ReplicaView,
@@ -111,11 +107,7 @@ async function checkLevel(replica: ReplicaView, objects: readonly ApplyObject[],
   if (problems.length > 0) throw levelError(problems);
 }
 
-export async function deleteObjects(
-  { replica, tenantShares }: Parts,
-  request: ananta.v1.DeleteRequest,
-  call: CallContext,
-): Promise<ananta.v1.DeleteResponse.$Properties> {
+export const deleteObjects: OperatorHandlers["delete"] = async ({ replica, tenantShares }, request, call) => {
   const command = deletionOf(request);
   const tenant = call.identity?.tenant ?? null;
   if (tenant !== null) {
@@ -125,30 +117,22 @@ export async function deleteObjects(
   const warnings = endedByDeletion(command.objects, replica.state); // before the change
   const { outcomes, index, inForce } = await change(replica, request, call, command);
   return { outcomes, index, inForce, warnings: [...warnings] };
-}
+};
 
-export async function checkDelete(
-  { replica }: Parts,
-  request: ananta.v1.DeleteRequest,
-  call: CallContext,
-): Promise<ananta.v1.CheckDeleteResponse.$Properties> {
+export const checkDelete: OperatorHandlers["checkDelete"] = async ({ replica }, request, call) => {
   const command = deletionOf(request);
   const { index } = await readPoint(replica, false, budget(call));
   const { state } = replica;
   throwIfRefused(state.check(command));
   return { index, warnings: [...endedByDeletion(command.objects, state)] };
-}
+};
 
-export async function getObject(
-  { replica }: Parts,
-  request: ananta.v1.GetRequest,
-  call: CallContext,
-): Promise<ananta.v1.GetResponse.$Properties> {
+export const getObject: OperatorHandlers["get"] = async ({ replica }, request, call) => {
   const ref = refOf(request.ref ?? {}, "ref");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const object = existingObject(replica.state, ref);
   return { object: wireObject(object, replica.state, replica.muxSafeIndex.value), index, ageMs };
-}
+};
 
 export function existingObject(state: ReplicaView["state"], ref: ObjectRef) {
   const object = state.object(ref);
@@ -156,11 +140,7 @@ export function existingObject(state: ReplicaView["state"], ref: ObjectRef) {
   throw new AnantaError("NOT_FOUND", `${ref.kind} "${ref.name}" does not exist in tenant "${ref.tenant}"`);
 }
 
-export async function listObjects(
-  { replica }: Parts,
-  request: ananta.v1.ListRequest,
-  call: CallContext,
-): Promise<ananta.v1.ListResponse.$Properties> {
+export const listObjects: OperatorHandlers["list"] = async ({ replica }, request, call) => {
   const kind = kindOf(request.kind, "kind");
   const selects = selectorOf(request.selector);
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
@@ -173,7 +153,7 @@ export async function listObjects(
     request.limit,
   );
   return { objects: [...objects], nextPage, index, ageMs };
-}
+};
 
 async function change(
   replica: ReplicaView,

@@ -1,4 +1,7 @@
 /** Parts of a replica that the handlers of its API use. */
+import type { CallContext, Method } from "../../lib/runtime/env.js";
+import type { RequestsOf, ServedCallsOf } from "../../lib/runtime/method.js";
+import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaDns } from "../dns/replica-dns.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
@@ -39,3 +42,19 @@ export const createApiState = (replica: ReplicaView): ApiState => ({
   trafficReads: [],
   captureReaders: new Set(),
 });
+
+type Calls<Service> = ServedCallsOf<Service, typeof ananta.v1>;
+
+/** Types of the handlers of a service's unary methods, by the name of the method. */
+type Handlers<Service> = {
+  readonly [Name in keyof Calls<Service>]: Calls<Service>[Name] extends Method<unknown, infer Response>
+    ? (parts: Parts, request: RequestsOf<Service, typeof ananta.v1>[Name], call: CallContext) => Promise<Response>
+    : never;
+};
+
+export type ClusterHandlers = Handlers<ananta.v1.ClusterService>;
+export type EnrolmentHandlers = Handlers<ananta.v1.EnrolmentService>;
+export type OperatorHandlers = Handlers<ananta.v1.OperatorService>;
+export type ReplicaHandlers = Handlers<ananta.v1.ReplicaService>;
+export type ServerHandlers = Handlers<ananta.v1.ServerService>;
+export type SnatHandlers = Handlers<ananta.v1.SnatService>;

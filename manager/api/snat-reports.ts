@@ -2,7 +2,6 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { CallContext } from "../../lib/runtime/env.js";
 import type { HistoryGap, Space } from "../history/history-keys.js";
 import type { OwnershipHistory } from "../history/ownership-history.js";
 import { forecast, stockPoints } from "../history/stock-trend.js";
@@ -16,7 +15,7 @@ import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
 import { snat } from "./methods.js";
 import { gather, type Question } from "./other-replicas.js";
-import type { Parts } from "./parts.js";
+import type { Parts, SnatHandlers } from "./parts.js";
 import { pageOf, spaceOfPage } from "./snat-service.js";
 
 const PORT_MIN = FIRST_RANGE * PORTS_PER_RANGE;
@@ -48,11 +47,7 @@ const PORT_USE: Question<typeof snat.usage, PortsOfShare> = {
   merge: (one, other) => ((other.useAgeMs ?? 0) < (one.useAgeMs ?? 0) ? other : one),
 };
 
-export async function who(
-  { replica }: Parts,
-  request: ananta.v1.SnatWhoRequest,
-  call: CallContext,
-): Promise<ananta.v1.SnatWhoResponse.$Properties> {
+export const who: SnatHandlers["who"] = async ({ replica }, request, call) => {
   const vip = checkAddress(request.vip, "vip");
   const port = request.port;
   if (!(port >= PORT_MIN && port <= PORT_MAX))
@@ -75,13 +70,9 @@ export async function who(
   }
   const gaps = atMs === 0 ? [] : history.gaps().filter((gap) => mayHide(gap, atMs));
   return { intervals, gaps: gaps.map(wireGap), sinceMs: history.sinceMs ?? 0, index, ageMs };
-}
+};
 
-export async function usage(
-  parts: Parts,
-  request: ananta.v1.SnatSharesRequest,
-  call: CallContext,
-): Promise<ananta.v1.SnatSharesResponse.$Properties> {
+export const usage: SnatHandlers["usage"] = async (parts, request, call) => {
   const { replica } = parts;
   const vip = optionalAddress(request.vip, "vip");
   const dip = optionalAddress(request.dip, "dip");
@@ -114,7 +105,7 @@ export async function usage(
     index,
     ageMs,
   };
-}
+};
 
 /** Usage that the DIP's host has reported to this replica; empty without a report. */
 function useOf({ replica, agentStreams }: Parts, { vip, protocol, dip, host }: SnatShare): PortsOfShare {
@@ -123,11 +114,7 @@ function useOf({ replica, agentStreams }: Parts, { vip, protocol, dip, host }: S
   return use === null ? {} : { inUse: use.inUse, onHold: use.onHold, useAgeMs: Math.round(use.ageMs) };
 }
 
-export async function forecastUsage(
-  { replica }: Parts,
-  request: ananta.v1.SnatForecastRequest,
-  call: CallContext,
-): Promise<ananta.v1.SnatForecastResponse.$Properties> {
+export const forecastUsage: SnatHandlers["forecast"] = async ({ replica }, request, call) => {
   const vip = optionalAddress(request.vip, "vip");
   const windowMs = seconds(request.windowSeconds, "window_seconds", WINDOW_SECONDS) * 1_000;
   const horizonMs = seconds(request.horizonSeconds, "horizon_seconds", HORIZON_SECONDS) * 1_000;
@@ -156,7 +143,7 @@ export async function forecastUsage(
       };
     });
   return { forecasts, index, ageMs };
-}
+};
 
 /** Current owner of the range, or its last owner during quarantine, with the start of the ownership. */
 async function ownersNow(

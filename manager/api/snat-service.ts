@@ -16,14 +16,10 @@ import type { Command } from "../state/commands/commands.js";
 import type { SnatFilter, SnatSpace } from "../state/state-machine.js";
 import { noPage } from "./objects/pages.js";
 import { budget, committed } from "./commit.js";
-import type { Parts } from "./parts.js";
+import type { SnatHandlers } from "./parts.js";
 import { readPoint } from "./read-state.js";
 
-export async function register(
-  { replica }: Parts,
-  request: ananta.v1.RegisterRequest,
-  call: CallContext,
-): Promise<ananta.v1.RegisterResponse.$Properties> {
+export const register: SnatHandlers["register"] = async ({ replica }, request, call) => {
   const name = checkName(request.host, "host");
   const bootId = request.bootId;
   if (!isHex128(bootId))
@@ -44,13 +40,9 @@ export async function register(
     refusedRanges: refusedRanges.map((block) => ({ block: encodeBlock(block) })),
     index: result.index,
   };
-}
+};
 
-export async function allocate(
-  { replica }: Parts,
-  request: ananta.v1.AllocateRequest,
-  call: CallContext,
-): Promise<ananta.v1.AllocateResponse.$Properties> {
+export const allocate: SnatHandlers["allocate"] = async ({ replica }, request, call) => {
   const command: Command = {
     kind: "allocate-snat",
     ...(await ownerOf(replica, request, call)),
@@ -62,13 +54,9 @@ export async function allocate(
     "snat-allocated",
   );
   return { blocks: result.value.blocks.map(encodeBlock), index: result.index };
-}
+};
 
-export async function release(
-  { replica }: Parts,
-  request: ananta.v1.ReleaseRequest,
-  call: CallContext,
-): Promise<ananta.v1.ReleaseResponse.$Properties> {
+export const release: SnatHandlers["release"] = async ({ replica }, request, call) => {
   const blocks = releasedBlocks(request.blocks, "blocks");
   const command: Command = { kind: "release-snat", ...(await ownerOf(replica, request, call)), blocks };
   const result = committed(
@@ -76,13 +64,9 @@ export async function release(
     "snat-released",
   );
   return { ranges: result.value.ranges, index: result.index };
-}
+};
 
-export async function listPorts(
-  { replica }: Parts,
-  request: ananta.v1.ListSnatRequest,
-  call: CallContext,
-): Promise<ananta.v1.ListSnatResponse.$Properties> {
+export const listPorts: SnatHandlers["list"] = async ({ replica }, request, call) => {
   const filter = filterShape(request);
   const after = spaceOfPage(request.page);
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
@@ -102,7 +86,7 @@ export async function listPorts(
     freeInSeconds: block.freeAtMs === null ? 0 : Math.max(0, Math.ceil((block.freeAtMs - state.clusterTimeMs) / 1_000)),
   }));
   return { blocks, nextPage: pageOf(end), index, ageMs };
-}
+};
 
 /** Finds the host and the DIP of a request in the state applied here. `apply` checks them again. */
 async function ownerOf(

@@ -9,7 +9,7 @@ import type { CallContext } from "../../../lib/runtime/env.js";
 import { checkName } from "../../projection/registration.js";
 import { actorOf, recordAction } from "../audit.js";
 import { keyOfHost, keyOfMux } from "../other-replicas.js";
-import type { Parts } from "../parts.js";
+import type { OperatorHandlers, Parts, ReplicaHandlers } from "../parts.js";
 import { type Answer, askPlaces, askPlacesHere, type Places } from "./ask-places.js";
 import { capturePlan, liveMuxes } from "./capture-places.js";
 
@@ -20,11 +20,7 @@ const READERS_MAX = 1_024;
 
 type Response = ananta.v1.CaptureResponse.$Properties;
 
-export async function startCapture(
-  parts: Parts,
-  request: ananta.v1.StartCaptureRequest,
-  call: CallContext,
-): Promise<Response> {
+export const startCapture: OperatorHandlers["startCapture"] = async (parts, request, call) => {
   const name = checkName(request.name, "name");
   const { filter, trigger } = request;
   parseFilter(filter); // throws INVALID_ARGUMENT
@@ -47,7 +43,7 @@ export async function startCapture(
   // Recorded first: nobody reads packets without a trace, even if this replica fails now.
   await recordAction(parts.replica, call, { action: "captured", subject });
   return ask(parts, places, { start });
-}
+};
 
 /** Hosts that had no part in an earlier capture would accept its name. MUXes take part in all captures. */
 async function refuseNameOfOther(
@@ -61,11 +57,7 @@ async function refuseNameOfOther(
     throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
 }
 
-export async function stopCapture(
-  parts: Parts,
-  request: ananta.v1.StopCaptureRequest,
-  call: CallContext,
-): Promise<Response> {
+export const stopCapture: OperatorHandlers["stopCapture"] = async (parts, request, call) => {
   const name = checkName(request.name, "name");
   const { places } = await ask(parts, allPlaces(parts), { stop: name });
   const has = ({ captures }: ananta.v1.CapturePlace.$Properties): boolean => (captures ?? []).length > 0;
@@ -73,17 +65,13 @@ export async function stopCapture(
   if (!found.some(has)) throw new AnantaError("NOT_FOUND", `no MUX or host that answers has a capture "${name}"`);
   await recordAction(parts.replica, call, { action: "stopped", subject: { kind: "Capture", tenant: "", name } });
   return { places: found };
-}
+};
 
 export function listCaptures(parts: Parts): Promise<Response> {
   return ask(parts, allPlaces(parts), { list: true });
 }
 
-export async function readCapture(
-  parts: Parts,
-  request: ananta.v1.ReadCaptureRequest,
-  call: CallContext,
-): Promise<ananta.v1.ReadCaptureResponse.$Properties> {
+export const readCapture: OperatorHandlers["readCapture"] = async (parts, request, call) => {
   const name = checkName(request.name, "name");
   const place = checkName(request.place, "place");
   if (request.kind !== "mux" && request.kind !== "host")
@@ -97,14 +85,10 @@ export async function readCapture(
   // The codes are those of an `AnantaError` there.
   if (answer.code) throw new AnantaError(answer.code as ErrorCode, `${place}: ${answer.reason ?? ""}`);
   return { packets: answer.packets ?? [], next: answer.next ?? 0, end: answer.end ?? 0 };
-}
+};
 
 /** Answers another replica, which has recorded the action. In plain text anyone may call, so that is checked. */
-export async function askCaptures(
-  parts: Parts,
-  request: ananta.v1.AskCapturesRequest,
-  call: CallContext,
-): Promise<ananta.v1.AskCapturesResponse.$Properties> {
+export const askCaptures: ReplicaHandlers["askCaptures"] = async (parts, request, call) => {
   const { start, stop, read } = request.question ?? {};
   const name = start?.name ?? stop ?? read?.name ?? null;
   if (name !== null && !(await parts.tickets.isFromReplica(call, request.passedOnBy))) {
@@ -113,7 +97,7 @@ export async function askCaptures(
     else await recordAction(parts.replica, call, { action: start ? "captured" : "stopped", subject });
   }
   return askPlacesHere(parts, request);
-}
+};
 
 async function recordReader(parts: Parts, name: string, call: CallContext): Promise<void> {
   const key = `${name} ${actorOf(call)}`;

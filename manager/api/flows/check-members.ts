@@ -6,12 +6,11 @@ import type { PoolObject, VipObject } from "../../state/objects.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import { operator } from "../methods.js";
 import { gather, type Question } from "../other-replicas.js";
-import type { Parts } from "../parts.js";
+import type { OperatorHandlers, Parts } from "../parts.js";
 import { checkFlow } from "./explain-flow.js";
 import type { FlowTuple } from "./flow-decision.js";
 import { natTarget, poolOf, type PoolPort, portsOfRule } from "./served-ports.js";
 
-type Response = ananta.v1.CheckMembersResponse.$Properties;
 type Member = ananta.v1.MemberCheck.$Properties;
 type FlowCheck = ananta.v1.FlowCheck.$Properties;
 
@@ -33,7 +32,7 @@ const CHECKS: Question<typeof operator.checkMembers, Member> = {
   answersIn: ({ members }) => (members ?? []).filter(({ answered }) => answered).map((one) => [one.dip ?? "", one]),
 };
 
-export async function checkMembers(parts: Parts, request: ananta.v1.CheckMembersRequest): Promise<Response> {
+export const checkMembers: OperatorHandlers["checkMembers"] = async (parts, request) => {
   const flow = checkFlow(request.flow ?? {});
   const target = targetOf(parts.replica.state, flow);
   if (target === null) return {};
@@ -48,7 +47,7 @@ export async function checkMembers(parts: Parts, request: ananta.v1.CheckMembers
     members: (await asked).map((member) => answers.get(member.dip ?? "") ?? member),
     leftOut: Math.max(0, target.members.length - MEMBERS_MAX),
   };
-}
+};
 
 async function askHosts(
   { replica, agentStreams }: Parts,

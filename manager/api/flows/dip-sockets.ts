@@ -4,7 +4,7 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { operator } from "../methods.js";
 import { answerOf, gather, type Question } from "../other-replicas.js";
-import type { Parts } from "../parts.js";
+import type { OperatorHandlers } from "../parts.js";
 import { servedPorts } from "./served-ports.js";
 
 const SOCKETS: Question<typeof operator.dipSockets, ananta.v1.MachineSockets.$Properties> = {
@@ -13,10 +13,7 @@ const SOCKETS: Question<typeof operator.dipSockets, ananta.v1.MachineSockets.$Pr
   answersIn: ({ host, sockets }) => answerOf(host ?? "", sockets),
 };
 
-export async function dipSockets(
-  { replica, agentStreams }: Parts,
-  request: ananta.v1.DipSocketsRequest,
-): Promise<ananta.v1.DipSocketsResponse.$Properties> {
+export const dipSockets: OperatorHandlers["dipSockets"] = async ({ replica, agentStreams }, request) => {
   const { state } = replica;
   const tenant = request.tenant || "default";
   const address = parseIpAddress(request.dip);
@@ -32,4 +29,4 @@ export async function dipSockets(
   });
   const sockets = answers.get(host.name);
   return { host: host.name, served, ...(sockets === undefined ? {} : { sockets }) };
-}
+};

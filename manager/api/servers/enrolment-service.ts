@@ -9,7 +9,6 @@
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles } from "../../../lib/core/join-token.js";
-import type { CallContext } from "../../../lib/runtime/env.js";
 import { provenKey, secretHashOf, type ProofPurpose } from "../../../lib/runtime/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
@@ -18,14 +17,14 @@ import type { SiteAuthority } from "../../servers/site-authority.js";
 import { admit, type Join, removedError } from "../../state/servers/admission.js";
 import type { ServerChange } from "../../state/servers/server-changes.js";
 import type { Server } from "../../state/servers/server-table.js";
-import type { Parts } from "../parts.js";
+import type { EnrolmentHandlers, Parts } from "../parts.js";
 import { onNewestState } from "../read-state.js";
 import { remove } from "./removal.js";
 import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
 type Enrolment = ananta.v1.Enrolment.$Properties;
 
-export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: CallContext): Promise<Enrolment> {
+export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   const { replica } = parts;
   const { state } = replica;
   const { authority, publicKey } = caller(parts, request.proof, "join");
@@ -50,29 +49,25 @@ export async function join(parts: Parts, request: ananta.v1.JoinRequest, call: C
   const server = member(replica, publicKey);
   const enrolment = await enrolmentOf(replica, authority, server);
   return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
-}
+};
 
-export function renew(parts: Parts, { proof, dryRun }: ananta.v1.RenewRequest, call: CallContext): Promise<Enrolment> {
+export const renew: EnrolmentHandlers["renew"] = (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
   const { authority, publicKey } = caller(parts, proof, "renew");
   return onNewestState(replica, call, async () => {
     const server = member(replica, publicKey);
     return dryRun ? {} : enrolmentOf(replica, authority, server);
   });
-}
+};
 
-export async function leave(
-  parts: Parts,
-  { proof, dryRun }: ananta.v1.LeaveRequest,
-  call: CallContext,
-): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
   const { publicKey } = caller(parts, proof, "leave");
   // A Manager that was removed has no newer state, and needs none.
   if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(parts, call);
   const server = replica.state.servers.withKey(publicKey);
   return server === null ? {} : remove(replica, call, { server, actor: `server/${server.name}`, dryRun });
-}
+};
 
 function caller(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose) {
   const authority = authorityOf(parts);

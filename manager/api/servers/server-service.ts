@@ -2,13 +2,12 @@
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles, isTokenId, SERVER_ROLES } from "../../../lib/core/join-token.js";
-import type { CallContext } from "../../../lib/runtime/env.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { type Token, tokenState } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
-import type { Parts } from "../parts.js";
+import type { ServerHandlers } from "../parts.js";
 import { remove } from "./removal.js";
 import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
@@ -19,11 +18,7 @@ const ownAddresses = ({ config }: ReplicaView) => config.replicas.find(({ nodeId
 
 const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(":") + 1));
 
-export async function registerFounder(
-  parts: Parts,
-  _request: ananta.v1.RegisterFounderRequest,
-  call: CallContext,
-): Promise<ananta.v1.RegisterFounderResponse.$Properties> {
+export const registerFounder: ServerHandlers["registerFounder"] = async (parts, _request, call) => {
   const { replica } = parts;
   const { publicKey, name, address, roles } = authorityOf(parts).own;
   const { nodeId, raftAddress, apiAddress } = ownAddresses(replica);
@@ -33,37 +28,29 @@ export async function registerFounder(
   const change = { kind: "join", server, token: null, nodeIdMin: nodeId, nowMs: wallMsOf(replica) } as const;
   if (replica.state.servers.withKey(publicKey) === null) await commitChange(replica, call, actorOf(call), change);
   return { server: serverMessage(replica, replica.state.servers.withKey(publicKey)!) }; // servers are never deleted
-}
+};
 
-export async function listServers(
-  parts: Parts,
-  { stale }: ananta.v1.ListServersRequest,
-  call: CallContext,
-): Promise<ananta.v1.ListServersResponse.$Properties> {
+export const listServers: ServerHandlers["listServers"] = async (parts, { stale }, call) => {
   const { replica } = parts;
   if (!stale) await newestState(parts, call);
   const present = replica.state.servers.all().filter(({ phase }) => phase !== "removed");
   return { servers: present.map((server) => serverMessage(replica, server)) };
-}
+};
 
-export async function removeServer(
-  parts: Parts,
-  { name, dryRun, passedOn }: ananta.v1.RemoveServerRequest,
-  call: CallContext,
-): Promise<ananta.v1.RemoveServerResponse.$Properties> {
+export const removeServer: ServerHandlers["removeServer"] = async (parts, { name, dryRun, passedOn }, call) => {
   const { replica } = parts;
   checkName(name, "name");
   await newestState(parts, call);
   const server = replica.state.servers.named(name);
   if (server === null) throw new AnantaError("NOT_FOUND", `no server is named ${name}; ananta server list shows them`);
   return remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn });
-}
+};
 
-export async function createToken(
-  parts: Parts,
-  { id, secretHash, roles, lifeSeconds, usesMax }: ananta.v1.CreateTokenRequest,
-  call: CallContext,
-): Promise<ananta.v1.CreateTokenResponse.$Properties> {
+export const createToken: ServerHandlers["createToken"] = async (
+  parts,
+  { id, secretHash, roles, lifeSeconds, usesMax },
+  call,
+) => {
   const { replica } = parts;
   const { pin } = authorityOf(parts);
   if (!/^[0-9a-f]{64}$/.test(secretHash))
@@ -85,29 +72,21 @@ export async function createToken(
     pin,
     apiAddress: ownAddresses(replica).apiAddress,
   };
-}
+};
 
-export async function listTokens(
-  parts: Parts,
-  _request: ananta.v1.ListTokensRequest,
-  call: CallContext,
-): Promise<ananta.v1.ListTokensResponse.$Properties> {
+export const listTokens: ServerHandlers["listTokens"] = async (parts, _request, call) => {
   const { replica } = parts;
   await newestState(parts, call);
   return { tokens: replica.state.servers.tokens().flatMap((token) => tokenMessage(replica, token) ?? []) };
-}
+};
 
-export async function revokeToken(
-  parts: Parts,
-  { id }: ananta.v1.RevokeTokenRequest,
-  call: CallContext,
-): Promise<ananta.v1.RevokeTokenResponse.$Properties> {
+export const revokeToken: ServerHandlers["revokeToken"] = async (parts, { id }, call) => {
   const { replica } = parts;
   checkTokenId(id);
   await newestState(parts, call);
   await commitChange(replica, call, actorOf(call), { kind: "revoke-token", id });
   return { token: tokenMessage(replica, replica.state.servers.token(id)) };
-}
+};
 
 function checkTokenId(id: string): string {
   if (isTokenId(id)) return id;
