@@ -10,6 +10,7 @@
  * This file has the transports: TCP, TLS and UDP. `PROBE_PROTOCOLS` says what a probe sends and accepts.
  */
 import type { DipId } from "../../lib/core/brands.js";
+import { joined } from "../../lib/core/bytes.js";
 import { PROBE_PROTOCOLS, type ProbeExchange } from "../../lib/core/probe-protocols.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
@@ -111,7 +112,7 @@ export class Prober {
               this.#checkOutcome(current);
             },
             plain: (bytes) => {
-              current.plain = joined(current.plain, bytes);
+              current.plain = joined([current.plain, bytes]);
               this.#checkOutcome(current);
             },
             failed: (reason) => {
@@ -223,11 +224,4 @@ function timeoutReason({ tcp, tls, isSecured }: Attempt): string {
   if (tcp.state === "opening") return "timed out: no answer to SYN";
   if (tls !== null && !isSecured) return "timed out in the TLS handshake";
   return "timed out: connected, but no answer";
-}
-
-function joined(a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> {
-  const both = new Uint8Array(a.length + b.length);
-  both.set(a);
-  both.set(b, a.length);
-  return both;
 }

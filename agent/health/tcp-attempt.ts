@@ -6,6 +6,7 @@
  *
  * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe.
  */
+import { joined } from "../../lib/core/bytes.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { buildSegment } from "../dataplane/segment.js";
 import {
@@ -53,10 +54,7 @@ export class TcpAttempt {
   }
 
   send(bytes: Uint8Array, nowMs: number): void {
-    const joined = new Uint8Array(this.#unsent.length + bytes.length);
-    joined.set(this.#unsent);
-    joined.set(bytes, this.#unsent.length);
-    this.#unsent = joined;
+    this.#unsent = joined([this.#unsent, bytes]);
     this.#flush(nowMs);
   }
 
@@ -124,10 +122,7 @@ export class TcpAttempt {
     if (skip >= 0 && skip <= bytes) {
       const fresh = new Uint8Array(view.buffer, view.byteOffset + header.payloadOffset + skip, bytes - skip);
       const room = Math.min(fresh.length, RECEIVED_MAX - this.received.length);
-      const joined = new Uint8Array(this.received.length + room);
-      joined.set(this.received);
-      joined.set(fresh.subarray(0, room), this.received.length);
-      this.received = joined;
+      this.received = joined([this.received, fresh.subarray(0, room)]);
       this.#receiveNext = (this.#receiveNext + fresh.length + (isLast ? 1 : 0)) >>> 0;
       if (isLast) this.state = "closed";
     }

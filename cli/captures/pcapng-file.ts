@@ -2,6 +2,7 @@
  * Converts captured packets into a pcapng file. Each place on the way of a packet is an interface, such as "host-1
  * to-machine", and the comment of a packet says the same in words.
  */
+import { joined } from "../../lib/core/bytes.js";
 import { pcapngInterface, pcapngPacket, pcapngSection } from "../../lib/packet/pcapng.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { CapturedPacket } from "./captured-packets.js";
@@ -46,14 +47,4 @@ export async function* pcapngFile(packets: AsyncIterable<CapturedPacket>): Async
     bytes = 0;
   }
   yield joined(blocks);
-}
-
-function joined(blocks: readonly Uint8Array[]): Uint8Array {
-  const bytes = new Uint8Array(blocks.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  for (const block of blocks) {
-    bytes.set(block, at);
-    at += block.length;
-  }
-  return bytes;
 }

@@ -54,16 +54,6 @@ export function pcapngInterface(interfaceName: string): Uint8Array {
   });
 }
 
-/** Blocks at the start of a file with one interface, for example "mux-1". */
-export function pcapngFileHeader(interfaceName: string): Uint8Array {
-  const section = pcapngSection();
-  const description = pcapngInterface(interfaceName);
-  const bytes = new Uint8Array(section.length + description.length);
-  bytes.set(section);
-  bytes.set(description, section.length);
-  return bytes;
-}
-
 export interface PcapngPacketOptions {
   /** Number of the interface; default 0. */
   readonly interfaceIndex?: number;

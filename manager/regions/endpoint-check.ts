@@ -9,6 +9,7 @@
  */
 import { parseIpAddress, unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
+import { joined } from "../../lib/core/bytes.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
 import type { Env, ServiceConnection } from "../../lib/runtime/env.js";
@@ -109,7 +110,7 @@ function connectAndJudge(
         },
         ready: () => connection?.send(httpRequest(check, name)),
         received: (bytes) => {
-          if (received.length < ANSWER_BYTES_MAX) received = joined(received, bytes);
+          if (received.length < ANSWER_BYTES_MAX) received = joined([received, bytes]);
           const outcome = judgeHttp(check, received);
           if (outcome !== null) end(outcome);
           else if (received.length >= ANSWER_BYTES_MAX) end({ ok: false, reason: "the answer is not HTTP" });
@@ -118,11 +119,4 @@ function connectAndJudge(
       },
     );
   });
-}
-
-function joined(a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> {
-  const both = new Uint8Array(a.length + b.length);
-  both.set(a);
-  both.set(b, a.length);
-  return both;
 }

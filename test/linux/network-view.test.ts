@@ -1,11 +1,11 @@
 /** Messages of the kernel about interfaces, and what MUX and Host Agent derive from them. */
 import { beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
+import { joined } from "../../lib/core/bytes.js";
 import {
   AF_INET,
   AF_INET6,
   attribute,
-  joined,
   neighbourRequest,
   netlinkMessages,
   routeMessage,

@@ -7,7 +7,7 @@ import { afterAll, describe, expect, it } from "vitest";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
 import { pcapFileHeader, pcapRecord, readPcap } from "../../lib/packet/pcap.js";
-import { pcapngFileHeader, pcapngPacket } from "../../lib/packet/pcapng.js";
+import { pcapngInterface, pcapngPacket, pcapngSection } from "../../lib/packet/pcapng.js";
 import { encapsulate, tcp, udp } from "./packet-kit.js";
 
 const inner = tcp("198.51.100.7:40000", "203.0.113.10:80", "S", { mss: 1_440 });
@@ -25,7 +25,8 @@ const PACKETS = [
 const join2 = (parts: readonly Uint8Array[]): Uint8Array => Uint8Array.from(parts.flatMap((part) => [...part]));
 const pcap = join2([pcapFileHeader(), ...PACKETS.map((packet, i) => pcapRecord(packet, 1_000 + i))]);
 const pcapng = join2([
-  pcapngFileHeader("mux-1"),
+  pcapngSection(),
+  pcapngInterface("mux-1"),
   ...PACKETS.map((packet, i) => pcapngPacket(packet, 1_000 + i, `verdict ${i}`)),
 ]);
 

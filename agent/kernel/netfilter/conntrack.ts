@@ -1,5 +1,6 @@
 /** Deletes entries of the kernel's connection tracking (linux/netfilter/nfnetlink_conntrack.h). */
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { joined } from "../../../lib/core/bytes.js";
 import {
   addressBytes,
   addressText,
@@ -7,7 +8,6 @@ import {
   AF_INET6,
   attribute,
   attributes,
-  joined,
   NLM_F_DUMP,
 } from "../../../lib/linux/network/netlink-messages.js";
 import { askNetfilter, NETFILTER_HEADER_BYTES, netfilterHeader } from "./netfilter-socket.js";

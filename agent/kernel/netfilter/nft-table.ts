@@ -9,7 +9,8 @@
  */
 import { type ChildProcess, execFile, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { attribute, joined, NLM_F_DUMP } from "../../../lib/linux/network/netlink-messages.js";
+import { joined } from "../../../lib/core/bytes.js";
+import { attribute, NLM_F_DUMP } from "../../../lib/linux/network/netlink-messages.js";
 import { askNetfilter, netfilterHeader } from "./netfilter-socket.js";
 
 const NFT_MSG_GETTABLE = 0xa01;

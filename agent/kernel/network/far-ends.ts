@@ -4,10 +4,10 @@
  * is needed, only CAP_NET_ADMIN.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { joined } from "../../../lib/core/bytes.js";
 import {
   attribute,
   attributes,
-  joined,
   type NetlinkMessage,
   NLM_F_DUMP,
   routeMessage,

@@ -2,7 +2,8 @@
  * Facts about an interface's driver, from ethtool's ioctl and from the netdev family of generic netlink (Linux 6.3 and
  * later).
  */
-import { attribute, attributes, joined } from "./netlink-messages.js";
+import { joined } from "../../core/bytes.js";
+import { attribute, attributes } from "./netlink-messages.js";
 import { NETLINK_GENERIC, NetlinkError, NetlinkSocket } from "./netlink-socket.js";
 import { checked, close, ioctl, mapMemory, socket } from "../system.js";
 

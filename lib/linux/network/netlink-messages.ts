@@ -7,6 +7,7 @@
  */
 import { formatIpv4, formatIpv6, parseIpv4, parseIpv6 } from "../../core/address.js";
 import type { IpAddress, Ipv4 } from "../../core/brands.js";
+import { joined } from "../../core/bytes.js";
 
 export const NETLINK_HEADER_BYTES = 16;
 export const NLMSG_ERROR = 2;
@@ -301,16 +302,6 @@ export function attribute(type: number, value: Uint8Array): Uint8Array {
   view.setUint16(0, 4 + value.length, true);
   view.setUint16(2, type, true);
   bytes.set(value, 4);
-  return bytes;
-}
-
-export function joined(parts: readonly Uint8Array[]): Uint8Array {
-  const bytes = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
-  let at = 0;
-  for (const part of parts) {
-    bytes.set(part, at);
-    at += part.length;
-  }
   return bytes;
 }
 

@@ -1,6 +1,7 @@
 /** Asks the kernel for its route to one destination, as `ip route get fibmatch` does (rtnetlink(7)). */
 import type { IpAddress } from "../../core/brands.js";
-import { addressBytes, addressText, AF_INET, AF_INET6, attribute, attributes, joined } from "./netlink-messages.js";
+import { joined } from "../../core/bytes.js";
+import { addressBytes, addressText, AF_INET, AF_INET6, attribute, attributes } from "./netlink-messages.js";
 import type { NetlinkRequest, NetlinkSocket } from "./netlink-socket.js";
 
 export interface RouteQuery {
