@@ -4,8 +4,9 @@
  *
  *     section header | interface: raw IP, microseconds | packet, comment | packet, comment | ...
  */
-import { LINKTYPE_RAW } from "./pcap.js";
 
+/** Packets begin with their IP header. */
+export const LINKTYPE_RAW = 101;
 const BLOCK_SECTION = 0x0a0d0d0a;
 const BLOCK_INTERFACE = 1;
 const BLOCK_ENHANCED_PACKET = 6;

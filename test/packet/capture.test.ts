@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
-import { pcapFileHeader, pcapRecord, readPcap } from "../../lib/packet/pcap.js";
 import { pcapngInterface, pcapngPacket, pcapngSection } from "../../lib/packet/pcapng.js";
 import { encapsulate, tcp, udp } from "./packet-kit.js";
+import { pcapFileHeader, pcapRecord, readPcap } from "./pcap.js";
 
 const inner = tcp("198.51.100.7:40000", "203.0.113.10:80", "S", { mss: 1_440 });
 const PACKETS = [

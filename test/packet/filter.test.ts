@@ -10,8 +10,8 @@ import { buildIpv6Packet } from "../../lib/packet/build.js";
 import { parseFilter } from "../../lib/packet/filter/parse-filter.js";
 import { clearTransport, createPacketHeader } from "../../lib/packet/header.js";
 import { parseIpHeader, parsePorts } from "../../lib/packet/parse.js";
-import { pcapFileHeader, pcapRecord } from "../../lib/packet/pcap.js";
 import { tcp, udp } from "./packet-kit.js";
+import { pcapFileHeader, pcapRecord } from "./pcap.js";
 
 const ipv6 = (from: string, to: string, protocol: number, ipv4Packet: Uint8Array): Uint8Array =>
   buildIpv6Packet({

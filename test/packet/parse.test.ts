@@ -3,8 +3,8 @@ import { NO_FAULT, PACKET_FAULTS } from "../../lib/packet/fault.js";
 import { createPacketHeader } from "../../lib/packet/ipv4.js";
 import { parsePacket } from "../../lib/packet/parse.js";
 import { clampMss, readTimestamp } from "../../lib/packet/tcp.js";
-import { pcapFileHeader, pcapRecord } from "../../lib/packet/pcap.js";
 import { read, tcp, udp } from "./packet-kit.js";
+import { pcapFileHeader, pcapRecord } from "./pcap.js";
 
 const SYN = tcp("198.51.100.7:40000", "203.0.113.10:80", "S", { mss: 1460 });
 const DATAGRAM = udp("198.51.100.7:40000", "203.0.113.10:53");

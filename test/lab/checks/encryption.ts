@@ -1,6 +1,6 @@
 /** Connections between Managers, MUXes, Host Agents and operators. The site requires TLS. */
 import { readFileSync } from "node:fs";
-import { readPcap } from "../../../lib/packet/pcap.js";
+import { readPcap } from "../../packet/pcap.js";
 import { ananta } from "../site/ananta.js";
 import { pool, vipOnly } from "../site/objects.js";
 import { CONTAINER, inFolder } from "../site/plan.js";

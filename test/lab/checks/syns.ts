@@ -1,8 +1,8 @@
 /** Many SYNs of the client in a capture file, for tcpreplay. */
 import { parseIpv4 } from "../../../lib/core/address.js";
 import { buildTcpPacket } from "../../../lib/packet/build.js";
-import { pcapFileHeader, pcapRecord } from "../../../lib/packet/pcap.js";
 import { TCP_SYN } from "../../../lib/packet/tcp.js";
+import { pcapFileHeader, pcapRecord } from "../../packet/pcap.js";
 import { hardwareAddress, type End } from "../site/network.js";
 import { CLIENT } from "../site/plan.js";
 

@@ -3,9 +3,10 @@
  * microseconds. The reader also accepts files of other tools: either byte order, micro- or nanoseconds, any link type.
  * This module converts bytes only; callers read and write the files.
  */
+import { LINKTYPE_RAW } from "../../lib/packet/pcapng.js";
+
 const MAGIC_MICROSECONDS = 0xa1b2c3d4;
 const MAGIC_NANOSECONDS = 0xa1b23c4d;
-export const LINKTYPE_RAW = 101;
 const SNAP_BYTES = 65_535;
 const FILE_HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 16;
