@@ -14,16 +14,16 @@
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
+import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import { AuditShares, type ChangeId } from "./audit-shares.js";
 import { changesOf, type Change, type StateAfter } from "./changes.js";
 import { ConfirmedTime } from "./confirmed-time.js";
-import { DelayedWriter } from "./delayed-writer.js";
 import { bytes, endOf, gapKey, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
-import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
+import { putRecord, readRecord, readRecords } from "./records.js";
+import { type HistoryOptions, StoredHistory } from "./stored-history.js";
 
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
@@ -62,10 +62,7 @@ const entryKey = (index: LogIndex): string => `${PREFIX}${pad(index, 16)}/`;
 const keyOf = ({ index, position }: ChangeId): string => `${entryKey(index)}${pad(position, 6)}`;
 const ALL = { gte: bytes(PREFIX), lt: bytes(endOf(PREFIX)) };
 
-export class ChangeHistory {
-  readonly #store: Store;
-  readonly #clock: Clock;
-  readonly #log: Log;
+export class ChangeHistory extends StoredHistory {
   readonly #settings: AuditSettings;
   /** Number of stored changes. */
   #count: number;
@@ -78,17 +75,13 @@ export class ChangeHistory {
   /** Wall clock in ms of the newest entry; null: none since the start. */
   #wallMs: number | null = null;
   readonly #confirmed = new ConfirmedTime();
-  readonly #writer: DelayedWriter;
 
   private constructor(
-    options: { readonly store: Store; readonly clock: Clock; readonly log: Log; readonly settings: AuditSettings },
+    options: HistoryOptions & { readonly settings: AuditSettings },
     stored: { readonly through: LogIndex; readonly count: number; readonly gaps: readonly HistoryGap[] },
   ) {
-    this.#store = options.store;
-    this.#clock = options.clock;
-    this.#log = options.log;
+    super("history of changes", options);
     this.#settings = options.settings;
-    this.#writer = new DelayedWriter({ ...options, name: "history of changes", write: () => this.#write() });
     this.#through = stored.through;
     this.#count = stored.count;
     this.#gaps = stored.gaps;
@@ -120,11 +113,6 @@ export class ChangeHistory {
     }
   }
 
-  /** Failure of the store, or null. */
-  get failure(): AnantaError | null {
-    return this.#writer.failure;
-  }
-
   /** Entries whose changes may be missing, in order. */
   gaps(): readonly HistoryGap[] {
     return this.#gaps;
@@ -139,42 +127,42 @@ export class ChangeHistory {
     if (batch.index <= this.#through) return; // (H1)
     this.#through = batch.index;
     this.#wallMs = wallMs;
-    this.#confirmed.note(wallMs, this.#clock.nowMs());
+    this.#confirmed.note(wallMs, this.clock.nowMs());
     const changes = changesOf(batch, commands, wallMs, state);
-    if (changes.length === 0 || this.#writer.failure !== null) return;
+    if (changes.length === 0 || this.failure !== null) return;
     this.#pending.push(...changes);
-    this.#writer.schedule();
+    this.schedule();
   }
 
   /** Records that a snapshot replaced the state, which leaves a gap (H2), unless its entries were seen before. */
   restored(index: LogIndex): void {
     if (index <= this.#through) return;
-    const gap = { fromIndex: this.#through, untilIndex: index, fromMs: this.#wallMs, untilMs: this.#clock.wallMs() };
+    const gap = { fromIndex: this.#through, untilIndex: index, fromMs: this.#wallMs, untilMs: this.clock.wallMs() };
     this.#through = index;
     this.#gaps = [...this.#gaps, gap];
-    this.#writer.schedule();
+    this.schedule();
   }
 
   /** Records the current index before a snapshot of the state is made, because a restart may begin there. */
   saved(): void {
-    this.#writer.schedule();
+    this.schedule();
   }
 
   /** Returns one page of about `most` changes before the entry `before`; null: the newest ones. */
   async find(filter: ChangeFilter, before: LogIndex | null, most: number): Promise<ChangePage> {
     await this.flush();
-    if (this.#writer.failure !== null) throw this.#writer.failure;
+    if (this.failure !== null) throw this.failure;
     const changes: Change[] = [];
     let examined = 0;
     let index: LogIndex | null = null;
     const range = { ...ALL, ...(before === null ? {} : { lt: bytes(entryKey(before)) }), reverse: true };
-    for await (const [, value] of readRecords(this.#store, this.#log, range)) {
+    for await (const [, value] of readRecords(this.store, this.log, range)) {
       const change = JSON.parse(value) as Change;
       const isFull = examined >= EXAMINED_MAX || changes.length >= most;
       if (isFull && index !== null && change.index < index) return { changes, next: index };
       index = change.index;
       if (matches(change, filter)) changes.push(change);
-      if (++examined % RECORDS_PER_TURN === 0) await nextTurn(this.#clock);
+      if (++examined % RECORDS_PER_TURN === 0) await nextTurn(this.clock);
     }
     return { changes, next: null };
   }
@@ -186,28 +174,13 @@ export class ChangeHistory {
     await this.flush();
   }
 
-  /** Resolves when all changes so far are written, or cannot be. */
-  flush(): Promise<void> {
-    return this.#writer.flush();
-  }
-
-  /** All records, for a backup. */
-  async *records(): AsyncGenerator<HistoryRecord, void> {
-    await this.flush();
-    yield* readRecords(this.#store, this.#log, {});
-  }
-
-  stop(): Promise<void> {
-    return this.#writer.stop();
-  }
-
-  async #write(): Promise<void> {
+  protected async write(): Promise<void> {
     const changes = this.#pending;
     const gaps = this.#gaps;
     const through = this.#through;
     this.#pending = [];
     const put = (key: string, value: unknown) => putRecord([key, JSON.stringify(value)]);
-    await this.#store.batch([
+    await this.store.batch([
       ...this.#storedGaps.map(({ untilIndex }) => ({ type: "del", key: bytes(gapKey(untilIndex)) }) as const),
       ...changes.map((change) => put(keyOf(change), change)),
       ...gaps.map((gap) => put(gapKey(gap.untilIndex), gap)),
@@ -230,7 +203,7 @@ export class ChangeHistory {
       this.#shares?.removeThrough(newest);
       await this.#remove(old);
       if (old.length < RECORDS_PER_TURN) return;
-      await nextTurn(this.#clock);
+      await nextTurn(this.clock);
     }
   }
 
@@ -240,7 +213,7 @@ export class ChangeHistory {
     const shares = (this.#shares ??= await this.#readShares());
     while (excess() > 0) {
       await this.#remove(shares.evict(Math.min(excess(), RECORDS_PER_TURN))); // (H4)
-      if (excess() > 0) await nextTurn(this.#clock);
+      if (excess() > 0) await nextTurn(this.clock);
     }
   }
 
@@ -250,14 +223,14 @@ export class ChangeHistory {
     this.#count = 0;
     for await (const change of this.#changes()) {
       shares.add(change);
-      if (++this.#count % RECORDS_PER_TURN === 0) await nextTurn(this.#clock);
+      if (++this.#count % RECORDS_PER_TURN === 0) await nextTurn(this.clock);
     }
     return shares;
   }
 
   /** Removes changes, and the gaps that are older than they and than all that remain. */
   async #remove(gone: readonly ChangeId[]): Promise<void> {
-    await this.#store.batch(gone.map((id) => ({ type: "del", key: bytes(keyOf(id)) })));
+    await this.store.batch(gone.map((id) => ({ type: "del", key: bytes(keyOf(id)) })));
     this.#count -= gone.length;
     if (this.#gaps.length === 0) return;
     let until = Math.max(...gone.map(({ index }) => index));
@@ -270,7 +243,7 @@ export class ChangeHistory {
 
   /** The stored changes, the oldest first. */
   async *#changes(): AsyncGenerator<Change, void> {
-    for await (const [, value] of readRecords(this.#store, this.#log, ALL)) yield JSON.parse(value) as Change;
+    for await (const [, value] of readRecords(this.store, this.log, ALL)) yield JSON.parse(value) as Change;
   }
 }
 

@@ -14,13 +14,12 @@
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { given } from "../../lib/core/present.js";
-import type { Clock, Disk, Log, Store } from "../../lib/runtime/env.js";
+import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { Dip } from "../state/objects.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import type { EndedOwnership } from "../state/snat/allocator.js";
 import { ConfirmedTime } from "./confirmed-time.js";
-import { DelayedWriter } from "./delayed-writer.js";
 import {
   alignedBlocks,
   blockPrefix,
@@ -39,7 +38,8 @@ import {
   type HistoryGap,
   type Space,
 } from "./history-keys.js";
-import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
+import { putRecord, readRecord, readRecords } from "./records.js";
+import { type HistoryOptions, StoredHistory } from "./stored-history.js";
 
 export interface HistorySettings {
   /** Age in ms at which intervals are removed. */
@@ -78,10 +78,7 @@ interface Write {
   readonly value: string;
 }
 
-export class OwnershipHistory {
-  readonly #store: Store;
-  readonly #clock: Clock;
-  readonly #log: Log;
+export class OwnershipHistory extends StoredHistory {
   readonly #settings: HistorySettings;
   #buckets: Bucket[] = [];
   #gaps: HistoryGap[] = [];
@@ -94,20 +91,10 @@ export class OwnershipHistory {
   #wallMs: number | null = null;
   /** Time by which the age of records is judged, before they are deleted. */
   readonly #confirmed = new ConfirmedTime();
-  readonly #writer: DelayedWriter;
 
-  private constructor(options: {
-    readonly store: Store;
-    readonly clock: Clock;
-    readonly log: Log;
-    readonly settings: HistorySettings;
-    readonly through: LogIndex;
-  }) {
-    this.#store = options.store;
-    this.#clock = options.clock;
-    this.#log = options.log;
+  private constructor(options: HistoryOptions & { readonly settings: HistorySettings; readonly through: LogIndex }) {
+    super("ownership history", options);
     this.#settings = options.settings;
-    this.#writer = new DelayedWriter({ ...options, name: "ownership history", write: () => this.#write() });
     this.#through = options.through;
   }
 
@@ -134,20 +121,11 @@ export class OwnershipHistory {
       for await (const [, value] of readRecords(store, options.log, { gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
         history.#gaps.push(JSON.parse(value) as HistoryGap);
       return history;
-    } catch (caught) {
+    } catch (cause) {
       await store.close();
-      throw new AnantaError(
-        "STORAGE_DAMAGED",
-        `the ownership history in ${options.folder} cannot be read`,
-        {},
-        { cause: caught },
-      );
+      const message = `the ownership history in ${options.folder} cannot be read`;
+      throw new AnantaError("STORAGE_DAMAGED", message, {}, { cause });
     }
-  }
-
-  /** Failure of the store, or null. */
-  get failure(): AnantaError | null {
-    return this.#writer.failure;
   }
 
   gaps(): readonly HistoryGap[] {
@@ -163,7 +141,7 @@ export class OwnershipHistory {
   applied(batch: Pick<AppliedBatch, "index" | "ended">, wallMs: number, dip: (id: DipId) => Dip | null): void {
     if (batch.index <= this.#through) return; // (O1) written before a restart
     this.#wallMs = wallMs;
-    this.#confirmed.note(wallMs, this.#clock.nowMs());
+    this.#confirmed.note(wallMs, this.clock.nowMs());
     this.#through = batch.index;
     if (Math.abs(wallMs - this.#markedMs) >= MARK_MS) {
       this.#markedMs = wallMs;
@@ -177,9 +155,9 @@ export class OwnershipHistory {
    */
   restored(index: LogIndex): void {
     if (index <= this.#through) return;
-    const untilMs = this.#clock.wallMs();
+    const untilMs = this.clock.wallMs();
     const gap: HistoryGap = { fromIndex: this.#through, untilIndex: index, fromMs: this.#wallMs, untilMs };
-    this.#log.warn("ownership history has a gap", { from: gap.fromIndex, until: index });
+    this.log.warn("ownership history has a gap", { from: gap.fromIndex, until: index });
     this.#through = index;
     this.#gaps.push(gap);
     this.#put({ key: gapKey(index), value: JSON.stringify(gap) });
@@ -187,7 +165,7 @@ export class OwnershipHistory {
 
   /** Records the current index before a snapshot of the state is made, because a restart may begin there. */
   saved(): void {
-    this.#writer.schedule();
+    this.schedule();
   }
 
   /** Records the port usage at `wallMs`. */
@@ -200,7 +178,7 @@ export class OwnershipHistory {
     await this.flush();
     const found = [];
     const range = { gte: bytes(stockKey(Math.max(0, Math.floor(sinceMs)))), lt: bytes(endOf("stock/")) };
-    for await (const [key, value] of readRecords(this.#store, this.#log, range))
+    for await (const [key, value] of readRecords(this.store, this.log, range))
       found.push({ atMs: numberIn(key), sample: value });
     return found;
   }
@@ -218,7 +196,7 @@ export class OwnershipHistory {
     for (const { id } of this.#buckets) {
       for (const block of blocksAround(range)) {
         const prefix = blockPrefix(id, space, block);
-        for await (const [key, value] of readRecords(this.#store, this.#log, {
+        for await (const [key, value] of readRecords(this.store, this.log, {
           gte: bytes(prefix),
           lt: bytes(endOf(prefix)),
         })) {
@@ -233,21 +211,6 @@ export class OwnershipHistory {
       }
     }
     return found.sort((a, b) => b.untilIndex - a.untilIndex);
-  }
-
-  /** Resolves when all records so far are written, or cannot be. */
-  flush(): Promise<void> {
-    return this.#writer.flush();
-  }
-
-  /** All records, for a backup. */
-  async *records(): AsyncGenerator<HistoryRecord, void> {
-    await this.flush();
-    yield* readRecords(this.#store, this.#log, {});
-  }
-
-  stop(): Promise<void> {
-    return this.#writer.stop();
   }
 
   #end(ended: EndedOwnership, untilIndex: LogIndex, untilMs: number, dip: Dip | null): void {
@@ -285,19 +248,19 @@ export class OwnershipHistory {
   }
 
   #put(write: Write): void {
-    if (this.#writer.failure !== null) return;
+    if (this.failure !== null) return;
     this.#pending.push(write);
-    this.#writer.schedule();
+    this.schedule();
   }
 
-  async #write(): Promise<void> {
+  protected async write(): Promise<void> {
     const writes = this.#pending;
     const through = this.#through;
     this.#pending = [];
     const last = new Map(writes.map(({ key, value }) => [key, value]));
     last.set(THROUGH_KEY, String(through));
     await this.#addStarts(last);
-    await this.#store.batch(await this.#encoded(last));
+    await this.store.batch(await this.#encoded(last));
     await this.#forget();
   }
 
@@ -305,7 +268,7 @@ export class OwnershipHistory {
     const puts: { readonly type: "put"; readonly key: Uint8Array; readonly value: Uint8Array }[] = [];
     for (const [key, value] of writes) {
       puts.push(putRecord([key, value]));
-      if (puts.length % WRITES_PER_TURN === 0) await nextTurn(this.#clock);
+      if (puts.length % WRITES_PER_TURN === 0) await nextTurn(this.clock);
     }
     return puts;
   }
@@ -319,7 +282,7 @@ export class OwnershipHistory {
     let count = 0;
     for (const [key, value] of writes) {
       if (!key.startsWith("ended/")) continue;
-      if (++count % WRITES_PER_TURN === 0) await nextTurn(this.#clock);
+      if (++count % WRITES_PER_TURN === 0) await nextTurn(this.clock);
       const record = JSON.parse(value) as Omit<EndedRecord, "fromMs">;
       const { fromIndex } = record;
       if (!known.has(fromIndex)) {
@@ -332,21 +295,21 @@ export class OwnershipHistory {
 
   async #wallBefore(index: LogIndex): Promise<number | null> {
     const marks = { gte: bytes("mark/"), lte: bytes(markKey(index)), reverse: true };
-    for await (const [, value] of readRecords(this.#store, this.#log, marks)) return Number(value);
+    for await (const [, value] of readRecords(this.store, this.log, marks)) return Number(value);
     return null;
   }
 
   /** Removes samples and marks before `cutoffMs`. */
   async #forgetSamples(cutoffMs: number): Promise<void> {
     this.#sweptMs = cutoffMs;
-    await this.#store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(Math.floor(cutoffMs))) });
+    await this.store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(Math.floor(cutoffMs))) });
     const marks = { gte: bytes(markKey(0)), lt: bytes(endOf("mark/")) };
     let last: string | null = null;
-    for await (const [key, value] of readRecords(this.#store, this.#log, marks)) {
+    for await (const [key, value] of readRecords(this.store, this.log, marks)) {
       if (Number(value) >= cutoffMs) break;
       last = key;
     }
-    if (last !== null) await this.#store.clear({ gte: marks.gte, lte: bytes(last) });
+    if (last !== null) await this.store.clear({ gte: marks.gte, lte: bytes(last) });
   }
 
   async #forget(): Promise<void> {
@@ -360,12 +323,12 @@ export class OwnershipHistory {
       if (next.beganMs > cutoffMs && records <= this.#settings.recordsMax) return;
       this.#buckets = this.#buckets.slice(1);
       records -= oldest.records;
-      await this.#store.clear({ gte: bytes(endedPrefix(oldest.id)), lt: bytes(endOf(endedPrefix(oldest.id))) });
-      await this.#store.clear({ gte: bytes(markKey(0)), lt: bytes(markKey(next.beganIndex)) });
-      await this.#store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(next.beganMs)) });
-      await this.#store.del(bytes(bucketKey(oldest.id)));
+      await this.store.clear({ gte: bytes(endedPrefix(oldest.id)), lt: bytes(endOf(endedPrefix(oldest.id))) });
+      await this.store.clear({ gte: bytes(markKey(0)), lt: bytes(markKey(next.beganIndex)) });
+      await this.store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(next.beganMs)) });
+      await this.store.del(bytes(bucketKey(oldest.id)));
       const kept = this.#gaps.filter(({ untilMs }) => untilMs >= next.beganMs);
-      for (const gap of this.#gaps) if (!kept.includes(gap)) await this.#store.del(bytes(gapKey(gap.untilIndex)));
+      for (const gap of this.#gaps) if (!kept.includes(gap)) await this.store.del(bytes(gapKey(gap.untilIndex)));
       this.#gaps = kept;
     }
   }
