@@ -45,11 +45,6 @@ export interface Tables<Item, Change> {
   digest(): string;
   /** Returns the items in force, in no particular order. For snapshots, tests and display; costs O(items). */
   items(): Iterable<Item>;
-  /**
-   * Called once by a control process that finds this data plane running. It keeps what is in force, and requests what
-   * follows `index` from the control plane. An empty data plane returns index 0.
-   */
-  adopt(): { readonly index: LogIndex; readonly digest: string };
 }
 
 /** A flow in readable form. */

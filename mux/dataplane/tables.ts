@@ -329,10 +329,6 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   items(): Iterable<MuxItem> {
     return this.#store.items();
   }
-
-  adopt(): { readonly index: LogIndex; readonly digest: string } {
-    return { index: this.#index, digest: this.#store.digest() };
-  }
 }
 
 /**

@@ -427,10 +427,6 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#store.countAfter(kind, []);
   }
 
-  adopt(): { readonly index: LogIndex; readonly digest: string } {
-    return { index: this.#index, digest: this.#store.digest() };
-  }
-
   /**
    * True if this version knows the item and its addresses are valid. Both families are allowed, but VIP and DIP of a
    * flow need the same one.

@@ -70,11 +70,6 @@ export class PacketStore {
     return this.#added;
   }
 
-  /** Number of separate times around events. */
-  get windowCount(): number {
-    return this.#windows.length;
-  }
-
   /** Adds a packet of a flow, of which `length` bytes are kept. Returns false if the store is full. */
   add(packet: Omit<StoredPacket, "bytes">, arena: Uint8Array, offset: number, length: number, flow = 0): boolean {
     const block = this.#room(RECORD_BYTES + length);

@@ -98,7 +98,7 @@ describe("applying a delta", () => {
     for (const item of SITE) expect(one.change(upsert(item))).toBe("in-force");
     expect(one.mux.tables.digest()).toBe(two.mux.tables.digest());
     expect([...one.mux.tables.items()]).toHaveLength(SITE.length);
-    expect(one.mux.tables.adopt()).toEqual({ index: 1 + SITE.length, digest: two.mux.tables.digest() });
+    expect(one.mux.tables.index()).toBe(1 + SITE.length);
   });
 
   it("removes everything again", () => {
