@@ -42,7 +42,7 @@ import { PortReporter } from "./port-reporter.js";
 import { PortRequests } from "./port-requests.js";
 import type { ServedTables } from "./served-tables.js";
 import { TrafficAnswers } from "./traffic-answers.js";
-import { TrafficReports } from "./traffic-reports.js";
+import { reportTraffic } from "./traffic-reports.js";
 
 type ToManager = ananta.v1.AgentToManager.$Properties;
 type FromManager = ananta.v1.ManagerToAgent;
@@ -108,7 +108,6 @@ export class HostManagerClient {
   readonly #requests: PortRequests;
   readonly #dipLists: DipLists;
   readonly #portReports: PortReporter;
-  readonly #trafficReports: TrafficReports;
   readonly #trafficAnswers: TrafficAnswers;
   #hostId = 0;
   #incarnation = 0;
@@ -119,7 +118,6 @@ export class HostManagerClient {
     const { timings } = config;
     this.#log = env.log;
     this.#portReports = new PortReporter(env, dataplane);
-    this.#trafficReports = new TrafficReports(env, options.traffic);
     this.#trafficAnswers = new TrafficAnswers(env.clock, options.vipTraffic);
     this.#inForce = new InForce({
       tables: options.tables,
@@ -241,7 +239,7 @@ export class HostManagerClient {
       this.#portReports.beat(stream);
       if (message.beat.takesDipLists) this.#dipLists.offered();
       this.#requests.reservesReceived(message.beat.reserves, stream);
-      if (message.beat.reportTraffic) this.#trafficReports.send(stream);
+      if (message.beat.reportTraffic) reportTraffic(this.#options.env, stream, this.#options.traffic);
     } else if (message.welcome) {
       this.#requests.reservesReceived(message.welcome.reserves, stream);
       this.#welcome(message.welcome, stream);

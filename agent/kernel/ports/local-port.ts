@@ -99,8 +99,7 @@ export class LocalPort implements Port {
   }
 
   takeLost(losses: PortLosses): void {
-    losses.not_sent += this.#tap.takeUnsent();
-    losses.queue_full += this.#tap.takeDropped();
+    this.#tap.takeLost(losses);
   }
 
   close(): void {

@@ -9,7 +9,7 @@ import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { unsentPacketsOf } from "../network/interfaces.js";
 import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { ipBatch } from "../network/own-addresses.js";
-import type { Segmentation } from "../../../lib/linux/ports/port.js";
+import type { PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
 import { checked, close, ifNameToIndex, ioctl, read, write } from "../../../lib/linux/system.js";
 import { finishChecksum, isSuperPacket, VNET_BYTES, writeSegmentation } from "../../../lib/linux/ports/vnet-header.js";
 
@@ -109,18 +109,13 @@ export class LocalTap {
     return this.#inView.getUint32(VNET_BYTES + 4 * word);
   }
 
-  /** Number of packets that the kernel refused since the last call. */
-  takeUnsent(): number {
-    const unsent = this.#unsent;
+  /** Adds the packets that the kernel refused, or that found the device's queue full, since the last call. */
+  takeLost(losses: PortLosses): void {
+    losses.not_sent += this.#unsent;
     this.#unsent = 0;
-    return unsent;
-  }
-
-  /** Number of packets that found the device's queue full since the last call. */
-  takeDropped(): number {
     const before = this.#dropped;
     this.#dropped = Math.max(before, unsentPacketsOf(this.#name));
-    return this.#dropped - before;
+    losses.queue_full += this.#dropped - before;
   }
 
   /** Takes the device up again if somebody took it down. Returns its name if it is gone for good, else null. */

@@ -63,8 +63,7 @@ export class WirePort implements Pick<Port, "send" | "flush" | "close"> {
   }
 
   takeLost(losses: PortLosses): void {
-    losses.not_sent += this.#tap.takeUnsent();
-    losses.queue_full += this.#tap.takeDropped();
+    this.#tap.takeLost(losses);
     losses.too_long += this.#tooLong;
     this.#tooLong = 0;
   }
