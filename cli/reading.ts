@@ -11,14 +11,18 @@ import type { Format, ReadAt } from "./terminal/output.js";
 /** Option of all commands that read. */
 export const STALE = ["--stale", "answer from what one replica has, however old: works without a majority"] as const;
 
-export interface GetOptions {
+/** Options of a command that reads objects of one tenant, or of all. */
+export interface ReadOptions {
   readonly output: Format;
+  readonly tenant: string;
+  readonly allTenants?: boolean;
   readonly stale?: boolean;
+}
+
+export interface GetOptions extends ReadOptions {
   readonly watch?: boolean;
   readonly fromIndex?: string;
   readonly selector?: string;
-  readonly tenant: string;
-  readonly allTenants?: boolean;
 }
 
 /**

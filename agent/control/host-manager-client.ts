@@ -9,7 +9,7 @@
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
  * (A2) It leaves out those of machines that have left this host. The Managers then take them back.
  */
-import type { DipId, LogIndex, VipId } from "../../lib/core/brands.js";
+import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
 import type { FlowFilter, TrafficCounter } from "../../lib/dataplane/contract.js";
@@ -26,10 +26,8 @@ import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.
 import type { AgentConfig } from "../config.js";
 import type { MemberHealth } from "../health/monitor.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
-import type { PortUse } from "../dataplane/snat/port-summaries.js";
 import type { RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
-import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
 import type { VipTraffic } from "../dataplane/records/vip-traffic.js";
 import { DipLists } from "./dip-lists.js";
 import { answerFlowQuery } from "./flow-answers.js";
@@ -38,7 +36,7 @@ import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js
 import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
 import type { Machines } from "./machines.js";
-import { PortReporter } from "./port-reporter.js";
+import { PortReporter, type ReportedPorts } from "./port-reporter.js";
 import { PortRequests } from "./port-requests.js";
 import type { ServedTables } from "./served-tables.js";
 import { TrafficAnswers } from "./traffic-answers.js";
@@ -51,13 +49,10 @@ type Stream = ReplicaStream<ToManager>;
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.AgentService, "follow", ananta.v1);
 
 /** Functions of the agent's data plane that the control side uses. */
-export interface HostSnat extends RangeStops {
+export interface HostSnat extends RangeStops, ReportedPorts {
   snatDemand(nowMs: number): readonly SnatDemand[];
   releasableRanges(nowMs: number, idleMs: number): readonly RangeRef[];
   returnableRanges(): readonly RangeRef[];
-  portsInUse(): readonly PortUse[];
-  withoutPorts(nowMs: number): readonly DipWithoutPorts[];
-  otherRegionBytes(): readonly { readonly vipId: VipId; readonly bytes: number }[];
 }
 
 export interface ManagerClientOptions {

@@ -49,7 +49,7 @@ import { isIpv6Number } from "./tables/addresses.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 import type { PacketSender } from "./packet-sender.js";
 
-interface IcmpStages {
+export interface IcmpStages {
   readonly sender: PacketSender;
   readonly life: FlowLife;
   readonly choice: DipChoice;

@@ -4,20 +4,13 @@ import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
-import { STALE, reportAge, tenantAsked } from "../reading.js";
+import { type ReadOptions, reportAge, STALE, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
+import { formatOption, isStructured, listDocument, type ReadAt, serialize } from "../terminal/output.js";
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 import { addMemberCommands } from "./pool-members.js";
-
-interface HealthOptions {
-  readonly output: Format;
-  readonly tenant: string;
-  readonly allTenants?: boolean;
-  readonly stale?: boolean;
-}
 
 export function poolCommand(context: Context): Command {
   const pool = new Command("pool").description("backend pools: the health of members, and changes of one");
@@ -35,7 +28,7 @@ export function poolCommand(context: Context): Command {
   return pool;
 }
 
-async function health(context: Context, names: readonly string[], options: HealthOptions, command: Command) {
+async function health(context: Context, names: readonly string[], options: ReadOptions, command: Command) {
   const client = context.client(command);
   const { output, stale = false } = options;
   const tenant = tenantAsked(options, names);

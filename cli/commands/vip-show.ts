@@ -9,19 +9,12 @@ import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { protocolText } from "../objects/object-columns.js";
-import { STALE, reportAge, tenantAsked } from "../reading.js";
+import { type ReadOptions, reportAge, STALE, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, listDocument, serialize, type Format, type ReadAt } from "../terminal/output.js";
+import { formatOption, isStructured, listDocument, type ReadAt, serialize } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
 import { vipRefOf } from "../objects/vip-address.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
-
-interface ShowOptions {
-  readonly output: Format;
-  readonly tenant: string;
-  readonly allTenants?: boolean;
-  readonly stale?: boolean;
-}
 
 export function vipShowCommand(context: Context): Command {
   return new Command("show")
@@ -34,7 +27,7 @@ export function vipShowCommand(context: Context): Command {
     .action(context.runsWithOptions(show));
 }
 
-async function show(context: Context, named: readonly string[], options: ShowOptions, command: Command) {
+async function show(context: Context, named: readonly string[], options: ReadOptions, command: Command) {
   const client = context.client(command);
   const { output, stale = false } = options;
   const { vips, read, endpoint } = await vipsOf(client, named, options);
@@ -69,7 +62,7 @@ async function show(context: Context, named: readonly string[], options: ShowOpt
 async function vipsOf(
   client: Client,
   named: readonly string[],
-  options: ShowOptions,
+  options: ReadOptions,
 ): Promise<{ readonly vips: readonly DecodedObject[]; readonly read: ReadAt; readonly endpoint: string }> {
   const { stale = false } = options;
   const tenant = tenantAsked(options, named);

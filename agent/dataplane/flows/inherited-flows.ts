@@ -10,27 +10,22 @@
 import type { InheritedFlow } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import type { Addresses } from "../tables/addresses.js";
-import { type HostCounters, NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
+import type { RecordParts } from "../records/flow-record.js";
+import { NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";
 import type { FlowOffload } from "./flow-offload.js";
 import { NatFlow } from "./nat-flow.js";
-import { ESTABLISHED, INBOUND, type NatState, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
+import { ESTABLISHED, INBOUND, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
-import type { HostTables } from "../tables/tables.js";
 import { hasFin } from "./tcp-track.js";
 
 /** Time in ms after the Managers' first view in which declared ranges may still appear in the tables. */
 const PORTS_DUE_MS = 10_000;
 const NONE: readonly number[] = [];
 
-export interface InheritedParts {
-  readonly nat: NatState;
-  readonly tables: HostTables;
-  readonly addresses: Addresses;
-  readonly counters: HostCounters;
+export interface InheritedParts extends RecordParts {
   readonly ports: SnatPorts;
   readonly mappings: EndpointMappings;
   readonly known: FlowOffload;

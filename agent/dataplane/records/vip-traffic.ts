@@ -6,12 +6,11 @@
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
-import { type HostCounters, NO_COUNTER, OF_SNAT } from "../counters.js";
+import { NO_COUNTER, OF_SNAT } from "../counters.js";
 import type { FlowOffload } from "../flows/flow-offload.js";
-import { HALF_OPEN, type NatState } from "../flows/nat-state.js";
-import type { Addresses } from "../tables/addresses.js";
-import type { HostTables } from "../tables/tables.js";
+import { HALF_OPEN } from "../flows/nat-state.js";
 import { type ClientCounts, ClientSample } from "./client-sample.js";
+import type { RecordParts } from "./flow-record.js";
 
 export interface TrafficFilter {
   readonly has: (vipId: VipId, dipId: DipId) => boolean;
@@ -42,11 +41,7 @@ export type FinishWindow = (nowMs: number) => {
   readonly clients: readonly ClientTraffic[];
 };
 
-interface TrafficParts {
-  readonly nat: NatState;
-  readonly tables: HostTables;
-  readonly addresses: Addresses;
-  readonly counters: HostCounters;
+interface TrafficParts extends RecordParts {
   readonly known: FlowOffload;
 }
 
