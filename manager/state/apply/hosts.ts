@@ -107,7 +107,7 @@ export const REGISTER_HOST = defineCommand({
     state.fences.delete(hostId);
     if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
     state.epoch.settle(hostId);
-    // An agent that starts again and again without its record would put one whole reserve after another into quarantine.
+    // An agent that keeps restarting without its record would put one whole reserve after another into quarantine.
     grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
     // A repeated hello on a new stream does not change the host's view.
     if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
@@ -129,7 +129,8 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
   const { state } = context;
   const fence = before === null ? undefined : state.fences.get(before.hostId);
   if (fence !== undefined && before?.bootId === command.bootId) {
-    const message = `host ${command.name} was fenced (${fence.reason}); restart its agent, which then starts without ports`;
+    const message =
+      `host ${command.name} was fenced (${fence.reason}); ` + `restart its agent, which then starts without ports`;
     return refuse(context, "STALE_INCARNATION", message, { host: command.name });
   }
   if (before?.formerBootIds.includes(command.bootId) === true) {
@@ -147,7 +148,8 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
     names.add(name);
     const twin = locators.get(locator);
     if (twin !== undefined && !state.has("sharedLocators")) {
-      const message = `host ${command.name} gives locator ${locator} to two DIPs: ${twin.tenant}/${twin.address} and ${name}`;
+      const message =
+        `host ${command.name} gives locator ${locator} to two DIPs: ` + `${twin.tenant}/${twin.address} and ${name}`;
       return refuse(context, "INVALID_ARGUMENT", message, { locator });
     }
     locators.set(locator, declared);
@@ -164,7 +166,9 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
   }
   for (const block of command.heldRanges) {
     if (isRangeBlock(block)) continue;
-    const message = `held ranges are ${FIRST_RANGE}..${END_RANGE - 1} of protocol 6 or 17, not ${block.range} + ${block.count} of protocol ${block.protocol}`;
+    const message =
+      `held ranges are ${FIRST_RANGE}..${END_RANGE - 1} of protocol 6 or 17, ` +
+      `not ${block.range} + ${block.count} of protocol ${block.protocol}`;
     return refuse(context, "INVALID_ARGUMENT", message, { dip: block.dip });
   }
   return null;

@@ -69,7 +69,7 @@ export const ALLOCATE_SNAT = defineCommand({
     protocol: field.protocol,
     /** Number of ports wanted, rounded up to ranges. Fewer may be granted, but at least one range. */
     ports: field.integer(1, RANGES_PER_SPACE * PORTS_PER_RANGE),
-    /** Id of a VIP of the group whose ports are wanted (lib/core/destinations.ts). Absent: VIPs without destinations. */
+    /** Id of a VIP in the wanted group (lib/core/destinations.ts). Absent: VIPs without destinations. */
     groupId: field.optional(field.count, LEVEL_OF.destinations),
   },
   apply(context, command) {
@@ -118,7 +118,8 @@ function refuseUnsettled(context: ApplyContext): CommandResult {
   const waitMs = Math.max(0, unsettled.notBeforeMs - nowMs);
   const names = unsettled.missing.slice(0, HOSTS_NAMED_MAX).map((id) => state.hosts.must(id).name);
   const more = unsettled.missing.length - names.length;
-  const hosts = `hosts have yet to declare their ports or be fenced: ${names.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+  const listed = `${names.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+  const hosts = `hosts have yet to declare their ports or be fenced: ${listed}`;
   const rest = `ports that may have been in use rest for another ${Math.ceil(waitMs / 1000)} s`;
   const why = [...(names.length > 0 ? [hosts] : []), ...(waitMs > 0 ? [rest] : [])].join("; ");
   return refuse(context, "UNAVAILABLE", `epoch ${unsettled.clusterEpoch} began with a restore: ${why}`, {
@@ -142,7 +143,8 @@ function refuseStock(
   assert(first !== undefined, "at least one VIP is active");
   if (below.length === 0) {
     const maxPorts = first.vip.maxRanges * PORTS_PER_RANGE;
-    const message = `DIP ${dip.tenant}/${dip.address} owns all ${maxPorts} ports that VIP ${first.vip.name} allows a DIP`;
+    const message =
+      `DIP ${dip.tenant}/${dip.address} owns all ${maxPorts} ports ` + `that VIP ${first.vip.name} allows a DIP`;
     const ownedPorts = first.space.ownedBy(dip.dipId) * PORTS_PER_RANGE;
     return refuse(context, "SNAT_LIMIT_REACHED", message, {
       dip: dip.address,
@@ -180,7 +182,8 @@ function refuseStock(
   }
   const atMs = freeAtMs(space);
   const waitMs = Math.max(0, atMs - context.nowMs);
-  const message = `no port of VIP ${vip.name} is free; ${space.quarantinedCount} ranges rest, the first for another ${Math.ceil(waitMs / 1000)} s`;
+  const rest = `${space.quarantinedCount} ranges rest, the first for another ${Math.ceil(waitMs / 1000)} s`;
+  const message = `no port of VIP ${vip.name} is free; ${rest}`;
   return refuse(context, "SNAT_PORTS_EXHAUSTED", message, {
     ...facts,
     reason: "quarantine",
@@ -194,11 +197,12 @@ function refuseKept(context: ApplyContext, dip: DipRecord, vip: OutboundVip, spa
   const isReserved = space.freeCount <= space.shortfall;
   const isContested = space.claims.size > 0;
   const free = space.freeCount * PORTS_PER_RANGE;
+  const ownedPorts = space.ownedBy(dip.dipId) * PORTS_PER_RANGE;
   const why = isReserved
     ? `the last ${free} are reserved for DIPs below their minPorts`
     : isContested
-      ? `others wait for their fair share, and get what is free before it, which owns ${space.ownedBy(dip.dipId) * PORTS_PER_RANGE}`
-      : `the last ${free} are left to DIPs that own less than its ${space.ownedBy(dip.dipId) * PORTS_PER_RANGE}`;
+      ? `others wait for their fair share, and get what is free before it, which owns ${ownedPorts}`
+      : `the last ${free} are left to DIPs that own less than its ${ownedPorts}`;
   return refuse(
     context,
     "SNAT_PORTS_EXHAUSTED",
@@ -238,7 +242,9 @@ function refuseRecalling(
       : `; ${rests} rest, the first for another ${Math.ceil(Math.max(0, freeAtMs(space) - context.nowMs) / 1_000)} s`;
   const restMs = Math.max(...asked.map(({ dip: id }) => restMsOf(context.state, context.state.dips.must(id))));
   const waits = `DIP ${dip.tenant}/${dip.address} waits for ${claim.ranges * PORTS_PER_RANGE} ports of VIP ${vip.name}`;
-  const message = `${waits}: others are asked for what they own above their fair share, ${names.join(", ")}${more}; ports come back when their flows are over, and rest for ${restMs / 1_000} s${rest}`;
+  const message =
+    `${waits}: others are asked for what they own above their fair share, ${names.join(", ")}${more}; ` +
+    `ports come back when their flows are over, and rest for ${restMs / 1_000} s${rest}`;
   return refuse(context, "SNAT_PORTS_EXHAUSTED", message, {
     dip: dip.address,
     vip: vip.address,
@@ -315,7 +321,8 @@ function requester(context: ApplyContext, request: field.ValuesOf<typeof REQUEST
   const host = hosts.get(request.hostId);
   if (host === null) return refuse(context, "NOT_FOUND", `no host has id ${request.hostId}`);
   if (host.incarnation !== request.incarnation) {
-    const message = `host ${host.name} is at incarnation ${host.incarnation}; this request comes from ${request.incarnation}`;
+    const message =
+      `host ${host.name} is at incarnation ${host.incarnation}; ` + `this request comes from ${request.incarnation}`;
     return refuse(context, "STALE_INCARNATION", message, { host: host.name, incarnation: host.incarnation });
   }
   const dip = dips.get(request.dipId);
