@@ -12,88 +12,74 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_received_packets_total",
       help: "Packets from the wire and from VMs.",
-      type: "counter",
       read: one(({ counters }) => counters.received.packets),
     },
     {
       name: "ananta_agent_processed_packets_total",
       help: "Received packets that the process has forwarded or dropped itself, and not the kernel.",
-      type: "counter",
       read: () => [{ value: agent.dataplane.pipelinePackets().processed }],
     },
     {
       name: "ananta_agent_tracked_packets_total",
       help: "Received packets that the kernel has forwarded, and whose headers the process has read from its log.",
-      type: "counter",
       read: () => [{ value: agent.dataplane.pipelinePackets().tracked }],
     },
     {
       name: "ananta_agent_received_bytes_total",
       help: "Bytes from the wire and from VMs.",
-      type: "counter",
       read: one(({ counters }) => counters.received.bytes),
     },
     {
       name: "ananta_agent_sent_packets_total",
       help: "Packets to the wire and to VMs.",
-      type: "counter",
       read: one(({ counters }) => counters.sent.packets),
     },
     {
       name: "ananta_agent_sent_bytes_total",
       help: "Bytes to the wire and to VMs.",
-      type: "counter",
       read: one(({ counters }) => counters.sent.bytes),
     },
     {
       name: "ananta_agent_packet_drop_total",
       help: "Packets dropped, by reason.",
-      type: "counter",
       labels: ["reason"],
       read: () => Object.entries(status().counters.drops).map(([reason, value]) => ({ labels: { reason }, value })),
     },
     {
       name: "ananta_agent_io_lost_total",
       help: "Packets lost between the pipeline and real interfaces, or dropped by the kernel programs, by reason.",
-      type: "counter",
       labels: ["reason"],
       read: () => Object.entries(status().lost).map(([reason, value]) => ({ labels: { reason }, value })),
     },
     {
       name: "ananta_agent_bad_frames_total",
       help: "Datagrams that did not contain a valid packet.",
-      type: "counter",
       read: one(({ badFrames }) => badFrames),
     },
     {
       name: "ananta_agent_unknown_nic_total",
       help: "Datagrams from unknown network cards.",
-      type: "counter",
       read: one(({ unknownNic }) => unknownNic),
     },
     {
       name: "ananta_agent_events_lost_total",
       help: "Events lost because the ring was full.",
-      type: "counter",
       read: one(({ counters }) => counters.eventsLost),
     },
     {
       name: "ananta_agent_flows",
       help: "Entries of the NAT table.",
-      type: "gauge",
       read: one(({ gauges }) => gauges.flows),
     },
     {
       name: "ananta_agent_flows_ended_total",
       help: "Ended flows, by reason.",
-      type: "counter",
       labels: ["end"],
       read: () => [...agent.dataplane.endedFlowCounts()].map(([end, value]) => ({ labels: { end }, value })),
     },
     {
       name: "ananta_agent_second_chance_packets_total",
       help: "TCP segments without a NAT entry: forwarded to an earlier owner of their slot (passed), received from another owner (received), and those of them whose flow was found here (found).",
-      type: "counter",
       labels: ["direction"],
       read: () => {
         const { passed, received, found } = agent.dataplane.secondChance();
@@ -106,7 +92,6 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_second_chance_limits_total",
       help: "Second chance: look-ups of slots with more than eight owners (owners), and tables, rules and owners without room (tables).",
-      type: "counter",
       labels: ["limit"],
       read: () => {
         const { ownersLeftOut, forgotten } = agent.dataplane.secondChance();
@@ -119,19 +104,16 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_untracked_packets_total",
       help: "Packets of inbound flows that were served without an entry of the NAT table, because it had no room for them or the kernel kept a flood from it.",
-      type: "counter",
       read: () => [{ value: agent.dataplane.untracked() }],
     },
     {
       name: "ananta_agent_path_mtu_learned_total",
       help: "Accepted ICMP messages of routers about a smaller path MTU to another host. Refused ones count as drops, by reason.",
-      type: "counter",
       read: () => [{ value: agent.dataplane.pathMtusLearned() }],
     },
     {
       name: "ananta_agent_fastpath_flows_total",
       help: "FastPath: accepted messages of MUXes (redirected, revoked), and flows that returned to the path by the VIP because the peer was silent (fell-back).",
-      type: "counter",
       labels: ["change"],
       read: () => {
         const { redirected, revoked, fellBack } = agent.dataplane.fastpath();
@@ -144,7 +126,6 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_fastpath_packets_total",
       help: "FastPath: packets straight from host to host, by direction.",
-      type: "counter",
       labels: ["direction"],
       read: () => {
         const { sent, received } = agent.dataplane.fastpath();
@@ -154,122 +135,102 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_flow_capacity",
       help: "Entries that the NAT table holds.",
-      type: "gauge",
       read: one(({ gauges }) => gauges.flowCapacity),
     },
     {
       name: "ananta_agent_table_entries",
       help: "Entries in use, by table.",
-      type: "gauge",
       labels: ["table"],
       read: () => Object.entries(status().gauges.entries).map(([table, value]) => ({ labels: { table }, value })),
     },
     {
       name: "ananta_agent_in_force_index",
       help: "Log index in force in the tables.",
-      type: "gauge",
       read: one(({ inForce }) => inForce.index),
     },
     {
       name: "ananta_agent_held_ranges",
       help: "SNAT ranges of 8 ports on disk.",
-      type: "gauge",
       read: one(({ heldRanges }) => heldRanges),
     },
     {
       name: "ananta_agent_ranges_in_force",
       help: "SNAT ranges of 8 ports in the tables.",
-      type: "gauge",
       read: one(({ rangesInForce }) => rangesInForce),
     },
     {
       name: "ananta_agent_open_requests",
       help: "Requests for ports without an answer.",
-      type: "gauge",
       read: one(({ openRequests }) => openRequests),
     },
     {
       name: "ananta_agent_snat_busy_destinations",
       help: "Destinations to which the kernel begins outbound flows by itself; at most 16.",
-      type: "gauge",
       read: () => [{ value: agent.dataplane.busyDestinations() }],
     },
     {
       name: "ananta_agent_snat_grants_total",
       help: "Requests for ports that were granted.",
-      type: "counter",
       read: one(({ grants }) => grants),
     },
     {
       name: "ananta_agent_snat_refusals_total",
       help: "Requests that were refused.",
-      type: "counter",
       read: one(({ refusals }) => refusals),
     },
     {
       name: "ananta_agent_snat_waited_total",
       help: "Connections whose first packet found no port in the reserve.",
-      type: "counter",
       read: one(({ snatWaited }) => snatWaited),
     },
     {
       name: "ananta_agent_stream_switches_total",
       help: "Switches of the active stream to the other replica.",
-      type: "counter",
       read: one(({ switches }) => switches),
     },
     {
       name: "ananta_agent_resyncs_total",
       help: "Whole views requested because the tables did not match those of the Managers.",
-      type: "counter",
       read: one(({ resyncs }) => resyncs),
     },
     {
       name: "ananta_agent_probed_members",
       help: "Members whose health this host probes.",
-      type: "gauge",
       read: one(({ probed }) => probed),
     },
     {
       name: "ananta_agent_unhealthy_members",
       help: "Members that are unhealthy.",
-      type: "gauge",
       read: one(({ health }) => health.filter(({ healthy }) => !healthy).length),
     },
     {
       name: "ananta_agent_probes_total",
       help: "Health probes sent.",
-      type: "counter",
       read: one(({ probes }) => probes),
     },
     {
       name: "ananta_agent_probe_failures_total",
       help: "Health probes that failed.",
-      type: "counter",
       read: one(({ probeFailures }) => probeFailures),
     },
     {
       name: "ananta_agent_capture_bytes",
       help: "Memory in use for captured packets.",
-      type: "gauge",
       read: one(({ captures }) => captures.usedBytes),
     },
     {
       name: "ananta_agent_capture_missed_packets_total",
       help: "Packets that captures did not examine, because there were too many.",
-      type: "counter",
       read: one(({ captures }) => captures.missed),
     },
     {
       name: "ananta_agent_mirrored_packets_total",
       help: "Packets of machines that mirror sessions have copied.",
-      type: "counter",
       read: one(({ mirrors }) => mirrors.packets),
     },
     {
       name: "ananta_agent_mirror_missed_packets_total",
       help: "Packets of mirrored machines that were not copied, because there were too many.",
-      type: "counter",
       read: one(({ mirrors }) => mirrors.missed),
     },
   ];

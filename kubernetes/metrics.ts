@@ -12,20 +12,17 @@ export function controllerMetrics(controller: Controller): readonly Metric[] {
     {
       name: "ananta_kubernetes_active",
       help: "1 if this replica holds the Lease and works.",
-      type: "gauge",
       read: () => [{ value: Number(controller.status() !== null) }],
     },
     {
       name: "ananta_kubernetes_services",
       help: "Services by the reason of their condition.",
-      type: "gauge",
       labels: ["reason"],
       read: ifActive(({ services }) => [...services].map(([reason, value]) => ({ labels: { reason }, value }))),
     },
     {
       name: "ananta_kubernetes_queue_length",
       help: "Changes that wait to be sent to the site or to the API server.",
-      type: "gauge",
       labels: ["queue"],
       read: ifActive(({ waitingGroups, waitingStatuses, waitingGates }) => [
         { labels: { queue: "site" }, value: waitingGroups },
@@ -36,7 +33,6 @@ export function controllerMetrics(controller: Controller): readonly Metric[] {
     {
       name: "ananta_kubernetes_passes_total",
       help: "Passes over changed Services since this replica became active.",
-      type: "counter",
       labels: ["result"],
       read: ifActive(({ passes, failedPasses }) => [
         { labels: { result: "done" }, value: passes },

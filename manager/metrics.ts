@@ -24,7 +24,6 @@ const one = (read: () => number): (() => readonly Sample[]) => {
 const gauge = (name: string, help: string, read: () => number): Metric => ({
   name,
   help,
-  type: "gauge",
   read: one(read),
 });
 
@@ -57,13 +56,11 @@ function raftMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_raft_impossible_messages_total",
       help: "Messages of replicas that were dropped because no correct replica sends them.",
-      type: "counter",
       read: one(() => manager.raftStatus().droppedMessages),
     },
     {
       name: "ananta_raft_peer_lag_entries",
       help: "Log entries by which a peer is behind; on the leader.",
-      type: "gauge",
       labels: ["peer"],
       read: () => {
         const { peers, lastIndex } = manager.raftStatus();
@@ -84,7 +81,6 @@ function stateMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_muxes",
       help: "MUXes by state: live, lost, left. A lost one that an operator has drained counts as left.",
-      type: "gauge",
       labels: ["state"],
       read: () =>
         (["live", "lost", "left"] as const).map((of) => ({
@@ -113,7 +109,6 @@ function stateMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_overload_withdrawals_total",
       help: "Withdrawals by this replica, as the leader, of VIPs that overloaded MUXes; those that were committed.",
-      type: "counter",
       read: one(() => manager.pipeline.overload.withdrawals),
     },
     gauge("ananta_hosts", "Known hosts.", () => state.hosts().length),
@@ -130,7 +125,6 @@ function stateMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_snat_ranges",
       help: "SNAT ranges of 8 ports over all VIPs, by protocol and state: owned, quarantined, excluded, free.",
-      type: "gauge",
       labels: ["protocol", "state"],
       read: () => {
         const usage = state.snatUsage();
@@ -145,14 +139,12 @@ function stateMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_snat_recalled_ranges",
       help: "SNAT ranges recalled from their owners, because others lack their fair share of a VIP's ports.",
-      type: "gauge",
       labels: ["protocol"],
       read: () => contested(state, ({ asked }) => asked.reduce((sum, { ranges }) => sum + ranges, 0)),
     },
     {
       name: "ananta_snat_waiting_ranges",
       help: "SNAT ranges of their fair share that DIPs have requested in vain.",
-      type: "gauge",
       labels: ["protocol"],
       read: () => contested(state, ({ waiting }) => waiting.reduce((sum, { ranges }) => sum + ranges, 0)),
     },
@@ -172,7 +164,6 @@ function streamMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_streams",
       help: "Streams of agents and MUXes to this replica.",
-      type: "gauge",
       labels: ["role"],
       read: () => {
         const { agents, muxes } = manager.streams();
@@ -185,7 +176,6 @@ function streamMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_snat_dips_running_short",
       help: "DIPs that use four fifths of their possible SNAT ports for one destination; of hosts with a stream here.",
-      type: "gauge",
       labels: ["protocol"],
       read: () => {
         const warnings = manager.portWarnings();
@@ -198,7 +188,6 @@ function streamMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_snat_requests_refused_by_rate_total",
       help: "Requests for SNAT ports refused because a DIP, or its tenant, exceeded its rate; on the leader.",
-      type: "counter",
       labels: ["by"],
       read: () =>
         (["dip", "tenant"] as const).map((by) => ({ labels: { by }, value: manager.pipeline.grantsRefusedByRate[by] })),
@@ -211,7 +200,6 @@ function streamMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_snat_requests_refused_by_window_total",
       help: "Requests for SNAT ports refused because they were sent beyond the window of their stream.",
-      type: "counter",
       read: one(() => manager.tenantTurns.refusedCount),
     },
     gauge(
@@ -239,21 +227,18 @@ function stageMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_stage_queue_length",
       help: "Events that wait; on the leader. Each kind of event has one priority within its stage.",
-      type: "gauge",
       labels,
       read: each(({ queued }) => [{ value: queued }]),
     },
     {
       name: "ananta_stage_events_total",
       help: "Events handled; on the leader.",
-      type: "counter",
       labels,
       read: each(({ handled }) => [{ value: handled }]),
     },
     {
       name: "ananta_stage_refused_total",
       help: "Events refused because the queue was full, their tenant had its share of it, or they waited too long (late).",
-      type: "counter",
       labels: [...labels, "reason"],
       read: each(({ refusedFull, refusedShare, refusedLate }) => [
         { labels: { reason: "full" }, value: refusedFull },
@@ -264,21 +249,18 @@ function stageMetrics(manager: Manager): readonly Metric[] {
     {
       name: "ananta_stage_wait_seconds_total",
       help: "Time that handled events spent in the queue.",
-      type: "counter",
       labels,
       read: each(({ waitMs }) => [{ value: waitMs / 1_000 }]),
     },
     {
       name: "ananta_stage_longest_wait_seconds",
       help: "Longest time that a handled event spent in the queue.",
-      type: "gauge",
       labels,
       read: each(({ waitMaxMs }) => [{ value: waitMaxMs / 1_000 }]),
     },
     {
       name: "ananta_stage_service_seconds_total",
       help: "Time that handling events took, without the wait for their commit.",
-      type: "counter",
       labels,
       read: each(({ serviceMs }) => [{ value: serviceMs / 1_000 }]),
     },
@@ -290,7 +272,6 @@ function dnsMetrics({ dns }: Manager): readonly Metric[] {
     {
       name: "ananta_dns_queries_total",
       help: "DNS queries by outcome. Ignored and limited ones get no response.",
-      type: "counter",
       labels: ["outcome"],
       read: () =>
         dns === null ? [] : OUTCOMES.map((outcome) => ({ labels: { outcome }, value: dns.server.counts[outcome] })),

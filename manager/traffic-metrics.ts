@@ -17,7 +17,6 @@ export function trafficMetrics(manager: Replica): readonly Metric[] {
     {
       name: "ananta_vip_members",
       help: `Members of a VIP by health. At most ${VIP_SERIES_MAX} sets of tenant, vip and flows have series.`,
-      type: "gauge",
       labels: [...OF_VIP, "health"],
       read: () =>
         manager.traffic.vips.flatMap(({ labels, facts }) =>
@@ -29,14 +28,12 @@ export function trafficMetrics(manager: Replica): readonly Metric[] {
     {
       name: "ananta_vip_missing_hosts",
       help: "Hosts of a VIP's members whose numbers are missing in this scrape; `ananta top` names them.",
-      type: "gauge",
       labels: OF_VIP,
       read: () => samples(manager.traffic.vips, ({ facts }) => facts?.missingHosts),
     },
     {
       name: "ananta_vip_info",
       help: "1 for each VIP, with the id by which MUXes count it; on the leader.",
-      type: "gauge",
       labels: ["tenant", "vip", "vip_id"],
       read: () =>
         (manager.traffic.missing === null ? [] : manager.state.objects("Vip", null).filter(isVip)).map(
@@ -47,14 +44,12 @@ export function trafficMetrics(manager: Replica): readonly Metric[] {
     {
       name: "ananta_member_up",
       help: `1 while a member is up, else 0. At most ${MEMBER_SERIES_MAX} sets of these labels have series.`,
-      type: "gauge",
       labels: OF_MEMBER,
       read: () => samples(manager.traffic.members, ({ facts }) => (facts === null ? null : Number(facts.isUp))),
     },
     {
       name: "ananta_traffic_missing_hosts",
       help: "Hosts without numbers in this scrape, by cause: no-answer, older-agent, overloaded; on the leader.",
-      type: "gauge",
       labels: ["cause"],
       read: () => {
         const { missing } = manager.traffic;
@@ -89,7 +84,6 @@ function flowMetrics(
   const counter = (name: string, help: string, label: string, values: Readonly<Record<string, CountName>>): Metric => ({
     name: `ananta_${prefix}_${name}_total`,
     help,
-    type: "counter",
     labels: [...labels, label],
     read: () =>
       all().flatMap(({ labels: own, counts }) =>
@@ -100,14 +94,12 @@ function flowMetrics(
     {
       name: `ananta_${prefix}_open_connections`,
       help: `Open TCP connections and other flows of a ${noun}, inbound or outbound; on the leader.`,
-      type: "gauge",
       labels,
       read: () => samples(all(), ({ open }) => open),
     },
     {
       name: `ananta_${prefix}_connections_total`,
       help: `New TCP connections and other flows of a ${noun}.`,
-      type: "counter",
       labels,
       read: () => samples(all(), ({ counts }) => counts.connections),
     },

@@ -35,73 +35,62 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_ready",
       help: "1 for each check of readiness that passes, else 0.",
-      type: "gauge",
       labels: ["check"],
       read: () => readinessOf(status()).map(({ name, ok }) => ({ labels: { check: name }, value: ok ? 1 : 0 })),
     },
     {
       name: "ananta_mux_bgp_session_up",
       help: "1 while the BGP session with a router is up, else 0.",
-      type: "gauge",
       labels: ["router"],
       read: perRouter(({ isUp }) => (isUp ? 1 : 0)),
     },
     {
       name: "ananta_mux_bgp_session_losses_total",
       help: "Times that a BGP session ended after it had been up.",
-      type: "counter",
       labels: ["router"],
       read: perRouter(({ losses }) => losses),
     },
     {
       name: "ananta_mux_bgp_routes",
       help: "Routes that a router has from this MUX.",
-      type: "gauge",
       labels: ["router"],
       read: perRouter(({ routes }) => routes),
     },
     {
       name: "ananta_mux_bfd_session_up",
       help: "1 while the BFD session with a router is up, else 0.",
-      type: "gauge",
       labels: ["router"],
       read: perRouter(({ isBfdUp }) => (isBfdUp === null ? null : isBfdUp ? 1 : 0)),
     },
     {
       name: "ananta_mux_received_packets_total",
       help: "Packets received.",
-      type: "counter",
       read: traffic(({ received }) => received.packets),
     },
     {
       name: "ananta_mux_received_bytes_total",
       help: "Bytes received.",
-      type: "counter",
       read: traffic(({ received }) => received.bytes),
     },
     {
       name: "ananta_mux_sent_packets_total",
       help: "Encapsulated packets sent.",
-      type: "counter",
       read: traffic(({ sent }) => sent.packets),
     },
     {
       name: "ananta_mux_sent_bytes_total",
       help: "Bytes sent, with outer headers.",
-      type: "counter",
       read: traffic(({ sent }) => sent.bytes),
     },
     {
       name: "ananta_mux_packet_drop_total",
       help: "Packets dropped, by reason.",
-      type: "counter",
       labels: ["reason"],
       read: () => Object.entries(status().counters.drops).map(([reason, value]) => ({ labels: { reason }, value })),
     },
     {
       name: "ananta_mux_relayed_packets_total",
       help: "Packets relayed to other MUXes of the pool (out) and by them (in).",
-      type: "counter",
       labels: ["direction"],
       read: () =>
         Object.entries(mux.dataplane.relayed()).map(([direction, value]) => ({ labels: { direction }, value })),
@@ -109,7 +98,6 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_peer_messages_total",
       help: "Status messages between MUXes: sent, and received and accepted. Rejected ones count as drops, by reason.",
-      type: "counter",
       labels: ["direction"],
       read: () => {
         const { sent, received } = status().peers;
@@ -122,13 +110,11 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_peers_heard",
       help: "Other MUXes of the pool whose status arrived in the last 2 s.",
-      type: "gauge",
       read: one(({ peers }) => peers.heard),
     },
     {
       name: "ananta_mux_host_probes_total",
       help: "Probes of hosts through the tunnel: sent, and answered.",
-      type: "counter",
       labels: ["result"],
       read: () => {
         const { sent, answers } = status().hostProbes;
@@ -141,7 +127,6 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_tunnel_hosts",
       help: "Hosts by the format of the tunnel in which this MUX sends to them: udp or ip-in-ip.",
-      type: "gauge",
       labels: ["tunnel"],
       read: () => {
         const { tunnels } = status();
@@ -155,32 +140,27 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_silent_hosts",
       help: "Hosts that answer none or too few of the probes of this MUX.",
-      type: "gauge",
       read: one(({ hostProbes }) => hostProbes.silent),
     },
     {
       name: "ananta_mux_bad_frames_total",
       help: "Datagrams that contained no valid packet.",
-      type: "counter",
       read: one(({ badFrames }) => badFrames),
     },
     {
       name: "ananta_mux_input_lost_total",
       help: "Received packets lost because the socket's buffer was full; counted on Linux.",
-      type: "counter",
       read: one(({ inputLost }) => inputLost),
     },
     {
       name: "ananta_mux_ring_loss_total",
       help: "Packets lost between the interface and this process, by cause: full rings, no next hop, or a refusal of the kernel or the driver.",
-      type: "counter",
       labels: ["cause"],
       read: () => Object.entries(status().ringLosses).map(([cause, value]) => ({ labels: { cause }, value })),
     },
     {
       name: "ananta_mux_kernel_packets_total",
       help: "Packets that the kernel has forwarded or dropped by itself. All other counters include them.",
-      type: "counter",
       labels: ["verdict"],
       read: () => {
         const { packets, droppedPackets } = mux.dataplane.forwardedByKernel();
@@ -193,45 +173,38 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_flows",
       help: "Entries in the flow table.",
-      type: "gauge",
       read: one(({ gauges }) => gauges.flows),
     },
     {
       name: "ananta_mux_flow_capacity",
       help: "Maximum number of entries in the flow table.",
-      type: "gauge",
       read: one(({ gauges }) => gauges.flowCapacity),
     },
     {
       name: "ananta_mux_table_entries",
       help: "Entries in use, by table.",
-      type: "gauge",
       labels: ["table"],
       read: () => Object.entries(status().gauges.entries).map(([table, value]) => ({ labels: { table }, value })),
     },
     {
       name: "ananta_mux_overloaded",
       help: "1 while this MUX is overloaded and limits VIPs to their fair shares, else 0.",
-      type: "gauge",
       read: () => [{ value: mux.dataplane.overload().isOverloaded ? 1 : 0 }],
     },
     {
       name: "ananta_mux_path_mtu_learned_total",
       help: "Accepted messages of routers about a path to a host with a smaller MTU than the fabric. Rejected ones count as drops, by reason.",
-      type: "counter",
       read: () => [{ value: mux.dataplane.pathMtusLearned() }],
     },
     {
       name: "ananta_mux_fastpath_flows_total",
       help: "Flows that this MUX redirected to FastPath, and redirects that it revoked.",
-      type: "counter",
       labels: ["change"],
       read: () => Object.entries(mux.dataplane.fastpath()).map(([change, value]) => ({ labels: { change }, value })),
     },
     {
       name: "ananta_mux_top_talker_packets_per_second",
       help: "Packets/s of the VIPs with the largest excess over their share, or the most packets; at most ten VIPs.",
-      type: "gauge",
       labels: ["vip_id"],
       read: () =>
         mux.dataplane.overload().topTalkers.map(({ vipId, packetsPerSecond }) => {
@@ -241,7 +214,6 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_vip_packets_total",
       help: "Packets received for a VIP.",
-      type: "counter",
       labels: ["vip_id"],
       read: () =>
         [...mux.dataplane.telemetry.counters().vips].map(([vipId, { packets }]) => {
@@ -251,49 +223,41 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_in_force_index",
       help: "Log index in force in the tables.",
-      type: "gauge",
       read: one(({ inForce }) => inForce.index),
     },
     {
       name: "ananta_mux_vips_announced",
       help: "VIPs announced to routers.",
-      type: "gauge",
       read: one(({ announced }) => announced.length),
     },
     {
       name: "ananta_mux_lease_left_seconds",
       help: "Remaining lease time, as this MUX computes it.",
-      type: "gauge",
       read: one(({ leaseLeftMs }) => leaseLeftMs / 1_000),
     },
     {
       name: "ananta_mux_stream_switches_total",
       help: "Times the other replica became the active one.",
-      type: "counter",
       read: one(({ switches }) => switches),
     },
     {
       name: "ananta_mux_resyncs_total",
       help: "Whole views requested because the tables did not match the Managers' state.",
-      type: "counter",
       read: one(({ resyncs }) => resyncs),
     },
     {
       name: "ananta_mux_capture_bytes",
       help: "Memory in use for captured packets.",
-      type: "gauge",
       read: one(({ captures }) => captures.usedBytes),
     },
     {
       name: "ananta_mux_capture_missed_packets_total",
       help: "Packets that captures did not examine, because there were too many.",
-      type: "counter",
       read: one(({ captures }) => captures.missed),
     },
     {
       name: "ananta_mux_membership",
       help: "1 for the current state of membership, 0 for the others.",
-      type: "gauge",
       labels: ["state"],
       read: () => {
         const { membership } = status();

@@ -12,10 +12,9 @@ export interface Sample {
 }
 
 export interface Metric {
-  /** Metric name with its unit, for example "ananta_mux_packets_total". */
+  /** Name with its unit, such as "ananta_mux_packets_total". With "_total" it is a counter, otherwise a gauge. */
   readonly name: string;
   readonly help: string;
-  readonly type: "counter" | "gauge";
   readonly labels?: readonly string[];
   /** Fetches values from other processes before each scrape. Metrics with the same function share one call. */
   readonly prepare?: () => Promise<void>;
@@ -44,9 +43,9 @@ export class Metrics {
     return this.#registry.metrics();
   }
 
-  #declare({ name, help, type, labels = [], read }: Metric): void {
+  #declare({ name, help, labels = [], read }: Metric): void {
     const registers = [this.#registry];
-    if (type === "gauge") {
+    if (!name.endsWith("_total")) {
       new Gauge({
         name,
         help,

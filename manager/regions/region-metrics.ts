@@ -11,7 +11,6 @@ export function regionMetrics(
     {
       name: "ananta_regional_endpoints",
       help: "Regional endpoints of all global endpoints, by the result of their checks: up, down, unchecked.",
-      type: "gauge",
       labels: ["state"],
       read: () => {
         const counts = { up: 0, down: 0, unchecked: 0 };
@@ -26,13 +25,11 @@ export function regionMetrics(
     {
       name: "ananta_regional_endpoints_checked",
       help: "Regional endpoints that this replica checks. The replicas share them.",
-      type: "gauge",
       read: () => [{ value: regionChecks.count }],
     },
     {
       name: "ananta_region_checks_total",
       help: "Checks of regional endpoints by this replica, by result: passed, failed.",
-      type: "counter",
       labels: ["result"],
       read: () =>
         (["passed", "failed"] as const).map((result) => ({
@@ -43,7 +40,6 @@ export function regionMetrics(
     {
       name: "ananta_health_answers_total",
       help: "Answers to GET /health, by HTTP status.",
-      type: "counter",
       labels: ["status"],
       read: () => [...answered].map(([status, value]) => ({ labels: { status: String(status) }, value })),
     },

@@ -30,10 +30,9 @@ const DECLARED = Object.values(BY_PROCESS).flat();
 const UNBOUNDED = ["dip", "dip_id", "client", "address", "ip", "source", "destination", "host", "port"];
 
 test("names, units and labels follow the rules of Prometheus", () => {
-  for (const { name, help, type, labels = [] } of DECLARED) {
+  for (const { name, help, labels = [] } of DECLARED) {
     expect(name).toMatch(/^ananta_[a-z][a-z0-9]*(_[a-z0-9]+)*$/);
     expect(help, name).toMatch(/\.$/);
-    expect(name.endsWith("_total"), `${name} is a ${type}`).toBe(type === "counter");
     expect(name, "base units: seconds and bytes").not.toMatch(
       /_(ms|millis|milliseconds|minutes|kb|mb|kilobytes|percent)(_|$)/,
     );
@@ -66,12 +65,13 @@ test("the exposition has HELP and TYPE before the samples of each name, and ever
     {
       name: "ananta_test_drop_total",
       help: "Dropped.",
-      type: "counter",
       labels: ["reason"],
       read: () => [{ labels: { reason: 'a "b"' }, value: 2 }],
     },
-    { name: "ananta_test_length", help: "Waiting.", type: "gauge", read: () => [{ value: 1.5 }] },
+    { name: "ananta_test_length", help: "Waiting.", read: () => [{ value: 1.5 }] },
   ]);
+  expect(await metrics.text()).toContain("# TYPE ananta_test_drop_total counter\n");
+  expect(await metrics.text()).toContain("# TYPE ananta_test_length gauge\n");
   const described = new Set<string>();
   const samples: string[] = [];
   for (const line of (await metrics.text()).split("\n").filter((text) => text !== "")) {

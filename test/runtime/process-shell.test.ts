@@ -151,11 +151,10 @@ describe("HTTP for operations", () => {
       {
         name: "ananta_test_drop_total",
         help: "Drops by reason.",
-        type: "counter",
         labels: ["reason"],
         read: () => [{ labels: { reason: "no_vip" }, value: 3 }],
       },
-      { name: "ananta_test_queue_length", help: "Waiting now.", type: "gauge", read: () => [{ value: 2 }] },
+      { name: "ananta_test_queue_length", help: "Waiting now.", read: () => [{ value: 2 }] },
     ]);
     ops = new OpsServer({ metrics: () => metrics.text(), ready: () => checks });
     address = `127.0.0.1:${await freePort()}`;

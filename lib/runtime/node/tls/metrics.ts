@@ -14,7 +14,6 @@ export const tlsMetrics = ({ clock, tls }: TlsState): readonly Metric[] => [
   {
     name: "ananta_certificate_expiry_seconds",
     help: "Time until the certificate of this process, or an authority that it depends on, expires; below 0 afterwards.",
-    type: "gauge",
     read: () => (tls === null ? [] : [{ value: (tls.store.current.expiresAtMs - clock.wallMs()) / 1_000 }]),
   },
 ];
@@ -25,7 +24,6 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
   {
     name: "ananta_evicted_connections_total",
     help: "Connections that were closed at the limit of connections, by kind: stranger, caller.",
-    type: "counter",
     labels: ["kind"],
     read: () => [
       { labels: { kind: "stranger" }, value: connectionLimit.closed.strangers },
@@ -35,7 +33,6 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
   {
     name: "ananta_accepted_connections",
     help: "Open gRPC connections to this process by encryption: tls, none. Set tls to required when all are tls.",
-    type: "gauge",
     labels: ["encryption"],
     read: () => {
       if (state.tls === null) return [];
