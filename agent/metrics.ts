@@ -1,5 +1,5 @@
 /** All metrics of a Host Agent. */
-import type { Metric } from "../lib/runtime/metrics.js";
+import { type Metric, samplesBy } from "../lib/runtime/metrics.js";
 import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
 import type { Agent, AgentStatus } from "./agent.js";
 
@@ -43,13 +43,13 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       name: "ananta_agent_packet_drop_total",
       help: "Packets dropped, by reason.",
       labels: ["reason"],
-      read: () => Object.entries(status().counters.drops).map(([reason, value]) => ({ labels: { reason }, value })),
+      read: () => samplesBy("reason", status().counters.drops),
     },
     {
       name: "ananta_agent_io_lost_total",
       help: "Packets lost between the pipeline and real interfaces, or dropped by the kernel programs, by reason.",
       labels: ["reason"],
-      read: () => Object.entries(status().lost).map(([reason, value]) => ({ labels: { reason }, value })),
+      read: () => samplesBy("reason", status().lost),
     },
     {
       name: "ananta_agent_bad_frames_total",
@@ -83,10 +83,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       labels: ["direction"],
       read: () => {
         const { passed, received, found } = agent.dataplane.secondChance();
-        return Object.entries({ passed, received, found }).map(([direction, value]) => ({
-          labels: { direction },
-          value,
-        }));
+        return samplesBy("direction", { passed, received, found });
       },
     },
     {
@@ -95,10 +92,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       labels: ["limit"],
       read: () => {
         const { ownersLeftOut, forgotten } = agent.dataplane.secondChance();
-        return [
-          { labels: { limit: "owners" }, value: ownersLeftOut },
-          { labels: { limit: "tables" }, value: forgotten },
-        ];
+        return samplesBy("limit", { owners: ownersLeftOut, tables: forgotten });
       },
     },
     {
@@ -117,10 +111,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       labels: ["change"],
       read: () => {
         const { redirected, revoked, fellBack } = agent.dataplane.fastpath();
-        return Object.entries({ redirected, revoked, "fell-back": fellBack }).map(([change, value]) => ({
-          labels: { change },
-          value,
-        }));
+        return samplesBy("change", { redirected, revoked, "fell-back": fellBack });
       },
     },
     {
@@ -129,7 +120,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       labels: ["direction"],
       read: () => {
         const { sent, received } = agent.dataplane.fastpath();
-        return Object.entries({ sent, received }).map(([direction, value]) => ({ labels: { direction }, value }));
+        return samplesBy("direction", { sent, received });
       },
     },
     {
@@ -141,7 +132,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       name: "ananta_agent_table_entries",
       help: "Entries in use, by table.",
       labels: ["table"],
-      read: () => Object.entries(status().gauges.entries).map(([table, value]) => ({ labels: { table }, value })),
+      read: () => samplesBy("table", status().gauges.entries),
     },
     {
       name: "ananta_agent_in_force_index",

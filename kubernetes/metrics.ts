@@ -1,5 +1,5 @@
 /** Metrics of the controller. A replica that stands by has only the first one. */
-import type { Metric, Sample } from "../lib/runtime/metrics.js";
+import { type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
 import type { Controller } from "./controller.js";
 import type { ReconcilerStatus } from "./reconcile/reconciler.js";
 
@@ -24,20 +24,15 @@ export function controllerMetrics(controller: Controller): readonly Metric[] {
       name: "ananta_kubernetes_queue_length",
       help: "Changes that wait to be sent to the site or to the API server.",
       labels: ["queue"],
-      read: ifActive(({ waitingGroups, waitingStatuses, waitingGates }) => [
-        { labels: { queue: "site" }, value: waitingGroups },
-        { labels: { queue: "status" }, value: waitingStatuses },
-        { labels: { queue: "gate" }, value: waitingGates },
-      ]),
+      read: ifActive(({ waitingGroups, waitingStatuses, waitingGates }) =>
+        samplesBy("queue", { site: waitingGroups, status: waitingStatuses, gate: waitingGates }),
+      ),
     },
     {
       name: "ananta_kubernetes_passes_total",
       help: "Passes over changed Services since this replica became active.",
       labels: ["result"],
-      read: ifActive(({ passes, failedPasses }) => [
-        { labels: { result: "done" }, value: passes },
-        { labels: { result: "failed" }, value: failedPasses },
-      ]),
+      read: ifActive(({ passes, failedPasses }) => samplesBy("result", { done: passes, failed: failedPasses })),
     },
   ];
 }

@@ -1,5 +1,5 @@
 /** All metrics of a Manager replica. */
-import type { Metric, Sample } from "../lib/runtime/metrics.js";
+import { type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
 import { OUTCOMES } from "./dns/dns-server.js";
 import type { Manager } from "./manager.js";
 import type { EventCounters } from "./seda/stage.js";
@@ -167,10 +167,7 @@ function streamMetrics(manager: Manager): readonly Metric[] {
       labels: ["role"],
       read: () => {
         const { agents, muxes } = manager.streams();
-        return [
-          { labels: { role: "agent" }, value: agents },
-          { labels: { role: "mux" }, value: muxes },
-        ];
+        return samplesBy("role", { agent: agents, mux: muxes });
       },
     },
     {
@@ -240,11 +237,9 @@ function stageMetrics(manager: Manager): readonly Metric[] {
       name: "ananta_stage_refused_total",
       help: "Events refused because the queue was full, their tenant had its share of it, or they waited too long (late).",
       labels: [...labels, "reason"],
-      read: each(({ refusedFull, refusedShare, refusedLate }) => [
-        { labels: { reason: "full" }, value: refusedFull },
-        { labels: { reason: "share" }, value: refusedShare },
-        { labels: { reason: "late" }, value: refusedLate },
-      ]),
+      read: each(({ refusedFull, refusedShare, refusedLate }) =>
+        samplesBy("reason", { full: refusedFull, share: refusedShare, late: refusedLate }),
+      ),
     },
     {
       name: "ananta_stage_wait_seconds_total",

@@ -1,6 +1,6 @@
 /** Metrics of a MUX. */
 import { GRE_IN_UDP } from "../lib/packet/tunnel.js";
-import type { Metric } from "../lib/runtime/metrics.js";
+import { type Metric, samplesBy } from "../lib/runtime/metrics.js";
 import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
 import type { Mux, MuxStatus } from "./mux.js";
 import { readinessOf } from "./readiness.js";
@@ -86,14 +86,13 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       name: "ananta_mux_packet_drop_total",
       help: "Packets dropped, by reason.",
       labels: ["reason"],
-      read: () => Object.entries(status().counters.drops).map(([reason, value]) => ({ labels: { reason }, value })),
+      read: () => samplesBy("reason", status().counters.drops),
     },
     {
       name: "ananta_mux_relayed_packets_total",
       help: "Packets relayed to other MUXes of the pool (out) and by them (in).",
       labels: ["direction"],
-      read: () =>
-        Object.entries(mux.dataplane.relayed()).map(([direction, value]) => ({ labels: { direction }, value })),
+      read: () => samplesBy("direction", mux.dataplane.relayed()),
     },
     {
       name: "ananta_mux_peer_messages_total",
@@ -101,10 +100,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       labels: ["direction"],
       read: () => {
         const { sent, received } = status().peers;
-        return [
-          { labels: { direction: "sent" }, value: sent },
-          { labels: { direction: "received" }, value: received },
-        ];
+        return samplesBy("direction", { sent, received });
       },
     },
     {
@@ -118,10 +114,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       labels: ["result"],
       read: () => {
         const { sent, answers } = status().hostProbes;
-        return [
-          { labels: { result: "sent" }, value: sent },
-          { labels: { result: "answered" }, value: answers },
-        ];
+        return samplesBy("result", { sent, answered: answers });
       },
     },
     {
@@ -131,10 +124,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       read: () => {
         const { tunnels } = status();
         const inUdp = tunnels.filter((format) => format === GRE_IN_UDP).length;
-        return [
-          { labels: { tunnel: "udp" }, value: inUdp },
-          { labels: { tunnel: "ip-in-ip" }, value: tunnels.length - inUdp },
-        ];
+        return samplesBy("tunnel", { udp: inUdp, "ip-in-ip": tunnels.length - inUdp });
       },
     },
     {
@@ -156,7 +146,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       name: "ananta_mux_ring_loss_total",
       help: "Packets lost between the interface and this process, by cause: full rings, no next hop, or a refusal of the kernel or the driver.",
       labels: ["cause"],
-      read: () => Object.entries(status().ringLosses).map(([cause, value]) => ({ labels: { cause }, value })),
+      read: () => samplesBy("cause", status().ringLosses),
     },
     {
       name: "ananta_mux_kernel_packets_total",
@@ -164,10 +154,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       labels: ["verdict"],
       read: () => {
         const { packets, droppedPackets } = mux.dataplane.forwardedByKernel();
-        return [
-          { labels: { verdict: "forwarded" }, value: packets },
-          { labels: { verdict: "dropped" }, value: droppedPackets },
-        ];
+        return samplesBy("verdict", { forwarded: packets, dropped: droppedPackets });
       },
     },
     {
@@ -184,7 +171,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       name: "ananta_mux_table_entries",
       help: "Entries in use, by table.",
       labels: ["table"],
-      read: () => Object.entries(status().gauges.entries).map(([table, value]) => ({ labels: { table }, value })),
+      read: () => samplesBy("table", status().gauges.entries),
     },
     {
       name: "ananta_mux_overloaded",
@@ -200,7 +187,7 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       name: "ananta_mux_fastpath_flows_total",
       help: "Flows that this MUX redirected to FastPath, and redirects that it revoked.",
       labels: ["change"],
-      read: () => Object.entries(mux.dataplane.fastpath()).map(([change, value]) => ({ labels: { change }, value })),
+      read: () => samplesBy("change", mux.dataplane.fastpath()),
     },
     {
       name: "ananta_mux_top_talker_packets_per_second",

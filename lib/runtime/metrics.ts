@@ -11,6 +11,10 @@ export interface Sample {
   readonly value: number;
 }
 
+/** Returns one sample for each key of `values`, which is the value of its label. */
+export const samplesBy = (label: string, values: Readonly<Record<string, number>>): readonly Sample[] =>
+  Object.entries(values).map(([key, value]) => ({ labels: { [label]: key }, value }));
+
 export interface Metric {
   /** Name with its unit, such as "ananta_mux_packets_total". With "_total" it is a counter, otherwise a gauge. */
   readonly name: string;

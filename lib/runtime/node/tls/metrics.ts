@@ -1,6 +1,6 @@
 /** Metrics of certificates and connections, the same in all processes. Without TLS most have no samples. */
 import type { Clock } from "../../env.js";
-import type { Metric } from "../../metrics.js";
+import { type Metric, samplesBy } from "../../metrics.js";
 import { connectionLimit } from "../connection-limit.js";
 import type { TlsOptions } from "./certificate-store.js";
 
@@ -25,10 +25,8 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
     name: "ananta_evicted_connections_total",
     help: "Connections that were closed at the limit of connections, by kind: stranger, caller.",
     labels: ["kind"],
-    read: () => [
-      { labels: { kind: "stranger" }, value: connectionLimit.closed.strangers },
-      { labels: { kind: "caller" }, value: connectionLimit.closed.callers },
-    ],
+    read: () =>
+      samplesBy("kind", { stranger: connectionLimit.closed.strangers, caller: connectionLimit.closed.callers }),
   },
   {
     name: "ananta_accepted_connections",
@@ -37,10 +35,7 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
     read: () => {
       if (state.tls === null) return [];
       const { encrypted, plain } = state.tls.accepted;
-      return [
-        { labels: { encryption: "tls" }, value: encrypted },
-        { labels: { encryption: "none" }, value: plain },
-      ];
+      return samplesBy("encryption", { tls: encrypted, none: plain });
     },
   },
 ];
