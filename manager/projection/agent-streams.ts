@@ -109,9 +109,9 @@ export class AgentStreams {
     for (const session of [...this.#sessions]) {
       if (session.endIfReplaced()) continue;
       const isConcerned = changed === null || (session.hostId !== null && changed.has(session.hostId));
-      if (!isConcerned && !session.waitsForView) continue;
-      if (atOnce++ < PUMPS_AT_ONCE && clock.nowMs() < endMs) session.pump();
-      else session.pumpLater();
+      if (!isConcerned && !session.receiver.waitsForView) continue;
+      if (atOnce++ < PUMPS_AT_ONCE && clock.nowMs() < endMs) session.receiver.pump();
+      else session.receiver.pumpLater();
     }
   }
 
@@ -128,7 +128,7 @@ export class AgentStreams {
   ): Promise<ReadonlyMap<HostId, ananta.v1.CaptureAnswer>> {
     return this.#sessions.ask(
       ({ hostId }) => (hostId !== null && hosts.has(hostId) ? hostId : null),
-      (session) => session.askCapture(question),
+      (session) => session.receiver.askCapture(question),
     );
   }
 
@@ -136,7 +136,7 @@ export class AgentStreams {
   resetFlows(filter: ananta.v1.FlowReset.$Properties): Promise<ReadonlyMap<HostId, number>> {
     return this.#sessions.ask(
       ({ hostId }) => hostId,
-      (session) => session.resetFlows(filter),
+      (session) => session.receiver.resetFlows(filter),
     );
   }
 
@@ -242,7 +242,7 @@ interface AgentSessionOptions extends AgentStreamsOptions {
 class AgentSession {
   readonly #stream: AgentStream;
   readonly #options: AgentSessionOptions;
-  readonly #session: ReceiverSession<FromAgent, HostItem>;
+  readonly receiver: ReceiverSession<FromAgent, HostItem>;
   readonly #leader: LeaderChanges;
   readonly #questions: Questions<HostAnswer>;
   readonly #health: HealthReports;
@@ -259,9 +259,9 @@ class AgentSession {
     this.#health = new HealthReports(replica);
     this.#requests = new AgentRequests(stream, options);
     this.#dips = new DeclaredDips(replica, (dips) => {
-      if (!this.#session.isOver) stream.send({ dips });
+      if (!this.receiver.isOver) stream.send({ dips });
     });
-    this.#session = new ReceiverSession(stream, {
+    this.receiver = new ReceiverSession(stream, {
       replica,
       later,
       beatMs: BEAT_MS,
@@ -283,29 +283,9 @@ class AgentSession {
     return this.#registered?.hostId ?? null;
   }
 
-  get waitsForView(): boolean {
-    return this.#session.waitsForView;
-  }
-
-  pump(): void {
-    this.#session.pump();
-  }
-
-  pumpLater(): void {
-    this.#session.pumpLater();
-  }
-
-  askCapture(question: ananta.v1.CaptureQuestion.$Properties): Promise<ananta.v1.CaptureAnswer | null> {
-    return this.#session.askCapture(question);
-  }
-
-  resetFlows(filter: ananta.v1.FlowReset.$Properties): Promise<number | null> {
-    return this.#session.resetFlows(filter);
-  }
-
   /** Resolves with null without an answer in time. */
   ask(question: ananta.v1.HostQuestion.$Properties, timeoutMs?: number): Promise<HostAnswer | null> {
-    if (this.#session.isOver) return Promise.resolve(null);
+    if (this.receiver.isOver) return Promise.resolve(null);
     return this.#questions.ask((id) => this.#stream.send({ question: { ...question, id } }), timeoutMs);
   }
 
@@ -328,7 +308,7 @@ class AgentSession {
   }
 
   end(error: AnantaError): void {
-    this.#session.end(error);
+    this.receiver.end(error);
   }
 
   #receive(message: FromAgent): void {
@@ -346,8 +326,8 @@ class AgentSession {
     else if (message.answer) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
       this.#questions.answered(message.answer.id, message.answer);
-    } else if (message.flowsReset) this.#session.flowsReset(message.flowsReset);
-    else if (message.capture) this.#session.captureAnswered(message.capture);
+    } else if (message.flowsReset) this.receiver.flowsReset(message.flowsReset);
+    else if (message.capture) this.receiver.captureAnswered(message.capture);
   }
 
   async #greet(hello: ananta.v1.AgentHello): Promise<void> {
@@ -366,8 +346,8 @@ class AgentSession {
       this.end(AnantaError.from(caught));
       return;
     }
-    const result = await replica.submit({ origin, command }, REGISTER_DEADLINE_MS, () => !this.#session.isOver);
-    if (this.#session.isOver) return;
+    const result = await replica.submit({ origin, command }, REGISTER_DEADLINE_MS, () => !this.receiver.isOver);
+    if (this.receiver.isOver) return;
     const problem = result.ok ? null : new AnantaError(result.code, result.message, result.facts);
     try {
       if (problem !== null) throw problem;
@@ -376,7 +356,7 @@ class AgentSession {
       this.end(AnantaError.from(caught));
       return;
     }
-    if (this.#session.isOver || !result.ok) return;
+    if (this.receiver.isOver || !result.ok) return;
     if (result.value.kind !== "host-registered") {
       this.end(new AnantaError("INVALID_ARGUMENT", "origin: it belongs to an earlier request of another kind"));
       return;
@@ -397,15 +377,15 @@ class AgentSession {
         reserves: [...replica.state.snatReserves(hostId)],
       },
     });
-    this.#session.startBeats();
+    this.receiver.startBeats();
   }
 
   #sendBeat(): void {
     const { replica, traffic } = this.#options;
-    this.#session.askForDigest(); // hashes what changed since the last time, or all of the view
-    this.pumpLater(); // progress, so that acknowledgements of an idle host advance
+    this.receiver.askForDigest(); // hashes what changed since the last time, or all of the view
+    this.receiver.pumpLater(); // progress, so that acknowledgements of an idle host advance
     const { appliedIndex } = replica.state;
-    const news = { ...this.#session.managers.take(), ...this.#leader.take() };
+    const news = { ...this.receiver.managers.take(), ...this.#leader.take() };
     const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];
     const takesDipLists = replica.state.has("dipIdentity");
     this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, takesDipLists, ...news } });
@@ -414,18 +394,18 @@ class AgentSession {
   #activate(host: HostId, activate: ananta.v1.AgentActivate): void {
     const { replica } = this.#options;
     const { state, effects } = replica;
-    this.#session.activate(activate, {
+    this.receiver.activate(activate, {
       codec: HOST_ITEMS,
       limit: () => agentLimit(replica),
       changes: (after, upTo, most) => effects.hostChanges(host, after, upTo, most),
       view: () => state.captureHostView(host),
       digest: () => state.hostDigest(host),
     });
-    this.pumpLater();
+    this.receiver.pumpLater();
   }
 
   #acknowledge(host: HostId, ack: ananta.v1.AgentAck): void {
-    const index = this.#session.acknowledged(ack);
+    const index = this.receiver.acknowledged(ack);
     if (index !== null) this.#options.acknowledgements.host(this, host, index);
   }
 }
