@@ -65,11 +65,7 @@ export function captureCommand(context: Context): Command {
     .description("save the packets of a capture as a new pcapng file")
     .argument("<file>", "file to write")
     .argument("[name]", "default: the newest capture")
-    .action(
-      context.action((file: string, name: string | undefined, _options: unknown, command: Command) =>
-        get(context, { file, name }, command),
-      ),
-    );
+    .action(context.runs(get));
   return capture;
 }
 
@@ -237,11 +233,7 @@ async function list(context: Context, command: Command) {
 
 const shortTime = (ms: number): string => timeText(ms).replace(/\.\d+/, "");
 
-async function get(
-  context: Context,
-  { file, name }: { readonly file: string; readonly name: string | undefined },
-  command: Command,
-) {
+async function get(context: Context, file: string, name: string | undefined, command: Command) {
   const client = context.client(command);
   const places = await readPlaces(client);
   const captures = capturesAt(places);

@@ -75,11 +75,7 @@ export function certsCommand(context: Context): Command {
     .command("show [paths...]")
     .description("show certificates in files and folders, and check them")
     .addOption(formatOption(["table", "wide", "json", "yaml"]))
-    .action(
-      context.action((paths: readonly string[], { output }: { readonly output: Format }) =>
-        show(context, paths, output),
-      ),
-    );
+    .action(context.runsWithOptions(show));
   return certs;
 }
 
@@ -138,7 +134,7 @@ async function create(
   return EXIT.ok;
 }
 
-async function show(context: Context, given: readonly string[], output: Format) {
+async function show(context: Context, given: readonly string[], { output }: { readonly output: Format }) {
   const { certificateFiles, inspect } = await import("../certs/inspect.js");
   const paths = given.length > 0 ? given : [CA_FOLDER, FOLDER];
   const nowMs = context.shell.env.clock.wallMs();

@@ -18,16 +18,15 @@ export function editCommand(context: Context): Command {
     .description("change an object in the editor that VISUAL or EDITOR names")
     .argument("<target...>", "TYPE NAME, or TYPE/NAME")
     .option("-t, --tenant <tenant>", "tenant of the object", DEFAULT_TENANT)
-    .action(
-      context.action(
-        (words: readonly string[], options: { readonly tenant: string }, command: Command) =>
-          edit(context, words, options.tenant, command),
-        { isChange: true },
-      ),
-    );
+    .action(context.runsWithOptions(edit, { isChange: true }));
 }
 
-async function edit(context: Context, words: readonly string[], tenant: string, command: Command) {
+async function edit(
+  context: Context,
+  words: readonly string[],
+  { tenant }: { readonly tenant: string },
+  command: Command,
+) {
   const { kind, name } = oneObject(words, "edit", "edited");
   const client = context.client(command);
   const ref = await refOf(client, kind, { name, tenant, stale: false });

@@ -15,19 +15,15 @@ export function explainCommand(context: Context): Command {
     .description("fields of a manifest and their meaning")
     .argument("[field]", "TYPE or TYPE.FIELD, for example vip.rules; left out: all types")
     .option("--json-schema", "print the JSON Schema of the type, or of all, for editors")
-    .action(
-      context.action((path: string | undefined, options: { readonly jsonSchema?: boolean }) =>
-        explain(context, path, options.jsonSchema === true),
-      ),
-    );
+    .action(context.runsWithOptions(explain));
 }
 
 // Asynchronous because all actions are.
 // oxlint-disable-next-line typescript/require-await
-async function explain(context: Context, path: string | undefined, isJsonSchema: boolean) {
+async function explain(context: Context, path: string | undefined, options: { readonly jsonSchema?: boolean }) {
   const [word = "", ...keys] = (path ?? "").split(".");
   const kind = path === undefined ? null : objectType(resourceType(word), "written").kind;
-  if (isJsonSchema) {
+  if (options.jsonSchema === true) {
     if (keys.length > 0)
       throw new UsageError(`a JSON Schema is that of a whole type: ananta explain ${word} --json-schema`);
     context.print(`${JSON.stringify(kind === null ? jsonSchema() : jsonSchemaOf(kind), null, 2)}\n`);

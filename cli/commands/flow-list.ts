@@ -117,18 +117,10 @@ export function flowDiffCommand(context: Context): Command {
     .argument("<good>", '"tcp:SOURCE:PORT->DESTINATION:PORT", in quotes')
     .argument("<bad>", "likewise")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .action(
-      context.action((good: string, bad: string, _options: unknown, command: Command) =>
-        compare(context, { good, bad }, command),
-      ),
-    );
+    .action(context.runs(compare));
 }
 
-async function compare(
-  context: Context,
-  { good, bad }: { readonly good: string; readonly bad: string },
-  command: Command,
-): Promise<ExitCode> {
+async function compare(context: Context, good: string, bad: string, command: Command): Promise<ExitCode> {
   const { output } = command.opts<{ readonly output: Format }>();
   const client = context.client(command);
   const [first, second] = [await newest(client, good), await newest(client, bad)];
