@@ -1,6 +1,5 @@
 /** Options that say how to reach the Managers: flag, else environment, else the joined server, else default. */
-import type { Command } from "commander";
-import { Option } from "commander";
+import { type Command, Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
 import {
   clientTls,

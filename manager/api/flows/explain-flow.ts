@@ -11,7 +11,7 @@ import type { ReplicaView } from "../../replica-view.js";
 import { type FlowTuple, decideFlow } from "./flow-decision.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, type Question } from "../other-replicas.js";
-import type { Parts } from "../parts.js";
+import type { OperatorHandlers, Parts } from "../parts.js";
 
 type MuxView = ananta.v1.MuxFlowView.$Properties;
 
@@ -21,10 +21,7 @@ const MUX_VIEWS: Question<typeof operator.explainFlow, MuxView> = {
   answersIn: ({ muxes }) => (muxes ?? []).filter(({ answered }) => answered).map((view) => [view.mux ?? "", view]),
 };
 
-export async function explainFlow(
-  { replica, muxStreams }: Parts,
-  request: ananta.v1.ExplainFlowRequest,
-): Promise<ananta.v1.ExplainFlowResponse.$Properties> {
+export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, muxStreams }, request) => {
   const flow = checkFlow(request.flow ?? {});
   const { state } = replica;
   const { steps, dipId } = decideFlow(state, flow);
@@ -53,7 +50,7 @@ export async function explainFlow(
     host: host?.name ?? "",
     muxes: live.map(({ name }) => views.get(name) ?? silent(name)),
   };
-}
+};
 
 /** Address of the DIP in a MUX's answer. A MUX of an older build names only its locator. */
 function addressOf({ state }: ReplicaView, { dip, dipId }: ananta.v1.MuxFlowAnswer): string {

@@ -15,8 +15,7 @@
  * (G1) Messages are accepted only after a Hello with the right cluster, epoch and addressee from a replica that was not
  * removed.
  */
-import type { NodeId } from "../../../lib/core/brands.js";
-import { nodeId } from "../../../lib/core/brands.js";
+import { type NodeId, nodeId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import type { Random } from "../../../lib/core/random.js";

@@ -2,8 +2,7 @@
  * Sends single packets of a MUX that cannot leave through the rings of its interface. Each costs a system call, and the
  * programs in the kernel take over most flows after their first packets.
  */
-import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { PACKET_BYTES_MAX } from "../../../lib/dataplane/packet-batch.js";
+import { PACKET_BYTES_MAX, type PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { AF_INET, AF_INET6 } from "../../../lib/linux/network/netlink-messages.js";
 import { checked, close, MSG_DONTWAIT, sendto, setsockopt, socket } from "../../../lib/linux/system.js";
 import { ETHERNET_BYTES } from "./frame-memory.js";

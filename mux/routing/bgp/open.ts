@@ -1,6 +1,5 @@
 /** The OPEN message: identity and capabilities of a speaker (RFC 4271 §4.2, RFC 5492, RFC 4760, RFC 6793). */
-import type { AddressFamily } from "../../../lib/core/address.js";
-import { formatIpv4 } from "../../../lib/core/address.js";
+import { type AddressFamily, formatIpv4 } from "../../../lib/core/address.js";
 import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
 import { addressBytes, AFI, fault, message, OPEN, SAFI_UNICAST, u16, u32, type Fault } from "./wire.js";
 
