@@ -30,11 +30,12 @@ import { NOT_CUT } from "../../lib/linux/ports/packet-socket.js";
 import { isOfTcp, NO_LOSSES, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
 import { WirePort } from "../kernel/ports/wire-port.js";
 import { addressWords } from "../../lib/packet/address-words.js";
-import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
 import type { Roster } from "../discovery/roster.js";
 import { addressFlags } from "./address-flags.js";
+import { CheckSchedule } from "./check-schedule.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 import { HostRoutes, type RoutePlan } from "./host-routes.js";
 import {
@@ -55,11 +56,6 @@ import { wantedInterfaces } from "./wanted-interfaces.js";
 const BATCH = { packets: 256, bytes: 1 << 20 };
 /** Maximum number of batches read from one port before the other ports are read. */
 const BATCHES_MAX = 16;
-const CHECK_MS = 1_000;
-/** Delay in ms between a change and the check. It joins the steps of one change. */
-const SETTLE_MS = 20;
-/** The delay is at least this multiple of the last check's duration, so that a flood of changes costs few packets. */
-const PAUSE_FACTOR = 10;
 /** Time in ms after which an agent gives up an uplink that exists and refuses its programs or sockets. */
 const GIVE_UP_MS = 10_000;
 
@@ -103,6 +99,7 @@ export class LinuxIo implements PacketIo {
   readonly #sideWays: SideWays;
   readonly #quarantine: Quarantine;
   readonly #problems: InterfaceProblems;
+  readonly #checks: CheckSchedule;
   readonly #locators = new LocatorPublisher();
   readonly #taps = new MachineTaps();
   readonly #batch = new PacketBatch(BATCH);
@@ -121,8 +118,6 @@ export class LinuxIo implements PacketIo {
   #addresses = "";
   #receive: (batch: PacketBatch) => void = () => undefined;
   #unwatch: (() => void) | null = null;
-  #next: { readonly timer: Timer; readonly isSoon: boolean } | null = null;
-  #checkTookMs = 0;
   /** Time in ms since which the uplink refuses; null: it does not. */
   #refusedSinceMs: number | null = null;
   #unknownNic = 0;
@@ -132,6 +127,7 @@ export class LinuxIo implements PacketIo {
     const { config, dips, managers, clock, log, hooks = hookKind(), expectsRoster = false } = options;
     const network = this.#network;
     this.#options = options;
+    this.#checks = new CheckSchedule(clock, () => this.#check());
     this.#dips = dips;
     this.#ownAddress = config.ownAddress;
     this.mtuBytes = config.mtuBytes;
@@ -281,7 +277,7 @@ export class LinuxIo implements PacketIo {
     this.problem = STOPPED;
     this.#unwatch?.();
     this.#unwatch = null;
-    this.#next?.timer.cancel();
+    this.#checks.stop();
     this.#routes.stop();
     this.#quarantine.stop();
     this.#sideWays.stop();
@@ -325,21 +321,14 @@ export class LinuxIo implements PacketIo {
   // ---- the server's network ----
 
   #checkSoon(): void {
-    if (this.#next?.isSoon === true) return;
-    this.#checkAfter(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.#checkTookMs * PAUSE_FACTOR)), true);
-  }
-
-  #checkAfter(delayMs: number, isSoon: boolean): void {
-    if (this.#unwatch === null) return;
-    this.#next?.timer.cancel();
-    this.#next = { timer: this.#options.clock.setTimer(delayMs, () => this.#check()), isSoon };
+    if (this.#unwatch !== null) this.#checks.soon();
   }
 
   #check(): void {
     const { config, clock } = this.#options;
     const startMs = clock.nowMs();
     this.#network.refresh();
-    this.#checkAfter(CHECK_MS, false);
+    if (this.#unwatch !== null) this.#checks.later();
     if (!this.#restoreTaps()) return;
     const refusals = new Map<string, string>();
     const attempt = <Result>(name: string, what: string, step: () => Result): Result | undefined => {
@@ -366,7 +355,7 @@ export class LinuxIo implements PacketIo {
     this.#connectAll();
     if (uplink !== null) this.#followUplink(uplink);
     this.#report(uplink, plan?.problem ?? null, refusals);
-    this.#checkTookMs = clock.nowMs() - startMs;
+    this.#checks.tookMs = clock.nowMs() - startMs;
   }
 
   /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */

@@ -1,0 +1,41 @@
+/** Times of the agent's checks of the server's network: once a second, and soon after each change. */
+import type { Clock, Timer } from "../../lib/runtime/env.js";
+
+const CHECK_MS = 1_000;
+/** Delay in ms between a change and the check. It joins the steps of one change. */
+const SETTLE_MS = 20;
+/** The delay is at least this multiple of the last check's duration, so that a flood of changes costs few packets. */
+const PAUSE_FACTOR = 10;
+
+export class CheckSchedule {
+  /** Duration in ms of the last check. */
+  tookMs = 0;
+  readonly #clock: Clock;
+  readonly #check: () => void;
+  #next: { readonly timer: Timer; readonly isSoon: boolean } | null = null;
+
+  constructor(clock: Clock, check: () => void) {
+    this.#clock = clock;
+    this.#check = check;
+  }
+
+  /** Schedules the check after a change, unless one is already waiting. */
+  soon(): void {
+    if (this.#next?.isSoon === true) return;
+    this.#after(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.tookMs * PAUSE_FACTOR)), true);
+  }
+
+  /** Schedules the regular check in the place of any other. */
+  later(): void {
+    this.#after(CHECK_MS, false);
+  }
+
+  stop(): void {
+    this.#next?.timer.cancel();
+  }
+
+  #after(delayMs: number, isSoon: boolean): void {
+    this.stop();
+    this.#next = { timer: this.#clock.setTimer(delayMs, this.#check), isSoon };
+  }
+}
