@@ -145,13 +145,12 @@ describe("the real environment", () => {
     await server.stop(0);
   });
 
-  it("changes its log level at run time, also for derived logs", () => {
+  it("leaves out lines below its level, also in derived logs", () => {
     const derived = env.log.with({ part: "raft" });
     derived.debug("unheard");
-    env.log.setLevel("debug");
-    derived.debug("heard", { term: 3 });
+    derived.error("heard", { term: 3 });
     expect(lines).toHaveLength(1);
-    expect(JSON.parse(lines[0] ?? "")).toMatchObject({ event: "heard", part: "raft", term: 3, level: "debug" });
+    expect(JSON.parse(lines[0] ?? "")).toMatchObject({ event: "heard", part: "raft", term: 3, level: "error" });
   });
 
   it("draws the same numbers from the same seed, and unpredictable bytes", () => {

@@ -9,7 +9,7 @@ import { createNodeDisk } from "./disk.js";
 import { rememberManagers } from "./enrolment/server-folder.js";
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
-import { type LogLevel, type NodeLog, createNodeLog } from "./log.js";
+import { createNodeLog, type LogLevel } from "./log.js";
 import { openTls, type TlsOptions } from "./tls/certificate-store.js";
 import { mayListenBeyondLoopback, type TlsSettings } from "./tls/settings.js";
 
@@ -32,7 +32,6 @@ export interface NodeEnvOptions {
 }
 
 export interface NodeEnv extends Env {
-  readonly log: NodeLog;
   /** Null: plain text only. */
   readonly tls: TlsOptions | null;
 }

@@ -5,11 +5,6 @@ import { LogSink, withoutBlocking } from "./log-sink.js";
 
 export type LogLevel = "debug" | "info" | "warn" | "error" | "silent";
 
-export interface NodeLog extends Log {
-  /** Changes the level immediately, also for logs derived with `with`. */
-  setLevel(level: LogLevel): void;
-}
-
 export interface NodeLogOptions {
   readonly name?: string;
   readonly level: LogLevel;
@@ -31,7 +26,7 @@ function toStandardOutput(): DestinationStream {
   return standardOutput;
 }
 
-export function createNodeLog({ name, level, to }: NodeLogOptions): NodeLog {
+export function createNodeLog({ name, level, to }: NodeLogOptions): Log {
   const target =
     typeof to === "string" ? destination({ dest: to, mkdir: true, sync: true }) : (to ?? toStandardOutput());
   const options = {
@@ -43,12 +38,12 @@ export function createNodeLog({ name, level, to }: NodeLogOptions): NodeLog {
   };
   const root = pino(options, target);
   const levels: readonly LogLevel[] = ["debug", "info", "warn", "error", "silent"];
-  const threshold = { at: levels.indexOf(level) };
+  const threshold = levels.indexOf(level);
   const wrap = (logger: Logger): Log => {
     const at = (lineLevel: "debug" | "info" | "warn" | "error"): Log["debug"] => {
       const rank = levels.indexOf(lineLevel);
       return (event, fields) => {
-        if (rank >= threshold.at) logger[lineLevel](fields ?? {}, event);
+        if (rank >= threshold) logger[lineLevel](fields ?? {}, event);
       };
     };
     return {
@@ -59,10 +54,5 @@ export function createNodeLog({ name, level, to }: NodeLogOptions): NodeLog {
       with: (fields) => wrap(logger.child(fields)),
     };
   };
-  return {
-    ...wrap(root),
-    setLevel: (next) => {
-      threshold.at = levels.indexOf(next);
-    },
-  };
+  return wrap(root);
 }
