@@ -21,33 +21,20 @@ import { formatOf, IP_IN_IP, isToTunnel } from "../../lib/packet/tunnel.js";
 import { ECN_MASK, isFragment, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
 import { TCP_RST } from "../../lib/packet/tcp.js";
+import type { FromWireStages } from "./from-wire.js";
 import { isIpv6Number } from "./tables/addresses.js";
 import { answerUnreachable } from "./answers.js";
 import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { NO_COUNTER, OF_CLIENTS } from "./counters.js";
-import type { DipChoice } from "./dip-choice.js";
-import type { HostFastpath } from "./fastpath.js";
-import type { FlowLife } from "./flows/flow-life.js";
-import type { HostFragments } from "./fragments.js";
 import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import type { IcmpErrors } from "./icmp-errors.js";
 import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_ANSWERED } from "./flows/nat-state.js";
-import type { SecondChance } from "./second-chance.js";
 import type { Outbound } from "./snat/outbound.js";
 import { mayReuse } from "./flows/tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
-import type { PacketSender } from "./packet-sender.js";
 
-export interface FromMachineStages {
-  readonly sender: PacketSender;
-  readonly life: FlowLife;
-  readonly choice: DipChoice;
-  readonly icmp: IcmpErrors;
+export interface FromMachineStages extends Omit<FromWireStages, "disowned"> {
   readonly outbound: Outbound;
-  readonly fastpath: HostFastpath;
-  readonly fragments: HostFragments;
-  readonly chance: SecondChance;
 }
 
 export class FromMachine {

@@ -4,16 +4,10 @@ import { operator } from "../../lib/client/methods.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { tenantAsked } from "../reading.js";
+import { type ReadOptions, tenantAsked } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, listDocument, serialize } from "../terminal/output.js";
+import { formatOption, isStructured, listDocument, serialize } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
-
-interface ListOptions {
-  readonly output: Format;
-  readonly tenant: string;
-  readonly allTenants?: boolean;
-}
 
 export function dipListCommand(context: Context): Command {
   return new Command("list")
@@ -24,7 +18,7 @@ export function dipListCommand(context: Context): Command {
     .action(context.runsWithOptions(list));
 }
 
-async function list(context: Context, options: ListOptions, command: Command): Promise<ExitCode> {
+async function list(context: Context, options: ReadOptions, command: Command): Promise<ExitCode> {
   const client = context.client(command);
   const running: ananta.v1.RunningDip[] = [];
   let afterHostId = 0;

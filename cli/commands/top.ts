@@ -6,10 +6,10 @@ import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
-import { tenantAsked } from "../reading.js";
+import { type ReadOptions, tenantAsked } from "../reading.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { formatOption, isStructured, serialize } from "../terminal/output.js";
 import { missingTexts, readTraffic, type TrafficReport } from "../traffic/traffic-report.js";
 import { type List, type RateLayout, rateTable } from "../traffic/traffic-tables.js";
 import { vipRefOf } from "../objects/vip-address.js";
@@ -25,16 +25,13 @@ const ORDERS = {
 const LISTS = { vip: "vips", member: "members", client: "clients" } as const;
 const LIMIT_MAX = 5_000;
 
-interface TopOptions {
+interface TopOptions extends Omit<ReadOptions, "stale"> {
   readonly by?: keyof typeof LISTS;
   readonly pool?: string;
-  readonly tenant: string;
-  readonly allTenants?: boolean;
   readonly sort: keyof typeof ORDERS;
   readonly interval: string;
   readonly limit: string;
   readonly once?: boolean;
-  readonly output: Format;
 }
 
 const HELP = `

@@ -7,10 +7,7 @@
 import { assert } from "../core/assert.js";
 import type { Codec, Method } from "./env.js";
 
-interface GeneratedMethod {
-  readonly path: string;
-  readonly requestType: string;
-  readonly responseType: string;
+interface GeneratedMethod extends GeneratedCall {
   readonly requestStream?: boolean;
   readonly responseStream?: boolean;
 }
