@@ -12,15 +12,12 @@ export function dnsCommand(context: Context): Command {
     .description("print a zone as a master file, for named-checkzone or another name server")
     .argument("[zone]", "default: the zone with the names of the VIPs")
     .option(...STALE)
-    .action(
-      context.action((zone: string | undefined, options: { readonly stale?: boolean }, command: Command) =>
-        printZone(context, command, zone ?? "", options.stale === true),
-      ),
-    );
+    .action(context.runs(printZone));
   return dns;
 }
 
-async function printZone(context: Context, command: Command, zone: string, stale: boolean): Promise<ExitCode> {
+async function printZone(context: Context, zone = "", command: Command): Promise<ExitCode> {
+  const { stale = false } = command.opts<{ readonly stale?: boolean }>();
   const { pages, endpoint, index, ageMs } = await context.client(command).readPages(operator.dnsZone, { zone, stale });
   if (stale) reportAge(context, endpoint, { index, ageMs });
   context.print(pages.flatMap(({ lines }) => lines.map((line) => `${line}\n`)).join(""));

@@ -99,11 +99,7 @@ export function scopeCommand(context: Context): Command {
     .option("--force", "test even if this machine is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
-    .action(
-      context.action((vip: string, port: string, options: ScopeOptions, command: Command) =>
-        scopeTcp(context, { vip, port }, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(scopeTcp));
   scope
     .command("udp")
     .description("sends one datagram to a VIP, and shows how far it came")
@@ -115,12 +111,7 @@ export function scopeCommand(context: Context): Command {
     .option("--force", "test even if this machine is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
-    .action(
-      context.action(
-        (vip: string, port: string, options: ScopeOptions & { readonly payload: string }, command: Command) =>
-          scopeUdp(context, { vip, port }, options, command),
-      ),
-    );
+    .action(context.runsWithOptions(scopeUdp));
   scope
     .command("outbound")
     .description("says whether a machine can open connections to the outside")
@@ -161,7 +152,8 @@ async function scopeOutbound(
 
 async function scopeTcp(
   context: Context,
-  asked: { readonly vip: string; readonly port: string },
+  vip: string,
+  port: string,
   options: ScopeOptions,
   command: Command,
 ): Promise<ExitCode> {
@@ -172,7 +164,7 @@ async function scopeTcp(
   if (options.from !== undefined && from === null)
     throw new UsageError(`--from: "${options.from}" is not an IP address`);
   if (options.report !== undefined) await checkReportName(context, options.report);
-  const service = await serviceOf(client, { protocol: "tcp", ...asked, tenant: options.tenant });
+  const service = await serviceOf(client, { protocol: "tcp", vip, port, tenant: options.tenant });
   const connect = (services: ServiceClient): Promise<readonly Trial[]> => connectAll(services, service, attempts);
   const { result: trials, capture } =
     from === null ? await tested(context, service, options, command, connect) : { result: [], capture: undefined };
@@ -185,7 +177,7 @@ async function scopeTcp(
   const result = { service, facts, tested: flows, verdict, hairpinsDropped: drops?.hairpins ?? null };
   const failed = flows.filter((one) => one.result !== "open").flatMap((one) => flowOf(service, one) ?? []);
   const answer = {
-    command: `scope tcp ${asked.vip} ${asked.port}`,
+    command: `scope tcp ${vip} ${port}`,
     text: (paint: Paint) => scopeText(result, paint),
     document: scopeDocument(result),
     ...given({ capture }),
@@ -197,7 +189,8 @@ async function scopeTcp(
 
 async function scopeUdp(
   context: Context,
-  asked: { readonly vip: string; readonly port: string },
+  vip: string,
+  port: string,
   options: ScopeOptions & { readonly payload: string },
   command: Command,
 ): Promise<ExitCode> {
@@ -205,14 +198,14 @@ async function scopeUdp(
   const { tenant, payload } = options;
   const client = context.client(command);
   if (options.report !== undefined) await checkReportName(context, options.report);
-  const service = await serviceOf(client, { protocol: "udp", ...asked, tenant });
+  const service = await serviceOf(client, { protocol: "udp", vip, port, tenant });
   const bytes = new TextEncoder().encode(payload);
   const { result, capture } = await tested(context, service, options, command, (services) =>
     testDatagram(client, services, service, bytes),
   );
   const { source, sourcePort } = result;
   const answer = {
-    command: `scope udp ${asked.vip} ${asked.port}`,
+    command: `scope udp ${vip} ${port}`,
     text: (paint: Paint) => datagramText(service, result, paint),
     document: datagramDocument(service, result),
     ...given({ capture }),

@@ -56,11 +56,7 @@ export function snapshotCommand(context: Context): Command {
     .description("save the state to a new file in this folder, check it, and remove the oldest files")
     .option("--keep <count>", "number of files that stay", String(KEEP))
     .option(...NO_HISTORY)
-    .action(
-      context.action((folder: string, { keep }: { readonly keep: string }, command: Command) =>
-        backup(context, command, { folder, keep: parseKeep(keep) }),
-      ),
-    );
+    .action(context.runsWithOptions(backup));
   snapshot
     .command("status <file>")
     .description("check a snapshot file and show what it contains")
@@ -108,7 +104,8 @@ function parseKeep(text: string): number {
   throw new UsageError(`--keep: "${text}" is not a number of files; use 1 to ${KEEP_MAX}`);
 }
 
-async function backup(context: Context, command: Command, { folder, keep }: { folder: string; keep: number }) {
+async function backup(context: Context, folder: string, options: { readonly keep: string }, command: Command) {
+  const keep = parseKeep(options.keep);
   const { disk, clock } = context.shell.env;
   const name = backupName(clock.wallMs());
   const path = join(folder, name);
