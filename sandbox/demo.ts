@@ -21,7 +21,7 @@ import { clockText } from "./live-view.js";
 import { longestGapMs, portsWithoutOwner } from "./ownership.js";
 import { bulkObjects, DEMO_VIP, exampleObjects, IPV6_VIP, SERVER_PORT } from "./site.js";
 import { leaderOf, muxesOf } from "./site-status.js";
-import { hasTakenOutBackends } from "./taken-out.js";
+import { hasTakenOutBackends } from "./launcher/taken-out.js";
 import { UdpProber } from "./udp-prober.js";
 
 export interface DemoOptions {

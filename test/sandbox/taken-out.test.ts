@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { hasTakenOutBackends } from "../../sandbox/taken-out.js";
+import { hasTakenOutBackends } from "../../sandbox/launcher/taken-out.js";
 import { poolObject, ruleObject, vipObject, WholeSite } from "../site/whole-site.js";
 
 const DIPS = ["10.0.1.1", "10.0.2.1"];
