@@ -4,7 +4,8 @@
  */
 import { randomInt } from "node:crypto";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
+import type { OwnedPorts } from "../../sandbox/control/manager-api.js";
 import { GrantWorkload } from "../../sandbox/grant-workload.js";
 import { changedOwners, doublyOwned, longestGapMs } from "../../sandbox/ownership.js";
 import { exampleObjects } from "../../sandbox/site.js";
@@ -66,8 +67,9 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
     }
     if (to.tls === "both") await mixed.whenEncrypted();
   }
-  // At feature level 7 agents get standing reserves, and may return older ranges that are idle.
-  problems.push(...changedOwners(ports, (await api.snatList({ endpoint: null, stale: false })).blocks));
+  // Agents with reserves return idle ranges when they like. The client's ledger still judges every range of its own.
+  const lostByHosts = featureLevel < LEVEL_OF.portReserve ? changedOwners : lostReserves;
+  problems.push(...lostByHosts(ports, (await api.snatList({ endpoint: null, stale: false })).blocks));
   const upgrade = await mixed.ananta("cluster", "upgrade");
   if (upgrade.code !== 0) problems.push(`ananta cluster upgrade exits ${upgrade.code}`);
   say(upgrade.output.trim());
@@ -102,6 +104,14 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
   };
   print(`RESULT ${JSON.stringify(result)}`);
   return problems.length === 0;
+}
+
+/** Names each machine that had ports of a VIP and protocol, and has none any more. */
+function lostReserves(before: readonly OwnedPorts[], after: readonly OwnedPorts[]): readonly string[] {
+  const ownersIn = (blocks: readonly OwnedPorts[]): ReadonlySet<string> =>
+    new Set(blocks.flatMap(({ state, dip, vip, protocol }) => (state === "owned" ? `${dip} ${vip}/${protocol}` : [])));
+  const now = ownersIn(after);
+  return [...ownersIn(before)].flatMap((owner) => (now.has(owner) ? [] : `${owner}: no ports any more`));
 }
 
 const raise = async ({ site }: MixedSite, featureLevel: number): Promise<number> => {
