@@ -64,7 +64,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   });
 
   it("runs nothing beside a step on the real clock", () => {
-    const { events } = checkout(LISTED)([], `*"-- git" | *"sim --"*) sleep 0.2 ;;`);
+    const { events } = checkout(LISTED)([], `*"sim --"*) sleep 0.2 ;;`);
     const first = events.findIndex((event) => event.startsWith("+npm test"));
     const signs = (part: readonly string[]): string => part.map((event) => event.charAt(0)).join("");
     expect(signs(events.slice(first))).toMatch(/^(\+-)+$/);
@@ -74,12 +74,12 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const { status, stdout, last, calls, seeds } = checkout()(
       [],
       `"npm test"*) printf 'FAIL  test/a.test.ts > b: c\\n9 passed, 1 failed\\n'; exit 1 ;;
-       *"-- git") exit 7 ;;
-       *"-- kernels 6.1") echo "2 passed, 0 failed"; exit 1 ;;`,
+       *"-- archive") exit 7 ;;
+       *"-- kernels 6.1"*) echo "2 passed, 0 failed"; exit 1 ;;`,
     );
     expect(stdout.trimEnd().split("\n").slice(-4, -1)).toEqual([
-      "FAIL  package from git: exit code 7",
       "FAIL  test/a.test.ts > b: c",
+      "FAIL  package from its archive, with the demo: exit code 7",
       "FAIL  guests: exit code 1",
     ]);
     expect(calls.filter((call) => call.startsWith("npm test"))).toHaveLength(1);
