@@ -21,7 +21,7 @@ import { clockText } from "./live-view.js";
 import { longestGapMs, portsWithoutOwner } from "./ownership.js";
 import { bulkObjects, DEMO_VIP, exampleObjects, IPV6_VIP, SERVER_PORT } from "./site.js";
 import { leaderOf, muxesOf } from "./site-status.js";
-import { hasTakenOutBackends } from "./launcher/taken-out.js";
+import { watchTakenOut } from "./launcher/taken-out.js";
 import { UdpProber } from "./udp-prober.js";
 
 export interface DemoOptions {
@@ -78,6 +78,7 @@ export class Demo {
   readonly #bulk = new BulkCheck();
   #ownedByHosts: readonly OwnedPorts[] = [];
   #lostByHosts: readonly string[] = [];
+  #wereBackendsTakenOut = (): boolean => false;
 
   constructor(site: EmbeddedSite, options: DemoOptions) {
     this.#site = site;
@@ -195,7 +196,9 @@ export class Demo {
   }
 
   async #openFlows(): Promise<void> {
-    const { fabric } = this.#site;
+    const { fabric, plan, folder } = this.#site;
+    const logs = [...plan.managers, ...plan.muxes].map(({ name }) => folder.logPath(name));
+    this.#wereBackendsTakenOut = watchTakenOut(logs);
     fabric.add(this.#inbound);
     fabric.add(this.#outbound);
     fabric.add(this.#udp);
@@ -357,13 +360,11 @@ export class Demo {
   }
 
   async #killHost(): Promise<void> {
-    const { fabric, plan, folder } = this.#site;
-    fabric.remove(this.#udp); // its flows move to other DIPs
+    this.#site.fabric.remove(this.#udp); // its flows move to other DIPs
     const { moved } = this.#udp;
     if (moved > 0) {
       const text = `${moved} times a UDP flow was answered by another DIP`;
-      const logs = [...plan.managers, ...plan.muxes].map(({ name }) => folder.logPath(name));
-      if (!hasTakenOutBackends(logs)) throw new StepFailed(text);
+      if (!this.#wereBackendsTakenOut()) throw new StepFailed(text);
       this.#say(`so far, ${text}: backends were taken out while they did not answer`);
     }
     const destinations = DEMO_VIPS.map((address) => ({ address, port: HTTP }));

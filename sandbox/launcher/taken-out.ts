@@ -2,14 +2,14 @@
  * Tells whether the site has taken a backend out of service. On a busy machine, a host that works may get no processor
  * for seconds. The site then rightly moves its UDP flows. The status shows this only briefly, and the logs keep it.
  */
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 
-/** Beginnings of the messages of a Manager and of a MUX. */
+/** Beginnings of the log events of a Manager and of a MUX. */
 const TAKEN_OUT_MESSAGES = ["a host does not answer", "hosts and members that this MUX avoids"] as const;
 
-export function hasTakenOutBackends(logFiles: readonly string[]): boolean {
-  return logFiles.filter(existsSync).some((file) => {
-    const log = readFileSync(file, "utf8");
-    return TAKEN_OUT_MESSAGES.some((message) => log.includes(message));
-  });
+/** Returns a function that tells whether these logs have reported it since now. */
+export function watchTakenOut(logFiles: readonly string[]): () => boolean {
+  const logs = logFiles.map((file) => ({ file, from: statSync(file).size }));
+  return () =>
+    logs.some(({ file, from }) => TAKEN_OUT_MESSAGES.some((message) => readFileSync(file).includes(message, from)));
 }

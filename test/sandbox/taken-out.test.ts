@@ -1,10 +1,10 @@
 /** The demo excuses UDP flows that have moved only if the site has taken a backend out. */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { hasTakenOutBackends } from "../../sandbox/launcher/taken-out.js";
+import { watchTakenOut } from "../../sandbox/launcher/taken-out.js";
 import { poolObject, ruleObject, vipObject, WholeSite } from "../site/whole-site.js";
 
 const DIPS = ["10.0.1.1", "10.0.2.1"];
@@ -32,6 +32,10 @@ test.each([
   await site.advance(6_000);
 
   const lines = site.world.log.lines.filter(({ process }) => reader.test(process));
-  writeFileSync(join(folder, "site.log"), lines.map((line) => JSON.stringify(line)).join("\n"));
-  expect(hasTakenOutBackends([join(folder, "absent.log"), join(folder, "site.log")])).toBe(isTakenOut);
+  const file = join(folder, "site.log");
+  writeFileSync(file, "");
+  const wasTakenOut = watchTakenOut([file]);
+  appendFileSync(file, lines.map((line) => JSON.stringify(line)).join("\n"));
+  expect(wasTakenOut()).toBe(isTakenOut);
+  expect(watchTakenOut([file])(), "the lines of an earlier run").toBe(false);
 });
