@@ -129,8 +129,8 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
   const { state } = context;
   const fence = before === null ? undefined : state.fences.get(before.hostId);
   if (fence !== undefined && before?.bootId === command.bootId) {
-    const message =
-      `host ${command.name} was fenced (${fence.reason}); ` + `restart its agent, which then starts without ports`;
+    const remedy = "restart its agent, which then starts without ports";
+    const message = `host ${command.name} was fenced (${fence.reason}); ${remedy}`;
     return refuse(context, "STALE_INCARNATION", message, { host: command.name });
   }
   if (before?.formerBootIds.includes(command.bootId) === true) {
@@ -148,8 +148,8 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
     names.add(name);
     const twin = locators.get(locator);
     if (twin !== undefined && !state.has("sharedLocators")) {
-      const message =
-        `host ${command.name} gives locator ${locator} to two DIPs: ` + `${twin.tenant}/${twin.address} and ${name}`;
+      const both = `${twin.tenant}/${twin.address} and ${name}`;
+      const message = `host ${command.name} gives locator ${locator} to two DIPs: ${both}`;
       return refuse(context, "INVALID_ARGUMENT", message, { locator });
     }
     locators.set(locator, declared);

@@ -143,8 +143,8 @@ function refuseStock(
   assert(first !== undefined, "at least one VIP is active");
   if (below.length === 0) {
     const maxPorts = first.vip.maxRanges * PORTS_PER_RANGE;
-    const message =
-      `DIP ${dip.tenant}/${dip.address} owns all ${maxPorts} ports ` + `that VIP ${first.vip.name} allows a DIP`;
+    const owner = `DIP ${dip.tenant}/${dip.address}`;
+    const message = `${owner} owns all ${maxPorts} ports that VIP ${first.vip.name} allows a DIP`;
     const ownedPorts = first.space.ownedBy(dip.dipId) * PORTS_PER_RANGE;
     return refuse(context, "SNAT_LIMIT_REACHED", message, {
       dip: dip.address,
@@ -321,8 +321,8 @@ function requester(context: ApplyContext, request: field.ValuesOf<typeof REQUEST
   const host = hosts.get(request.hostId);
   if (host === null) return refuse(context, "NOT_FOUND", `no host has id ${request.hostId}`);
   if (host.incarnation !== request.incarnation) {
-    const message =
-      `host ${host.name} is at incarnation ${host.incarnation}; ` + `this request comes from ${request.incarnation}`;
+    const current = `host ${host.name} is at incarnation ${host.incarnation}`;
+    const message = `${current}; this request comes from ${request.incarnation}`;
     return refuse(context, "STALE_INCARNATION", message, { host: host.name, incarnation: host.incarnation });
   }
   const dip = dips.get(request.dipId);
