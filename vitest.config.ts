@@ -11,8 +11,8 @@ if (process.env["ANANTA_TEST_SEED_SHOWN"] !== seed) {
 }
 
 /**
- * Folders with tests that replace no modules and leave no processes running. They run in a few processes that load
- * the sources once, instead of one process per file.
+ * Folders with tests that replace no modules and leave no processes running. They run in two processes that load the
+ * sources once, instead of one process per file.
  */
 const SHARED = [
   "agent",
@@ -84,7 +84,7 @@ export default defineConfig({
   test: {
     globalSetup: "scripts/vitest-setup.mjs",
     pool: "forks", // classic-level is a native addon: worker threads would share it
-    maxWorkers: 3, // on two cores, because tests of namespaces and sockets mostly wait
+    maxWorkers: 2,
     testTimeout: LIMIT_MS,
     hookTimeout: LIMIT_MS,
     env: { ANANTA_TEST_SEED: seed },
