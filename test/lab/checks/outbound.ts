@@ -1,6 +1,6 @@
 /** Connections from the machines to a distant server, by SNAT. The client's namespace acts as that server. */
 import { ananta } from "../site/ananta.js";
-import { on } from "../site/commands.js";
+import { on, Program } from "../site/commands.js";
 import {
   addressOf,
   CLIENT,
@@ -18,7 +18,7 @@ import { muxNumbers } from "../site/size.js";
 import { portOf } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
-import { metric } from "./tools.js";
+import { listening, metric } from "./tools.js";
 
 const PING_HEADERS = { IPv4: 28, IPv6: 48 } as const;
 
@@ -58,12 +58,20 @@ const CALLS = 100;
 
 const trackedPackets = (host: number): Promise<number> => metric(`host${host}`, "ananta_agent_tracked_packets_total");
 
+/** For four minutes after a flood, flows of UDP to ports above 1023 begin in the agent. Those to port 53 do not. */
+async function startNameServer(): Promise<void> {
+  const options = "--keep-in-foreground --conf-file=/dev/null --no-resolv --no-hosts --user=root --pid-file";
+  new Program("client", `dnsmasq ${options} --address=/who.test/${CLIENT.ipv4}`);
+  await listening("client", 53, "udp");
+}
+
 const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
   FAMILIES.map((family) => ({
     title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
     async run() {
+      await startNameServer();
       const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
-      const dig = `dig @${addressOf(CLIENT, family)} -p 5353 +tries=1 +time=10 +short`;
+      const dig = `dig @${addressOf(CLIENT, family)} +tries=1 +time=10 +short`;
       const calls = [
         { command: `curl -sS -m 10 -H 'Connection: close' '${url}'`, answer: `${addressOf(VIP, family)} `, packets: 8 },
         { command: `yes who.test | head -n ${CALLS} | ${dig} -f -`, answer: CLIENT.ipv4, packets: 2 },
