@@ -155,7 +155,7 @@ export class Health {
     });
     this.#checks.delete(attempt);
     if (outcome.ok) return "open";
-    return outcome.isRefused ? "refused" : "silent";
+    return outcome.port === "closed" ? "refused" : "silent";
   }
 
   /** Newest changes of the machine's health, oldest first. */

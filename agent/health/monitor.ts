@@ -22,8 +22,11 @@ import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 
 export type ProbeOutcome =
   | { readonly ok: true }
-  /** `reason` is for operators. `isRefused`: the machine answered the SYN with a reset. */
-  | { readonly ok: false; readonly reason: string; readonly isRefused?: true };
+  /**
+   * `reason` is for operators. `port` is "open" if the service took the connection or answered the datagram, and
+   * "closed" after a reset to the SYN or "port unreachable". Absent: nothing is known.
+   */
+  | { readonly ok: false; readonly reason: string; readonly port?: "open" | "closed" };
 
 export interface ProbeStart {
   readonly probe: HostProbeItem;

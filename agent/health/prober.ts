@@ -175,14 +175,14 @@ export class Prober {
     if (!isPortUnreachable(header) || parseQuoted(batch.view, header, this.#quoted) !== NO_FAULT) return;
     const current = this.#attempts.get(this.#quoted.sourcePort);
     if (current?.probe.dipId === dipId && current.tcp === null)
-      this.#end(current, { ok: false, reason: "port unreachable" });
+      this.#end(current, { ok: false, reason: "port unreachable", port: "closed" });
   }
 
   #checkOutcome(current: Attempt): void {
     const { probe, exchange, tcp, tls } = current;
     if (tcp === null || !this.#attempts.has(current.port)) return;
     if (tcp.state === "refused") {
-      this.#end(current, { ok: false, reason: "connection refused", isRefused: true });
+      this.#end(current, { ok: false, reason: "connection refused", port: "closed" });
       return;
     }
     // A TLS record is readable only as a whole, and may be longer than `tcp` keeps.

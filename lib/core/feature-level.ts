@@ -52,6 +52,13 @@ export const LEVEL_OF = {
   sharedLocators: 8,
   /** A machine's flows use an outbound VIP for some destinations only. */
   destinations: 8,
+
+  /** MUXes get the facts about members, and a member that has not been probed yet is not up (docs/health.md). */
+  memberFacts: 9,
+  /** Pools with one active member. */
+  singleActive: 9,
+  /** Further protocols and fields of probes, and probes of the VIP and of every port. */
+  serviceProbes: 9,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

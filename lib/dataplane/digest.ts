@@ -5,12 +5,11 @@
  *
  * The hash covers a canonical text, and for port ranges, which are many, their numbers. The text has the key, and then
  * the item's fields in the order of their names. An absent field means its default, so a sender that does not know a
- * field yet gets the same digest. Sets (pool members) are sorted first. `tenantTag` is left out: it never changes, and
- * receivers of build 0.1.0 do not know it.
+ * field yet gets the same digest. Sets (pool members) are sorted first.
  */
 import { hex } from "../core/hex.js";
 import type { HostItem, HostRangeItem } from "./host-items.js";
-import type { MuxItem, MuxSnatItem, MuxVipItem } from "./mux-items.js";
+import type { MuxItem, MuxSnatItem } from "./mux-items.js";
 
 /** 64 bits as two unsigned 32-bit halves. */
 export interface Digest {
@@ -38,7 +37,7 @@ export const parseDigest = (text: string): Digest => ({
 /** Matches texts whose JSON is the text itself in quotes: names, addresses, prefixes. */
 const PLAIN = /^[ !#-[\]-~]*$/;
 
-function canonicalValue(value: unknown): string {
+function canonicalValue(value: unknown, leftOut: ReadonlySet<string>): string {
   switch (typeof value) {
     case "number":
       return Number.isFinite(value) ? `${value}` : "null";
@@ -50,20 +49,28 @@ function canonicalValue(value: unknown): string {
       break;
   }
   if (value instanceof Uint8Array) return `x${hex(value)}`;
-  if (Array.isArray(value)) return `[${(value as unknown[]).map(canonicalValue).sort().join(",")}]`;
-  if (typeof value === "object" && value !== null) return `{${canonicalFields(value)}}`;
+  if (Array.isArray(value)) {
+    const texts = (value as unknown[]).map((one) => canonicalValue(one, leftOut));
+    return `[${texts.sort().join(",")}]`;
+  }
+  if (typeof value === "object" && value !== null) return `{${canonicalFields(value, leftOut)}}`;
   return JSON.stringify(value);
 }
 
-const NOT_COVERED: keyof MuxVipItem = "tenantTag";
+/**
+ * Fields that the digest leaves out. Items have them although no operator has asked for a new feature, and a receiver
+ * of an older build drops them. It would otherwise ask for a snapshot again and again.
+ */
+const NOT_COVERED: ReadonlySet<string> = new Set(["tenantTag"]);
+const NO_FIELDS: ReadonlySet<string> = new Set();
 
-function canonicalFields(item: object): string {
+function canonicalFields(item: object, leftOut: ReadonlySet<string>): string {
   let text = "";
   for (const name of sortedNames(item)) {
     const value = (item as Record<string, unknown>)[name];
-    if (value === undefined || name === NOT_COVERED) continue;
+    if (value === undefined || leftOut.has(name)) continue;
     text += text === "" ? `${name}:` : `,${name}:`;
-    text += canonicalValue(value);
+    text += canonicalValue(value, leftOut);
   }
   return text;
 }
@@ -137,20 +144,18 @@ export function digestOfRange(item: MuxItem | HostItem): Digest | null {
 
 /** Returns the item's part of the digest of its view. */
 export const digestOf = (key: string, item: MuxItem | HostItem): Digest =>
-  digestOfRange(item) ?? digestOfText(`${key}=${canonicalFields(item)}`);
+  digestOfRange(item) ?? digestOfText(`${key}=${canonicalFields(item, NOT_COVERED)}`);
 
 /** True if both items are equal. */
 export function sameItem(a: MuxItem | HostItem, b: MuxItem | HostItem): boolean {
   if (a === b) return true;
   if (a.kind === "snat" && b.kind === "snat") return samePorts(a, b);
   if (a.kind === "range" && b.kind === "range") return samePorts(a, b) && a.vip === b.vip;
-  return a.kind === b.kind && tagOf(a) === tagOf(b) && canonicalFields(a) === canonicalFields(b);
+  return a.kind === b.kind && canonicalFields(a, NO_FIELDS) === canonicalFields(b, NO_FIELDS);
 }
 
 /** Number from 1 on for a tenant. Two tenants have the same one with a probability of 2^-32. */
 export const tenantTag = (tenant: string): number => digestOfText(tenant).low || 1;
-
-const tagOf = (item: object): unknown => (item as Partial<MuxVipItem>).tenantTag;
 
 const samePorts = (a: MuxSnatItem | HostRangeItem, b: MuxSnatItem | HostRangeItem): boolean =>
   a.vipId === b.vipId && a.protocol === b.protocol && a.range === b.range && a.dipId === b.dipId;

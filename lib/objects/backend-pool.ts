@@ -1,7 +1,6 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
 import { LEVEL_OF } from "../core/feature-level.js";
 import { IDENTITY_LENGTH_MAX, MACHINE_TEXT } from "../core/machine.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
   address,
@@ -16,10 +15,10 @@ import {
   text,
   type ValueOf,
 } from "./fields.js";
-import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
+import { probe } from "./health-probe.js";
 import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
-import { fieldOf, findTwins, isMapping } from "./unchecked.js";
+import { fieldOf, findTwins } from "./unchecked.js";
 
 /** Maximum number of members of a pool. With all their fields they are half of what one request stores. */
 export const POOL_MEMBERS_MAX = 10_000;
@@ -52,50 +51,6 @@ const member = record("a member with a dip", {
     }),
   ),
 });
-
-const payload = (description: string) =>
-  text("a payload", {
-    lengthMax: 512,
-    pattern: /^([0-9a-f]{2})*$/,
-    advice: "write bytes as pairs of hex digits, at most 256 bytes",
-    default: "",
-    description,
-  });
-
-const probe = record(
-  "a mapping with protocol",
-  {
-    protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
-      levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
-      description: "Kind of probe: a connection, a GET request, or a datagram that must be answered.",
-    }),
-    port: port({
-      min: 0,
-      advice: "use 1 to 65535, or 0 for the port that the member serves on",
-      default: 0,
-      description: "Port that is probed, 1 to 65535; 0: the port that the member serves on.",
-    }),
-    intervalSeconds: seconds(1, 300, { default: 5, description: "Time between probes, 1 to 300 seconds." }),
-    timeoutSeconds: seconds(1, 120, {
-      default: 3,
-      description: "A probe that takes longer has failed, 1 to 120 seconds; at most the interval.",
-    }),
-    healthyThreshold: integer("a count", 1, 10, {
-      default: 2,
-      description: "Successes in a row after which a DIP is up, 1 to 10.",
-    }),
-    unhealthyThreshold: integer("a count", 1, 10, {
-      default: 2,
-      description: "Failures in a row after which a DIP is down, 1 to 10.",
-    }),
-    path: requestPath,
-    host: hostHeader("http, https: the Host header. Left out: the DIP's address."),
-    expectedStatus,
-    send: payload("udp: payload to send, as hex digits."),
-    expect: payload("udp: expected beginning of the answer, as hex digits. Left out: any answer."),
-  },
-  { check: checkTimeout, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
-);
 
 const spec = record("a mapping with members and maxMembers", {
   members: list("members", member, {
@@ -130,10 +85,15 @@ const spec = record("a mapping with members and maxMembers", {
   }),
   probe: nullable(probe),
   securityGroups: groupNames("guard the DIPs"),
+  singleActive: since(
+    LEVEL_OF.singleActive,
+    choice("a promise", ["available", "fenced"], {
+      description: `Only one member serves, until it fails or "ananta pool switch" names another: traffic does not fail back (nopreempt). available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
+    }),
+  ),
 });
 
 export type PoolMember = ValueOf<typeof member>;
-export type HealthProbe = ValueOf<typeof probe>;
 export type BackendPoolSpec = ValueOf<typeof spec>;
 
 export const BACKEND_POOL: Definition<BackendPoolSpec> = {
@@ -162,12 +122,6 @@ function fraction(counts: (member: ShownStatus["members"][number]) => boolean) {
     const listed = new Set<string>(members.map(({ dip }) => dip));
     return `${status.members.filter((member) => listed.has(member.dip) && counts(member)).length}/${members.length}`;
   };
-}
-
-function checkTimeout(probe: unknown, complain: Complain): void {
-  const { intervalSeconds: interval, timeoutSeconds: timeout } = isMapping(probe) ? probe : {};
-  if (typeof interval === "number" && typeof timeout === "number" && timeout > interval)
-    complain(["timeoutSeconds"], `${timeout} is longer than intervalSeconds, ${interval}; use at most that`);
 }
 
 function checkDips(members: unknown, complain: Complain): void {

@@ -1,20 +1,18 @@
 /**
  * Derives the items about a single DIP in its host's view. As in `item-sources.ts`, they come from `spec` and `active`.
  */
-import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
+import type { IpAddress, Port, VipId } from "../../../lib/core/brands.js";
 import type { HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../dip-table.js";
-import type { HealthProbe } from "../../../lib/objects/backend-pool.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
-import type { PoolObject, VipObject } from "../objects.js";
+import type { VipObject } from "../objects.js";
 import { memberOf } from "../pool-members.js";
-import type { VipMap } from "../vip-map.js";
 import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
 import { ANY_MEMBER, DipItems, type MemberRow, type MemberRows } from "./member-rows.js";
 import { mirrorItems } from "./mirror-items.js";
-import { PROBE_PROTOCOLS } from "../../../lib/core/probe-protocols.js";
+import { probeRows } from "./probe-items.js";
 
 /** Queue time in seconds that the agent uses when an item has none. */
 const QUEUE_SECONDS_DEFAULT = 3;
@@ -51,10 +49,8 @@ export function hostDipItems(
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));
     if (drain !== null && drain.leftPort !== null) ports.add(drain.leftPort);
-    const { probe } = pool.spec;
-    const probed = probePort(objects, pool, dip);
-    if (probe !== null && probed > 0)
-      items.push(shared.of(pool.spec, `probe/${poolId}`, probed, () => [probeRow(poolId, probe, probed)]));
+    const probes = probeRows(sources, shared, pool, dip);
+    if (probes.length > 0) items.push(probes);
     for (const vip of objects.usersOf(poolId)) {
       const { vipId } = vip;
       const { rules, nat } = endpointsOf(vip, name);
@@ -115,36 +111,6 @@ function recallItems({ objects, snat }: ItemSources, dip: DipRecord): readonly H
   return [...rows.values()].map(({ item, ranges, surplus }): HostItem => {
     return { kind: "recall", dipId: dip.dipId, ...item, ranges, ...(surplus === 0 ? {} : { surplus }) };
   });
-}
-
-/**
- * Port for the probe of a member; 0: none. A probe of "the port that the member serves on" needs a rule with that port.
- * Without one there is nothing to probe.
- */
-function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number {
-  const { probe } = pool.spec;
-  const member = memberOf(pool.spec, dip);
-  if (probe === null || pool.deleting || member === undefined) return 0;
-  const served = objects
-    .usersOf(pool.poolId)
-    .flatMap(({ spec }) => spec.rules.filter((rule) => rule.pool === pool.ref.name && rule.backendPort > 0));
-  return probe.port || member.port || served[0]?.backendPort || 0;
-}
-
-function probeRow(poolId: PoolId, probe: HealthProbe, port: number): MemberRow {
-  const { protocol, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = probe;
-  return {
-    kind: "probe",
-    poolId,
-    dipId: ANY_MEMBER,
-    protocol,
-    port,
-    intervalSeconds,
-    timeoutSeconds,
-    healthyThreshold,
-    unhealthyThreshold,
-    ...PROBE_PROTOCOLS[protocol].settings(probe),
-  };
 }
 
 const outboundRow = (outbound: VipOutbound, vip: { readonly vipId: VipId; readonly vip: IpAddress }): MemberRow => ({

@@ -1,5 +1,6 @@
 /** Specs with the defaults of the schema, so that a test contains only the relevant fields. */
-import type { BackendPoolSpec, HealthProbe, PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { HealthProbe } from "../../../lib/objects/health-probe.js";
 import type { VipOutbound, VipRule, VipSpec } from "../../../lib/objects/vip.js";
 
 type Given<Spec, Required extends keyof Spec> = Pick<Spec, Required> & Partial<Spec>;
