@@ -6,7 +6,7 @@ import type { IpAddress } from "../../../lib/core/brands.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { isSilentText, silentText } from "../../stages/host-watch.js";
-import type { ApplyObject, ObjectKind, ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { ObjectKind, ObjectSpec } from "../../../lib/objects/kinds.js";
 import type { Drain } from "../../state/drain-table.js";
 import type { LentPort } from "../../state/snat/lent-ports.js";
 import type { AnyStoredObject, Dip, PoolObject, Stored, VipObject } from "../../state/objects.js";
@@ -76,34 +76,6 @@ export function wireObject(object: AnyStoredObject, state: StateMachine, muxSafe
   };
 }
 
-/** Warnings about objects that are valid: sentences, at most `WARNINGS_MAX`. */
-export function warningsOf(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
-  let unlisted = 0;
-  const warnings = objects.flatMap(({ ref, object }) => {
-    if (object.kind === "Vip") {
-      const { first, count } = state.lentPorts(object.spec, WARNINGS_MAX);
-      const name = `VIP ${ref.tenant}/${ref.name}`;
-      unlisted += count - first.length;
-      return first.map((port) => `${name}: ${waitingText(object.spec.address, port, state.clusterTimeMs)}`);
-    }
-    if (object.kind !== "BackendPool") return [];
-    const withoutHost = object.spec.members.filter((member) => {
-      const dip = state.dipAt(ref.tenant, member.dip);
-      return dip === null || dip.hostId === null || !isMeant(member, dip);
-    });
-    if (withoutHost.length === 0) return [];
-    const dips = listed(withoutHost.map(({ dip }) => dip));
-    return [`BackendPool ${ref.tenant}/${ref.name}: no host runs ${dips}: no traffic until one registers with it`];
-  });
-  const concernsMuxes = objects.length === 0 || objects.some(({ object }) => isForMuxes(object.kind));
-  if (concernsMuxes && !state.muxes().some((mux) => mux.state === "live"))
-    warnings.push("no MUX is live: nothing is in force until one joins");
-  const more = warnings.length + unlisted - WARNINGS_MAX;
-  return more > 0 ? [...warnings.slice(0, WARNINGS_MAX), `and ${more} more warnings`] : warnings;
-}
-
-/** Maximum number of warnings, so that answers stay small. */
-const WARNINGS_MAX = 20;
 const LISTED_MAX = 5;
 
 /** "Ready" when every live MUX uses the newest spec. */
@@ -237,7 +209,7 @@ function portsShared(vip: VipObject, state: StateMachine): readonly Condition[] 
  * Text such as `rule "dns" waits for port 1030/tcp: DIP default/10.0.0.1 of host h1 has ports 1024-1031, recalled 12 s
  * ago`.
  */
-function waitingText(
+export function waitingText(
   vip: IpAddress,
   { rule, protocol, port, range, dip, host, ...since }: LentPort,
   nowMs: number,

@@ -1,6 +1,7 @@
 /** Status of objects: conditions with reasons, and warnings at apply. */
 import { describe, expect, test } from "vitest";
-import { warningsOf, wireObject } from "../../../manager/api/objects/status.js";
+import { wireObject } from "../../../manager/api/objects/status.js";
+import { warningsOf } from "../../../manager/api/objects/warnings.js";
 import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import { pool, poolRef, Site, smallSite, vip, vipRef } from "../state/fixture.js";
 

@@ -1,0 +1,36 @@
+/** Warnings about the objects of a change that the Managers accept. */
+import { listed } from "../../../lib/core/listed.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { isForMuxes } from "../../state/kinds/index.js";
+import { isMeant } from "../../state/pool-members.js";
+import type { StateMachine } from "../../state/state-machine.js";
+import { waitingText } from "./status.js";
+
+/** Maximum number of warnings, so that answers stay small. */
+const WARNINGS_MAX = 20;
+
+/** Warnings about objects that are valid: sentences, at most `WARNINGS_MAX`. */
+export function warningsOf(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
+  let unlisted = 0;
+  const warnings = objects.flatMap(({ ref, object }) => {
+    if (object.kind === "Vip") {
+      const { first, count } = state.lentPorts(object.spec, WARNINGS_MAX);
+      const name = `VIP ${ref.tenant}/${ref.name}`;
+      unlisted += count - first.length;
+      return first.map((port) => `${name}: ${waitingText(object.spec.address, port, state.clusterTimeMs)}`);
+    }
+    if (object.kind !== "BackendPool") return [];
+    const withoutHost = object.spec.members.filter((member) => {
+      const dip = state.dipAt(ref.tenant, member.dip);
+      return dip === null || dip.hostId === null || !isMeant(member, dip);
+    });
+    if (withoutHost.length === 0) return [];
+    const dips = listed(withoutHost.map(({ dip }) => dip));
+    return [`BackendPool ${ref.tenant}/${ref.name}: no host runs ${dips}: no traffic until one registers with it`];
+  });
+  const concernsMuxes = objects.length === 0 || objects.some(({ object }) => isForMuxes(object.kind));
+  if (concernsMuxes && !state.muxes().some((mux) => mux.state === "live"))
+    warnings.push("no MUX is live: nothing is in force until one joins");
+  const more = warnings.length + unlisted - WARNINGS_MAX;
+  return more > 0 ? [...warnings.slice(0, WARNINGS_MAX), `and ${more} more warnings`] : warnings;
+}
