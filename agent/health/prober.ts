@@ -11,7 +11,8 @@
  */
 import type { DipId } from "../../lib/core/brands.js";
 import { joined } from "../../lib/core/bytes.js";
-import { PROBE_PROTOCOLS, type ProbeExchange } from "../../lib/core/probe-protocols.js";
+import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
+import { type Exchange, exchangeOf } from "./exchanges.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -54,7 +55,7 @@ export interface ProberOptions {
 
 interface Attempt {
   readonly probe: HostProbeItem;
-  readonly exchange: ProbeExchange;
+  readonly exchange: Exchange;
   readonly attempt: number;
   readonly port: number;
   readonly deadlineMs: number;
@@ -97,13 +98,14 @@ export class Prober {
     const path = { source, sourcePort: port, destination, destinationPort: probe.port };
     const send = (packet: Uint8Array): void => transmit(probe.dipId, packet);
     const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
-    const exchange = PROBE_PROTOCOLS[probe.protocol];
-    const request = exchange.request(probe, address);
+    const exchange = exchangeOf(probe, address);
+    const { request } = exchange;
+    const { transport } = PROBE_PROTOCOLS[probe.protocol];
     let tcp: TcpAttempt | null = null;
-    if (exchange.transport === "udp") send(buildDatagram({ ...path, payload: request }));
+    if (transport === "udp") send(buildDatagram({ ...path, payload: request }));
     else tcp = new TcpAttempt(path, random.below(0x1_0000_0000), send, nowMs);
     const tls =
-      exchange.transport === "tls"
+      transport === "tls"
         ? openTls(probe.host ?? null, {
             transmit: (bytes) => tcp?.send(bytes, nowMs),
             secured: () => {
@@ -152,7 +154,7 @@ export class Prober {
       this.#checkOutcome(current);
     } else if (header.protocol === PROTOCOL_UDP && current.tcp === null) {
       const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
-      const outcome = current.exchange.judge(current.probe, payload);
+      const outcome = current.exchange.judge(payload);
       if (outcome !== null) this.#end(current, outcome);
     }
   }
@@ -179,7 +181,7 @@ export class Prober {
   }
 
   #checkOutcome(current: Attempt): void {
-    const { probe, exchange, tcp, tls } = current;
+    const { exchange, tcp, tls } = current;
     if (tcp === null || !this.#attempts.has(current.port)) return;
     if (tcp.state === "refused") {
       this.#end(current, { ok: false, reason: "connection refused", port: "closed" });
@@ -192,7 +194,7 @@ export class Prober {
       return;
     }
     const isOpen = tls === null ? tcp.state !== "opening" : current.isSecured;
-    const outcome = isOpen ? exchange.judge(probe, tls === null ? tcp.received : current.plain) : null;
+    const outcome = isOpen ? exchange.judge(tls === null ? tcp.received : current.plain) : null;
     if (outcome !== null) {
       this.#end(current, outcome);
       return;

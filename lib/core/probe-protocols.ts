@@ -1,70 +1,64 @@
 /**
- * The protocols of health probes, one row each. The choices of `probe.protocol` in a BackendPool, the items that hosts
- * receive, and the exchange in `agent/health/prober.ts` follow from this table.
+ * The protocols of health probes, one row each. The choices of `probe.protocol` in a BackendPool, the warnings about
+ * its fields and the items that hosts receive follow from this table. `agent/health/exchanges.ts` has their bytes.
  */
-import { type CheckOutcome, type HttpCheck, httpRequest, judgeHttp } from "./http-check.js";
+import { LEVEL_OF } from "./feature-level.js";
 
-/** Settings that only some protocols use, as a BackendPool stores them; "": left out. */
-interface ProbeSettings {
-  readonly path: string;
-  readonly host: string;
-  readonly expectedStatus: readonly string[];
-  /** Payload to send, and the beginning of the expected answer, in hex digits. */
-  readonly send: string;
-  readonly expect: string;
+/** Fields of a probe that only some protocols use. */
+export interface ProbeSettings {
+  readonly path?: string;
+  readonly host?: string;
+  /** Status codes that count as success, such as "200-299" or "301". */
+  readonly expectedStatus?: readonly string[];
+  /** Data to send, and the beginning of the expected answer, in hex digits. */
+  readonly send?: string;
+  readonly expect?: string;
+  /** Data to send, and a part of the expected answer, as text. */
+  readonly sendText?: string;
+  readonly expectText?: string;
+  /** Service of the gRPC health protocol. Absent: the whole server. */
+  readonly service?: string;
+  /** Name and type of a DNS query. */
+  readonly query?: string;
+  readonly queryType?: string;
+  /** Name of a command in the host's settings. */
+  readonly command?: string;
 }
 
-/** A probe as a host receives it: its port, and the result of `settings`. */
-type Probe = HttpCheck & Partial<ProbeSettings>;
-
-export interface ProbeExchange {
+export interface ProbeProtocolRow {
   /** Lowest feature level of a cluster that accepts the protocol. Agents of older builds refuse it. */
   readonly level: number;
-  readonly transport: "tcp" | "tls" | "udp";
-  /** Selects the settings that hosts receive. */
-  settings(all: ProbeSettings): Partial<ProbeSettings>;
-  /** Returns the datagram, or the bytes to send once the connection is open. `address` is that of the machine. */
-  request(probe: Probe, address: string): Uint8Array;
-  /**
-   * Judges a datagram, or all bytes received so far, from the moment the connection is open. Null: the probe waits for
-   * more.
-   */
-  judge(probe: Probe, received: Uint8Array): CheckOutcome | null;
+  /** "none": the probe sends no packet. */
+  readonly transport: "tcp" | "tls" | "udp" | "none";
+  /** The fields of `ProbeSettings` that have an effect. */
+  readonly uses: readonly (keyof ProbeSettings)[];
+  /** Lowest feature level at which `uses` holds, if the protocol used no such field before. */
+  readonly usesLevel?: number;
 }
 
-const http: ProbeExchange = {
-  level: 1,
-  transport: "tcp",
-  settings: ({ path, expectedStatus, host }) => ({ path, expectedStatus, ...(host === "" ? {} : { host }) }),
-  request: httpRequest,
-  judge: judgeHttp,
-};
+const { serviceProbes } = LEVEL_OF;
+const PAYLOADS = ["send", "expect", "sendText", "expectText"] as const;
+const HTTP = ["path", "host", "expectedStatus", "expectText"] as const;
 
 const ROWS = {
-  tcp: {
-    level: 1,
-    transport: "tcp",
-    settings: () => ({}),
-    request: () => new Uint8Array(0),
-    judge: () => ({ ok: true }),
-  },
-  http,
-  https: { ...http, transport: "tls" },
-  udp: {
-    level: 1,
-    transport: "udp",
-    settings: ({ send, expect }) => ({ send, ...(expect === "" ? {} : { expect }) }),
-    request: ({ send = "" }) => fromHex(send),
-    judge: ({ expect = "" }, received) =>
-      fromHex(expect).every((byte, at) => received[at] === byte)
-        ? { ok: true }
-        : { ok: false, reason: "unexpected reply" },
-  },
-} satisfies Record<string, ProbeExchange>;
+  tcp: { level: 1, transport: "tcp", uses: PAYLOADS, usesLevel: serviceProbes },
+  http: { level: 1, transport: "tcp", uses: HTTP },
+  https: { level: 1, transport: "tls", uses: HTTP },
+  udp: { level: 1, transport: "udp", uses: PAYLOADS },
+  tls: { level: serviceProbes, transport: "tls", uses: ["host", ...PAYLOADS] },
+  grpc: { level: serviceProbes, transport: "tcp", uses: ["host", "service"] },
+  grpcs: { level: serviceProbes, transport: "tls", uses: ["host", "service"] },
+  dns: { level: serviceProbes, transport: "udp", uses: ["query", "queryType"] },
+  udpPort: { level: serviceProbes, transport: "udp", uses: ["send", "sendText"] },
+  command: { level: serviceProbes, transport: "none", uses: ["command"] },
+} satisfies Record<string, ProbeProtocolRow>;
 
 export type ProbeProtocol = keyof typeof ROWS;
-export const PROBE_PROTOCOLS: Readonly<Record<ProbeProtocol, ProbeExchange>> = ROWS;
+export const PROBE_PROTOCOLS: Readonly<Record<ProbeProtocol, ProbeProtocolRow>> = ROWS;
 export const PROBE_PROTOCOL_NAMES = Object.keys(ROWS) as [ProbeProtocol, ...ProbeProtocol[]];
 
-const fromHex = (digits: string): Uint8Array =>
-  Uint8Array.from(digits.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
+/** Returns the fields of `ProbeSettings` that have an effect in a cluster of this feature level. */
+export function usedSettings(protocol: ProbeProtocol, featureLevel: number): readonly (keyof ProbeSettings)[] {
+  const { uses, usesLevel = 1 } = PROBE_PROTOCOLS[protocol];
+  return featureLevel < usesLevel ? [] : uses;
+}

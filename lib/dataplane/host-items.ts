@@ -7,7 +7,7 @@ import type { Destinations } from "../core/destinations.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { PortProtocol } from "./mux-items.js";
-import type { ProbeProtocol } from "../core/probe-protocols.js";
+import type { ProbeProtocol, ProbeSettings } from "../core/probe-protocols.js";
 
 export type HostItem =
   | HostDipItem
@@ -102,27 +102,30 @@ export interface HostOutboundItem extends Destinations {
 }
 
 /** A health probe from the host to its DIP, for one pool. Key: poolId, dipId. */
-export interface HostProbeItem {
+export interface HostProbeItem extends ProbeSettings {
   readonly kind: "probe";
   readonly poolId: PoolId;
   readonly dipId: DipId;
   readonly protocol: ProbeProtocol;
+  /** 0 only for a command, if the member serves on no single port. */
   readonly port: number;
   readonly intervalSeconds: number;
   readonly timeoutSeconds: number;
   /** Number of consecutive successes, and of failures, 1..10. */
   readonly healthyThreshold: number;
   readonly unhealthyThreshold: number;
-  /** For http and https. */
-  readonly path?: string;
-  readonly host?: string;
-  /** Status codes that count as success, such as "200-299" or "301". */
-  readonly expectedStatus?: readonly string[];
-  /**
-   * For udp: the data to send, and the beginning of the expected answer, in hex digits. `expect` absent: any answer.
-   */
-  readonly send?: string;
-  readonly expect?: string;
+  /** Every port of `served` must be open, too. */
+  readonly allPorts?: true;
+  /** Ports that the pool's rules lead to. Absent: there are none, or neither `allPorts` nor floating IP needs them. */
+  readonly served?: readonly ServedPort[];
+}
+
+export interface ServedPort {
+  readonly protocol: PortProtocol;
+  /** 0: all ports. */
+  readonly port: number;
+  /** With floating IP, the address at which the member serves. Absent: its own. */
+  readonly vip?: IpAddress;
 }
 
 /**

@@ -1,6 +1,7 @@
 /** The health probe of a BackendPool. */
+import { LEVEL_OF } from "../core/feature-level.js";
 import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
-import { choice, integer, port, record, seconds, text, type ValueOf } from "./fields.js";
+import { choice, type Field, flag, integer, name, port, record, seconds, since, text, type ValueOf } from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
 import type { Complain } from "./problems.js";
 import { isMapping } from "./unchecked.js";
@@ -14,12 +15,30 @@ const payload = (description: string) =>
     description,
   });
 
+const textPayload = (description: string) =>
+  text("a text", {
+    lengthMax: 256,
+    advice: "use at most 256 characters",
+    takesNumbers: true,
+    description,
+    default: "",
+  });
+
+/** A field of feature level `serviceProbes`. */
+const later = <Of extends Field>(field: Of) =>
+  since(LEVEL_OF.serviceProbes, {
+    ...field,
+    description: `${field.description} Needs feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
+  });
+
+const QUERY_TYPES = ["A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"] as const;
+
 export const probe = record(
   "a mapping with protocol",
   {
     protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
       levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
-      description: "Kind of probe: a connection, a GET request, or a datagram that must be answered.",
+      description: `Kind of probe. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
     }),
     port: port({
       min: 0,
@@ -41,18 +60,60 @@ export const probe = record(
       description: "Failures in a row after which a DIP is down, 1 to 10.",
     }),
     path: requestPath,
-    host: hostHeader("http, https: the Host header. Left out: the DIP's address."),
+    host: hostHeader(
+      "http, https, grpc, grpcs, tls: the Host header, and the server name in TLS. Left out: the DIP's address.",
+    ),
     expectedStatus,
-    send: payload("udp: payload to send, as hex digits."),
-    expect: payload("udp: expected beginning of the answer, as hex digits. Left out: any answer."),
+    send: payload(
+      `udp, udpPort, tls, and tcp from feature level ${LEVEL_OF.serviceProbes} on: data to send, as hex digits.`,
+    ),
+    expect: payload(
+      `udp, tls, and tcp from feature level ${LEVEL_OF.serviceProbes} on: expected beginning of the answer, as hex digits.`,
+    ),
+    sendText: later(textPayload("tcp, tls, udp, udpPort: text to send, instead of send.")),
+    expectText: later(textPayload("tcp, tls, udp, http, https: text that the answer or its body must contain.")),
+    service: later(
+      text("a service name", {
+        lengthMax: 256,
+        pattern: /^[\x21-\x7e]*$/,
+        advice: "use at most 256 characters of ASCII, without spaces",
+        default: "",
+        description: "grpc, grpcs: service that must be SERVING. Left out: the whole server.",
+      }),
+    ),
+    query: later(
+      text("a DNS name", {
+        lengthMax: 253,
+        pattern: /^(\.?|[\w-]{1,63}(\.[\w-]{1,63})*\.?)$/,
+        advice: 'write it like "db.example.com"',
+        default: "",
+        description: "dns: name that must have a record. Left out: any answer of DNS counts, also a refusal.",
+      }),
+    ),
+    queryType: later(choice("a record type", QUERY_TYPES, { default: "A", description: "dns: type of that record." })),
+    command: later(
+      name("name one of probeCommands in the settings of the hosts", {
+        description: "command: name of one of probeCommands in the settings of the member's host.",
+      }),
+    ),
+    allPorts: later(
+      flag("true also checks every port that the pool's rules lead to", {
+        default: false,
+        description: "true: besides this probe, every port that the pool's rules lead to must be open.",
+      }),
+    ),
   },
-  { check: checkTimeout, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
+  { check: checkProbe, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
 );
 
 export type HealthProbe = ValueOf<typeof probe>;
 
-function checkTimeout(probe: unknown, complain: Complain): void {
-  const { intervalSeconds: interval, timeoutSeconds: timeout } = isMapping(probe) ? probe : {};
+function checkProbe(probe: unknown, complain: Complain): void {
+  if (!isMapping(probe)) return;
+  const { protocol, intervalSeconds: interval, timeoutSeconds: timeout, send, sendText, command } = probe;
   if (typeof interval === "number" && typeof timeout === "number" && timeout > interval)
     complain(["timeoutSeconds"], `${timeout} is longer than intervalSeconds, ${interval}; use at most that`);
+  if (send && sendText) complain(["sendText"], "send has the data already; use only one of them");
+  if (protocol === "command" && command === undefined)
+    complain(["command"], "missing; name one of probeCommands in the settings of the hosts");
 }

@@ -29,8 +29,10 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
       const outbound = { ...withoutKind(item), destinations: [...destinations], except: [...except] };
       return groupKey(item) === "" ? { outbound } : { restrictedOutbound: outbound };
     }
-    case "probe":
-      return { probe: { ...withoutKind(item), expectedStatus: [...(item.expectedStatus ?? [])] } };
+    case "probe": {
+      const { expectedStatus = [], served = [] } = item;
+      return { probe: { ...withoutKind(item), expectedStatus: [...expectedStatus], served: [...served] } };
+    }
     case "group":
       return {
         group: { group: item.group, rules: item.rules.map((rule) => ({ ...rule, ports: [...rule.ports] })) },
@@ -122,6 +124,20 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         expectedStatus: unlessEmpty(probe.expectedStatus),
         send: probe.send,
         expect: probe.expect,
+        sendText: probe.sendText,
+        expectText: probe.expectText,
+        service: probe.service,
+        query: probe.query,
+        queryType: probe.queryType,
+        command: probe.command,
+        allPorts: only(probe.allPorts, true),
+        served: unlessEmpty(
+          probe.served.map(({ protocol, port, vip }) => ({
+            protocol: field.protocol(protocol),
+            port,
+            ...(vip === "" ? {} : { vip: field.address(vip) }),
+          })),
+        ),
       }),
     };
   if (group)
@@ -219,5 +235,5 @@ function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTa
 }
 
 /** Undefined for an empty list: it is not sent, because it means the same as an absent one. */
-const unlessEmpty = (list: readonly string[] | null | undefined): readonly string[] | undefined =>
+const unlessEmpty = <Item>(list: readonly Item[] | null | undefined): readonly Item[] | undefined =>
   list === null || list === undefined || list.length === 0 ? undefined : list;

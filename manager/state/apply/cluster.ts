@@ -63,6 +63,8 @@ export const RAISE_LEVEL = defineCommand({
       forgetFencedHosts(state);
       forgetFormerMuxes(state);
     }
+    if (before < LEVEL_OF.serviceProbes && state.has("serviceProbes"))
+      for (const { dipId } of state.dips.all()) state.projection.memberChanged(dipId); // derives its probes again
     return nothing(context);
   },
 });

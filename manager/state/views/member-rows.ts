@@ -45,7 +45,7 @@ const isOwn = (row: HostItem | readonly MemberRow[]): row is HostItem => !Array.
 const VARIANTS_MAX = 4;
 
 interface Variant {
-  readonly variant: number;
+  readonly variant: number | string;
   readonly rows: readonly MemberRow[];
 }
 
@@ -61,7 +61,7 @@ export class MemberRows {
   of(
     version: VipSpec | BackendPoolSpec,
     name: string,
-    variant: number,
+    variant: number | string,
     create: () => readonly MemberRow[],
   ): readonly MemberRow[] {
     let lists = this.#byVersion.get(version);

@@ -5,6 +5,7 @@
  */
 import { expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../../../lib/core/probe-protocols.js";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
 import { type ApplyObject, KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { SCHEMAS, validateDocument } from "../../../lib/documents/schema.js";
@@ -120,6 +121,13 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "BackendPool.probe.expectedStatus": ["204"],
   "BackendPool.probe.send": "00",
   "BackendPool.probe.expect": "00",
+  "BackendPool.probe.sendText": "PING",
+  "BackendPool.probe.expectText": "PONG",
+  "BackendPool.probe.service": "shop.Cart",
+  "BackendPool.probe.query": "a.example",
+  "BackendPool.probe.queryType": "SOA",
+  "BackendPool.probe.command": "another",
+  "BackendPool.probe.allPorts": true,
   "BackendPool.securityGroups": ["it"],
   "MirrorSession.dip": "10.0.0.3",
   "MirrorSession.target": "10.0.0.3",
@@ -216,8 +224,12 @@ const visit = (path: string, { fields }: Field): void => {
 for (const kind of KINDS.filter((each) => isForMuxes(each) || each in SPECS))
   for (const field of describeField(SCHEMAS[kind], "spec")?.fields ?? []) visit(`${kind}.${field.name}`, field);
 
-/** Only a UDP probe has the fields `send` and `expect`. */
-const udp = { ...SPECS, BackendPool: changed(SPECS.BackendPool, ["probe", "protocol"], "udp") };
+/** The specs with a probe whose protocol uses this field. */
+function withProbeFor(field: string): typeof SPECS {
+  const protocol = PROBE_PROTOCOL_NAMES.find((name) => PROBE_PROTOCOLS[name].uses.some((used) => used === field));
+  const probe = { protocol, ...(protocol === "command" ? { command: "one" } : {}) };
+  return protocol === undefined ? SPECS : { ...SPECS, BackendPool: { ...SPECS.BackendPool, probe } };
+}
 
 test("the lists here match the schema", () => {
   expect([...Object.keys(OTHER), ...ELSEWHERE].sort()).toEqual([...leaves].sort());
@@ -225,7 +237,7 @@ test("the lists here match the schema", () => {
 
 test.each(Object.entries(OTHER))("%s = %j changes the views of MUXes or hosts", (field, value) => {
   const [kind = "", ...path] = field.split(".");
-  const base = field.endsWith(".send") || field.endsWith(".expect") ? udp : SPECS;
+  const base = withProbeFor(field.replace("BackendPool.probe.", ""));
   const of = kind as Kind;
   expect(views({ ...base, [of]: changed(base[of], path, value) })).not.toBe(views(base));
 });
