@@ -1,7 +1,9 @@
 /** `ananta expose NAME --port 80 --to web1,web2`: gives machines one address, and says whether it works. */
-import { Command } from "commander";
+import { Command, Option } from "commander";
+import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
+import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -10,6 +12,7 @@ import type { Context } from "../context.js";
 import { isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
+import { parseProbe } from "../expose/probe-url.js";
 import { probeWarning } from "../expose/probing.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
@@ -27,11 +30,13 @@ interface ExposeOptions {
   readonly to?: readonly string[];
   readonly pool?: string;
   readonly probe?: string;
+  readonly primary?: Exposure["primary"];
   readonly address?: string;
   readonly within: string;
   readonly tenant: string;
 }
 
+const PROMISES = ["available", "fenced"];
 const LOOK_MS = 500;
 /** MUXes report their state once a second. */
 const REPORT_MS = 1_200;
@@ -43,8 +48,20 @@ Examples:
   ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
   ananta expose web --outbound
   ananta expose web --port 80,443 --pool green --to web4,web5
+  ananta expose api --port 6443 --to cp1,cp2,cp3 --probe https://:6443/readyz
+  ananta expose db --port 5432 --to a,b --primary --probe http://:8008/primary
 
-A pool probes one port. To watch another port, give it its own --pool.
+Probes; without a port they take the first exposed one:
+  tcp://:6379?send=INFO%0D%0A&expect=role:master    also tls, udp
+  udp://:123?sendHex=1b00&expectHex=1c              also tcp, tls
+  https://NAME:8443/path?status=200-399&expect=ok   also http
+  grpc://:50051/SERVICE                             also grpcs
+  dns://:53/example.com?type=AAAA
+  udpPort://:514                                    the port is not unreachable
+  command:NAME                                      defined on the hosts
+All take interval and timeout in seconds, and rise and fall as counts.
+Every exposed port of a machine must be open too, unless allPorts=false.
+
 expose removes nothing: "ananta edit vip web" removes a port, and
 "ananta rollback vip web" takes the last change back.`;
 
@@ -58,7 +75,10 @@ export function exposeCommand(context: Context): Command {
     .option("--outbound", "the machines open connections from this address")
     .option("--to <machines>", "names of servers, or addresses, with commas between", commaList)
     .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
-    .option("--probe <probe>", 'health probe: "tcp", a path for HTTP, or "none"; default: tcp')
+    .option("--probe <probe>", 'health probe: a URL, "tcp", a path for HTTP, or "none"; default: the ports are open')
+    .addOption(
+      new Option("--primary [promise]", "only one machine serves, such as a database's primary").choices(PROMISES),
+    )
     .option("--address <address>", "an address, or the name of an AddressPool; default: any free one")
     .option("--within <span>", "longest time to wait for the machines", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
@@ -106,16 +126,18 @@ function wayBack({ vip: { tenant, name } }: Exposure, { changes }: Update): stri
   return `the change of vip/${name} stays; to take it back: ananta rollback ${target}`;
 }
 
-function exposureOf(name: string, { port = [], outbound = false, probe, address, tenant }: ExposeOptions): Exposure {
+function exposureOf(name: string, options: ExposeOptions): Exposure {
+  const { port = [], outbound = false, primary = false, address, tenant } = options;
   if (port.length === 0 && !outbound) throw new UsageError("name what to expose: --port 80, or --outbound");
-  if (probe !== undefined && !/^(tcp|none|\/.*)$/.test(probe))
-    throw new UsageError(`--probe: "${probe}" is not a probe; use tcp, none, or a path as in /healthz`);
+  const probe = options.probe === undefined ? null : options.probe === "none" ? "none" : parseProbe(options.probe);
+  if (primary && (port.length === 0 || probe === "none"))
+    throw new UsageError("--primary needs a port and a probe, as in --port 5432 --probe http://:8008/primary");
   // Names have neither dots nor colons, so a mistyped address is reported as an address.
   const fields = /[.:]/.test(address ?? "")
     ? given({ address: parseIpAddress(address ?? "") ?? address })
     : given({ addressPool: address });
   const ports = [...new Set(port)].map(parsePort);
-  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe: probe ?? null };
+  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe, primary };
 }
 
 /** The plan returns the pool, then the Vip. */
@@ -128,7 +150,9 @@ function planOf(context: Context, command: Command, exposure: Exposure, { to, po
     const members = poolSpecIn(stored)?.members.map(({ dip }) => dip) ?? [];
     const near = [...members, vipSpecIn(vip)?.address].flatMap((address) => address || []);
     const dips = to === undefined ? null : await machinesOf(context.client(command), to, { tenant, near });
-    return [exposedPool(exposure, { ref, stored }, dips, vip), vip];
+    const { response } = await context.client(command).read(operator.clusterStatus, {});
+    const featureLevel = response.featureLevel || FEATURE_LEVEL_FIRST;
+    return [exposedPool(exposure, { ref, stored, dips, vip, featureLevel }), vip];
   };
 }
 
@@ -171,7 +195,7 @@ function watchServices(context: Context, command: Command, { exposure, done, add
 /** Time in ms after which a new probe has judged all members. 0: the hosts' own connections to them show as much. */
 function verdictMs(pool: ApplyObject): number {
   const probe = poolSpecIn(pool)?.probe ?? null;
-  if (probe === null || (probe.protocol === "tcp" && probe.port === 0)) return 0;
+  if (probe === null || (probe.protocol === "tcp" && probe.port === 0 && !probe.expect && !probe.expectText)) return 0;
   // The first probe starts within a second, and its result needs a moment to reach the log.
   return (1.5 + (probe.unhealthyThreshold - 1) * probe.intervalSeconds + probe.timeoutSeconds) * 1_000;
 }

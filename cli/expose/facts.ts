@@ -23,11 +23,12 @@ export interface Machine {
   /**
    *   serving      it gets new flows, and its service was seen to take them
    *   unchecked    it gets new flows, and nothing shows whether its service runs
+   *   standby      it gets no new flows while another one serves, and its port is open
    *   draining     an operator keeps new flows from it
    *   out          it gets no new flows, and cannot serve
    *   unsettled    MUXes and host disagree, such as before the probe has noticed that the service is down
    */
-  readonly state: "serving" | "unchecked" | "draining" | "out" | "unsettled";
+  readonly state: "serving" | "unchecked" | "standby" | "draining" | "out" | "unsettled";
   /** Empty if it gets new flows. */
   readonly reason: string;
 }
@@ -49,6 +50,10 @@ export async function machinesAt(
   const setDown = new Set<string>(
     spec?.members.filter(({ adminState }) => adminState === "down").map(({ dip }) => dip),
   );
+  const hasRoles =
+    spec !== null &&
+    (spec.singleActive !== undefined || spec.allDown !== "failOpen") &&
+    pool.status.members.some(({ health }) => health === "up");
   const hosts = new Map(view.hosts.map(({ host }) => [host.name, host]));
   return pool.status.members
     .filter(({ dip }) => members.has(dip))
@@ -60,6 +65,7 @@ export async function machinesAt(
       if (findings === null) return is("serving");
       if (health === "draining" || health === "drained" || setDown.has(dip)) return is("draining", reason);
       const finding = findings.get(dip) ?? "unchecked";
+      if (health === "down" && finding === "serving" && hasRoles) return is("standby", reason);
       if (health !== "up") return is(finding === "serving" ? "unsettled" : "out", reason);
       if (typeof finding !== "object") return is(finding);
       return is(spec?.probe ? "unsettled" : "out", finding.fault);

@@ -12,6 +12,8 @@ import type { VipRule, VipSpec } from "../../lib/objects/vip.js";
 import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { ExposedPort } from "./ports.js";
+import { exposedProbe } from "./probe.js";
+import type { StatedProbe } from "./probe-url.js";
 
 export interface Exposure {
   readonly vip: ObjectRef;
@@ -19,12 +21,21 @@ export interface Exposure {
   readonly isOutbound: boolean;
   /** Fields of the Vip that are given. */
   readonly fields: { readonly address?: string; readonly addressPool?: string };
-  /** "tcp", "none" or the path of an HTTP probe; null: not given. */
-  readonly probe: string | null;
+  /** Null: not given. */
+  readonly probe: StatedProbe | "none" | null;
+  /** Promise of `--primary`; true: the stored one, or else "available"; false: not given. */
+  readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
 }
 
-/** A service that has stopped gets no new connections after 2 to 3 s. */
-const PROBE_TIMES = { intervalSeconds: 1, timeoutSeconds: 1 };
+interface PoolChange {
+  readonly ref: ObjectRef;
+  readonly stored: ApplyObject | null;
+  /** The machines of `--to`; null: not given. */
+  readonly dips: readonly IpAddress[] | null;
+  /** The Vip after the change. */
+  readonly vip: ApplyObject;
+  readonly featureLevel: number;
+}
 
 export const serves = (rule: VipRule, { protocol, port }: ExposedPort): boolean =>
   rule.port === port && (rule.protocol === protocol || rule.protocol === "tcp_udp");
@@ -58,13 +69,7 @@ export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool:
   return objectOf(exposure.vip, stored, { ...spec, ...exposure.fields, rules: [...rules, ...added], outbound });
 }
 
-/** `dips`: the machines of `--to`; null: not given. `vip` is the Vip after the change. */
-export function exposedPool(
-  exposure: Exposure,
-  { ref, stored }: { readonly ref: ObjectRef; readonly stored: ApplyObject | null },
-  dips: readonly IpAddress[] | null,
-  vip: ApplyObject,
-): ApplyObject {
+export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featureLevel }: PoolChange): ApplyObject {
   const spec = poolSpecIn(stored);
   if (spec === null && dips === null)
     throw new UsageError(`there is no pool "${ref.name}" yet; name its machines with --to`);
@@ -78,16 +83,13 @@ export function exposedPool(
     );
   const members = [...old, ...[...wanted].map((dip) => ({ dip }))];
   const rules = vipSpecIn(vip)?.rules.filter(({ pool }) => pool === ref.name) ?? [];
-  return objectOf(ref, stored, { ...spec, members, probe: probeOf(exposure.probe, spec, rules) });
+  const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel });
+  return objectOf(ref, stored, { ...spec, members, probe, ...primaryFields(exposure, spec) });
 }
 
-/** A new pool gets a TCP probe if it serves TCP. A probe of UDP would have to know the service's requests. */
-function probeOf(wanted: string | null, pool: BackendPoolSpec | null, rules: readonly VipRule[]): object | null {
-  if (wanted === null && pool !== null) return pool.probe;
-  const tcp = rules.find(({ protocol }) => protocol === "tcp" || protocol === "tcp_udp");
-  if (wanted === "none" || (wanted === null && tcp === undefined)) return null;
-  if (tcp === undefined) throw new UsageError("--probe needs a TCP port; ananta edit sets other probes");
-  // Without a port of its own, a probe follows the first rule of the pool.
-  const before = pool?.probe ?? { ...PROBE_TIMES, port: tcp === rules[0] ? 0 : tcp.backendPort };
-  return { ...before, ...(wanted?.startsWith("/") ? { protocol: "http", path: wanted } : { protocol: "tcp" }) };
+/** No write may reach a replica: the pool never fails open, and clients of a former primary get a reset. */
+function primaryFields({ primary }: Exposure, pool: BackendPoolSpec | null): Partial<BackendPoolSpec> {
+  if (primary === false) return {};
+  const singleActive = primary === true ? (pool?.singleActive ?? "available") : primary;
+  return { singleActive, allDown: "reject", tcpOnDown: "reset" };
 }

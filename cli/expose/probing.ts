@@ -1,4 +1,4 @@
-/** Finds exposed TCP ports whose failure no probe would notice. A pool has one probe, and that has one port. */
+/** Finds exposed TCP ports whose failure no probe would notice. Without `allPorts` a probe watches one port. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
@@ -19,6 +19,7 @@ export async function probeWarning(
   if (spec === null || rules.length === 0 || exposure.probe === "none") return null;
   const { name } = pool.ref;
   if (spec.probe === null) return `pool ${name} has no probe, so a service that stops goes unnoticed; add --probe tcp`;
+  if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with a port of its own serves all rules there.
   if (spec.members.every(({ port }) => port)) return null;
   const probed = spec.probe.port === 0 ? await firstPorts(client, pool) : [spec.probe.port];

@@ -20,7 +20,9 @@ const works = ({ state }: Machine): boolean => state === "serving" || state === 
 
 /** True if it works on every machine that should get new flows. */
 export const isWhole = ({ unreachable, machines }: Service): boolean =>
-  unreachable === null && machines.some(works) && machines.every((one) => works(one) || one.state === "draining");
+  unreachable === null &&
+  machines.some(works) &&
+  machines.every((one) => works(one) || one.state === "draining" || one.state === "standby");
 
 /** True if waiting will not change the report. */
 export const isSettled = ({ unreachable, machines }: Service): boolean =>

@@ -196,7 +196,7 @@ export function record<Of extends Fields>(
   noun: string,
   fields: Of,
   options: Options<Readonly<Record<string, never>>> & Omit<RecordForm, "noun"> = {},
-): Field<ValuesOf<Of>> {
+): Field<ValuesOf<Of>> & { readonly fields: Of } {
   return { type: "record", noun, fields, ...options };
 }
 

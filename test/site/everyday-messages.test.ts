@@ -22,9 +22,13 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
   {
     "name what to expose: --port 80, or --outbound": "expose web",
     '--port: "http" is not a port; write for example 80, 80:8080 or 53/udp': "expose web --port http",
-    '--probe: "healthz" is not a probe; use tcp, none, or a path as in /healthz':
+    '--probe: "healthz" is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz':
       "expose web --port 80 --probe healthz",
-    "--probe needs a TCP port; ananta edit sets other probes": "expose dns --port 53/udp --to host-1 --probe tcp",
+    "--probe needs a TCP port; name one, as in tcp://:8080": "expose dns --port 53/udp --to host-1 --probe tcp",
+    '--probe: "intervall" is not a parameter; did you mean "interval"? If the page needs it, escape it in path=':
+      "expose web --port 80 --probe http:///?intervall=2",
+    "--primary needs a port and a probe, as in --port 5432 --probe http://:8008/primary":
+      "expose web --port 80 --primary --probe none",
     'there is no pool "api" yet; name its machines with --to': "expose api --port 80",
     'pool "web" also has 10.0.0.12; leave out --to, use ananta pool remove, or name a new pool with --pool':
       "expose web --port 80 --to host-1",

@@ -135,8 +135,8 @@ describe("expose", () => {
     expect(await advice("api --port 81 --to host-1")).toBe("vip/api stays; to take it away: ananta delete vip api");
   });
 
-  test("warns of a port that no probe watches, and a pool of its own gives it one", async () => {
-    const { site, ok, run } = await begin("unwatched");
+  test("below level 9 warns of a port that no probe watches, and a pool of its own gives it one", async () => {
+    const { site, ok, run } = await begin("unwatched", { featureLevel: 8 });
     const warning = async (words: string) => (await run(`expose ${words}`)).err;
     expect(await warning("web --port 80,81:80 --to host-1,host-2")).toBe("");
     expect(await warning("web --port 443:8080")).toMatch(/^warning: pool web probes only port 80 .* of 443 .*--pool/);

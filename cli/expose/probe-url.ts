@@ -1,0 +1,139 @@
+/**
+ * [pure] The argument of `ananta expose --probe`:
+ *
+ *     PROTOCOL://[HOST][:PORT][/TARGET][?NAME=VALUE&...]      https://:6443/readyz?interval=2
+ *
+ * `URL` cannot read it: it refuses an empty host, and takes the "+" of "+PONG" for a space.
+ */
+import { nearest } from "../../lib/core/nearest.js";
+import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
+import { schemaOf } from "../../lib/documents/field-schemas.js";
+import type { Field } from "../../lib/objects/fields.js";
+import { type HealthProbe, probe } from "../../lib/objects/health-probe.js";
+import { alternatives, show } from "../../lib/objects/problems.js";
+import { UsageError } from "../terminal/exit-codes.js";
+
+type ProbeField = Exclude<keyof HealthProbe, "protocol">;
+
+export interface StatedProbe {
+  /** The fields that the command line names. */
+  readonly fields: Pick<HealthProbe, "protocol"> & Partial<HealthProbe>;
+  /** Fields that stay as a stored probe has them, besides its times. A URL says all that is asked, and keeps none. */
+  readonly keeps: readonly ProbeField[];
+}
+
+/** Name of the parameter of each field. A new field of the probe needs a row. */
+const PARAMETERS: Readonly<Record<ProbeField, string>> = {
+  port: "port",
+  intervalSeconds: "interval",
+  timeoutSeconds: "timeout",
+  healthyThreshold: "rise",
+  unhealthyThreshold: "fall",
+  allPorts: "allPorts",
+  path: "path",
+  host: "host",
+  expectedStatus: "status",
+  sendText: "send",
+  expectText: "expect",
+  send: "sendHex",
+  expect: "expectHex",
+  service: "service",
+  query: "query",
+  queryType: "type",
+  command: "command",
+};
+const FIELDS = Object.keys(PARAMETERS) as readonly ProbeField[];
+
+/** Fields that TARGET can stand for. A protocol has at most one of them. */
+const TARGETS: readonly ProbeField[] = ["path", "service", "query", "command"];
+
+const URL_PARTS = /^([a-z]+)(?::(?:\/\/([^/?:]*)(?::([^/?]*))?)?(\/[^?]*)?)?(?:\?(.*))?$/is;
+
+const refusal = (why: string): UsageError => new UsageError(`--probe: ${why}`);
+
+/** Throws UsageError. A path alone is that of an HTTP probe, with all that follows a "?". */
+export function parseProbe(text: string): StatedProbe {
+  if (text === "tcp") return { fields: { protocol: "tcp" }, keeps: ["port"] };
+  if (!text.startsWith("/")) return { fields: parseUrl(text), keeps: [] };
+  const path = valueOf("path", text) as string;
+  return { fields: { protocol: "http", path }, keeps: ["port", "host", "expectedStatus"] };
+}
+
+function parseUrl(text: string): StatedProbe["fields"] {
+  const [, scheme = "", host, port, target, query] = URL_PARTS.exec(text.replace(/^command:(?!\/)/, "$&/")) ?? [];
+  const protocol = PROBE_PROTOCOL_NAMES.find((name) => name.toLowerCase() === scheme.toLowerCase());
+  if (protocol === undefined && text.startsWith(`${scheme}:/`))
+    throw refusal(`${show(scheme)} is not a protocol of probes; use ${alternatives(PROBE_PROTOCOL_NAMES)}`);
+  if (protocol === undefined)
+    throw refusal(`${show(text)} is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz`);
+
+  const stated = new Map<ProbeField, unknown>();
+  const state = (field: ProbeField, value: string): void => {
+    if (!usesField(protocol, field))
+      throw refusal(`${protocol} has no ${PARAMETERS[field]}; ${parametersOf(protocol)}`);
+    if (stated.has(field)) throw refusal(`${PARAMETERS[field]} is given twice; leave one out`);
+    stated.set(field, valueOf(field, value));
+  };
+  if (host) state("host", host);
+  if (port !== undefined) state("port", port);
+  const ofPage: string[] = [];
+  for (const pair of query?.split("&").filter(Boolean) ?? []) {
+    const [, name = "", value = ""] = /^([^=]*)=?(.*)$/s.exec(pair) ?? [];
+    const field = fieldNamed(name, protocol);
+    if (field === null) ofPage.push(pair);
+    else state(field, decoded(value));
+  }
+  const field = TARGETS.find((one) => usesField(protocol, one)) ?? "path";
+  if (ofPage.length > 0) state("path", `${target ?? "/"}?${ofPage.join("&")}`);
+  else if (target && target !== "/") state(field, field === "path" ? target : decoded(target.slice(1)));
+  return { protocol, ...Object.fromEntries(stated) };
+}
+
+/** Finds a field by its parameter, or by its name in objects. Null: the parameter belongs to the probed page. */
+function fieldNamed(name: string, protocol: ProbeProtocol): ProbeField | null {
+  const field = FIELDS.find((one) => PARAMETERS[one] === name) ?? FIELDS.find((one) => one === name);
+  const isPage = usesField(protocol, "path");
+  if (field !== undefined && (usesField(protocol, field) || !isPage)) return field;
+  const meant = nearest(name, parameterNames(protocol));
+  if (meant === null && isPage) return null;
+  const hint = meant === null ? parametersOf(protocol) : `did you mean "${meant}"?`;
+  throw refusal(
+    `${show(name)} is not a parameter; ${hint}${isPage ? " If the page needs it, escape it in path=" : ""}`,
+  );
+}
+
+/** A field that no protocol lists belongs to all of them. */
+function usesField(protocol: ProbeProtocol, field: ProbeField): boolean {
+  const lists = (one: ProbeProtocol): boolean => PROBE_PROTOCOLS[one].uses.some((name) => name === field);
+  return lists(protocol) || !PROBE_PROTOCOL_NAMES.some(lists);
+}
+
+const parameterNames = (protocol: ProbeProtocol): readonly string[] =>
+  FIELDS.filter((field) => usesField(protocol, field)).map((field) => PARAMETERS[field]);
+
+const parametersOf = (protocol: ProbeProtocol): string => `it takes ${alternatives(parameterNames(protocol), "and")}`;
+
+/** Converts the text to the type of the field, and checks it as a file's value is checked. */
+function valueOf(name: ProbeField, text: string): unknown {
+  const field: Field = probe.fields[name];
+  const result = schemaOf(field).safeParse(
+    typed(field, name.endsWith("Seconds") ? text.replace(/(?<=\d)s$/, "") : text),
+  );
+  if (result.success) return result.data;
+  throw refusal(`${PARAMETERS[name]}: ${result.error.issues[0]?.message ?? ""}`);
+}
+
+function typed(field: Field, text: string): unknown {
+  if (field.type === "list") return text.split(",");
+  if (field.type === "choice") return field.words.find((word) => word.toLowerCase() === text.toLowerCase()) ?? text;
+  if (field.type === "flag" && /^(|true|false)$/.test(text)) return text !== "false";
+  return (field.type === "integer" || field.type === "port") && /^\d+$/.test(text) ? Number(text) : text;
+}
+
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    throw refusal(`${show(text)} is not escaped UTF-8; write "%" as %25, and other bytes with sendHex or expectHex`);
+  }
+}

@@ -1,0 +1,73 @@
+/** [pure] The probe that `ananta expose` gives a pool. */
+import type { Port } from "../../lib/core/brands.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
+import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
+import type { HealthProbe } from "../../lib/objects/health-probe.js";
+import type { VipRule } from "../../lib/objects/vip.js";
+import { UsageError } from "../terminal/exit-codes.js";
+import type { StatedProbe } from "./probe-url.js";
+
+/** A service that has stopped gets no new connections after 2 to 3 s. */
+const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
+/** The first probe after a change of the role decides. */
+const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
+
+interface Wish {
+  readonly probe: StatedProbe | "none" | null;
+  readonly primary: string | boolean;
+}
+
+interface Site {
+  /** Null: the pool is new. */
+  readonly pool: BackendPoolSpec | null;
+  /** Rules of the Vip that lead to the pool. */
+  readonly rules: readonly VipRule[];
+  readonly featureLevel: number;
+}
+
+export function exposedProbe(
+  { probe, primary }: Wish,
+  { pool, rules, featureLevel }: Site,
+): Partial<HealthProbe> | null {
+  if (probe === "none") return null;
+  const stored = pool?.probe ?? null;
+  if (probe === null && pool !== null && !primary) return stored;
+  if (probe === null && stored !== null) return { ...stored, ...PRIMARY_TIMES };
+  const hasServiceProbes = featureLevel >= LEVEL_OF.serviceProbes;
+  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, hasServiceProbes);
+  if (protocol === null) return null;
+  const { intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = primary
+    ? PRIMARY_TIMES
+    : (stored ?? TIMES);
+  const kept = stored === null ? [] : (probe?.keeps ?? []).map((name) => [name, stored[name]] as const);
+  const wanted: Partial<HealthProbe> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
+  return {
+    // The timeout is at most the interval, so the one that is not named makes room for the other.
+    intervalSeconds: Math.max(intervalSeconds, wanted.timeoutSeconds ?? 0),
+    timeoutSeconds: Math.min(timeoutSeconds, wanted.intervalSeconds ?? Infinity),
+    healthyThreshold,
+    unhealthyThreshold,
+    ...(hasServiceProbes && { allPorts: true }),
+    ...wanted,
+    port: wanted.port || portOf(protocol, rules),
+  };
+}
+
+const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
+  protocol === transport || protocol === "tcp_udp";
+
+function defaultProtocol(rules: readonly VipRule[], hasServiceProbes: boolean): ProbeProtocol | null {
+  if (rules.some((rule) => carries(rule, "tcp"))) return "tcp";
+  return hasServiceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
+}
+
+/** Port of a probe that names none. With 0 it follows the first rule of the pool. */
+function portOf(protocol: ProbeProtocol, rules: readonly VipRule[]): Port {
+  const { transport } = PROBE_PROTOCOLS[protocol];
+  const needed = transport === "udp" ? "udp" : "tcp";
+  const rule = rules.find((one) => carries(one, needed));
+  if (transport === "none" || (rule !== undefined && rule === rules[0])) return 0 as Port;
+  if (rule !== undefined) return rule.backendPort;
+  throw new UsageError(`--probe needs a ${needed.toUpperCase()} port; name one, as in ${protocol}://:8080`);
+}
