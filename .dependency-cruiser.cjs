@@ -198,11 +198,11 @@ module.exports = {
     {
       name: "sockets-and-databases-in-the-shell",
       comment:
-        "Only lib/runtime/ and entry points open sockets, files and databases; a launcher starts processes; TLS of probes runs over two streams of bytes.",
+        "Only lib/runtime/ and entry points open sockets, files and databases; a launcher and the commands of probes start processes; TLS of probes runs over two streams of bytes.",
       severity: "error",
       from: {
         pathNot:
-          "^(lib/runtime|lib/linux|(agent|mux)/kernel|mux/routing/bfd|cli|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^sandbox/launcher|^agent/health/tls-session\\.ts$|^kubernetes/(api/https-api\\.ts$|pods/)",
+          "^(lib/runtime|lib/linux|(agent|mux)/kernel|mux/routing/bfd|cli|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^sandbox/launcher|^agent/health/(tls-session|commands)\\.ts$|^kubernetes/(api/https-api\\.ts$|pods/)",
       },
       to: {
         path: "^(node:)?(net|dgram|tls|http|https|http2|child_process|worker_threads|cluster|fs|fs/promises)$|^node_modules/(level|classic-level|memory-level|@grpc/reflection|grpc-health-check)/",

@@ -42,6 +42,19 @@ const discovery = z.strictObject({
   roster: z.string().min(1).nullable().default(null),
 });
 
+const probeCommand = z.strictObject({
+  argv: z
+    .array(z.string().refine((word) => !word.includes("\0"), "has a null character"))
+    .refine(
+      ([program]) => program?.startsWith("/"),
+      'does not begin with the full path of a program, as in ["/usr/bin/pg_isready", "-q"]',
+    ),
+  user: z
+    .string()
+    .regex(/^\w[\w.@-]*$/, "is not the name of a user")
+    .exactOptional(),
+});
+
 export const agentSettings = z.object({
   name: processName,
   clusterId,
@@ -50,6 +63,7 @@ export const agentSettings = z.object({
   dataFolder: z.string().min(1),
   dips: z.array(dip).max(DIPS_MAX).optional(),
   discovery: discovery.optional(),
+  probeCommands: z.record(processName, probeCommand).default({}),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort, vmListen: ipPort }),
     z.strictObject({
@@ -83,6 +97,7 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
     flowRecords: settings.flowRecords,
     flowRecordHours: settings.flowRecordHours,
     captureMegabytes: settings.captureMegabytes,
+    probeCommands: settings.probeCommands,
     opsAddress: settings.opsAddress,
     timings: { ...AGENT_TIMINGS, ...given(timings) },
   };

@@ -1,5 +1,5 @@
 /** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
-import type { DipId } from "../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 
@@ -8,7 +8,9 @@ export interface ProbedHost {
   probesVersion(): number;
   probes(): readonly HostProbeItem[];
   /** Address of a DIP of this host, or null. */
-  addressOf(dipId: DipId): string | null;
+  addressOf(dipId: DipId): IpAddress | null;
+  /** Source in the server's own subnet for probes of the machine with this address; null: it has none. */
+  neighbourSourceOf(address: IpAddress): IpAddress | null;
   /** True if the DIP's security groups let connections of the host to this TCP port. */
   letsHostIn(dipId: DipId, port: number): boolean;
   /** Returns the age in ms of the oldest flow of datagrams through a VIP, by DIP. Examines all flows. */

@@ -1,26 +1,116 @@
-/** [pure] What the probes of each protocol send, and how they judge the answer. */
-import { type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+/**
+ * [pure] What the probes of each protocol send, and how they judge the answer. A reason quotes nothing that varies
+ * between answers, because each new reason is a line in the log.
+ */
+import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";
+import { hex } from "../../lib/core/hex.js";
+import { afterHead, type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import { grpcRequest, judgeGrpc } from "./grpc-health.js";
 
 export interface Exchange {
+  /** The datagram, or the bytes to send once the connection is open. */
   readonly request: Uint8Array;
+  /**
+   * Judges a datagram, or all bytes received so far, from the moment the connection is open. Null: the probe waits for
+   * more.
+   */
   judge(received: Uint8Array): CheckOutcome | null;
 }
 
-export function exchangeOf(probe: HostProbeItem, address: string): Exchange {
-  if (probe.protocol === "http" || probe.protocol === "https")
-    return { request: httpRequest(probe, address), judge: (received) => judgeHttp(probe, received) };
-  const expected = fromHex(probe.expect ?? "");
+const OK = { ok: true } as const;
+const failed = (reason: string): CheckOutcome => ({ ok: false, reason });
+
+/** Reason for an answer that has ended without the expected text. */
+export const lackOf = (text: string): string => `the answer lacks ${JSON.stringify(text)}`;
+
+const contains = (received: Uint8Array, text: string): boolean => new TextDecoder().decode(received).includes(text);
+
+function payloads({ protocol, send = "", sendText, expect = "", expectText = "" }: HostProbeItem): Exchange {
+  const isWhole = PROBE_PROTOCOLS[protocol].transport === "udp";
   return {
-    request: fromHex(probe.send ?? ""),
+    request:
+      sendText === undefined
+        ? Uint8Array.from(send.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16))
+        : new TextEncoder().encode(sendText),
     judge(received) {
-      if (probe.protocol !== "udp" && received.length < expected.length) return null;
-      return expected.every((byte, at) => received[at] === byte)
-        ? { ok: true }
-        : { ok: false, reason: "unexpected reply" };
+      const beginning = hex(received.subarray(0, expect.length / 2));
+      if (beginning !== expect) return !isWhole && expect.startsWith(beginning) ? null : failed("unexpected reply");
+      if (contains(received, expectText)) return OK;
+      return isWhole ? failed(lackOf(expectText)) : null;
     },
   };
 }
 
-const fromHex = (digits: string): Uint8Array =>
-  Uint8Array.from(digits.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
+function http(probe: HostProbeItem, address: string): Exchange {
+  const { expectText } = probe;
+  return {
+    request: httpRequest(probe, address),
+    judge(received) {
+      const status = judgeHttp(probe, received);
+      return status?.ok !== true || expectText === undefined || contains(bodyOf(received), expectText) ? status : null;
+    },
+  };
+}
+
+/** The body of a response as far as it has arrived, without the framing of chunks (RFC 9112 §7.1). */
+function bodyOf(response: Uint8Array): Uint8Array {
+  let rest = afterHead(response);
+  const latin1 = new TextDecoder("latin1");
+  if (!/^transfer-encoding:.*chunked/im.test(latin1.decode(response.subarray(0, response.length - rest.length))))
+    return rest;
+  const body: number[] = [];
+  for (let end = rest.indexOf(10); end >= 0; end = rest.indexOf(10)) {
+    const bytes = Number.parseInt(latin1.decode(rest.subarray(0, end)), 16);
+    if (!(bytes > 0)) break;
+    body.push(...rest.subarray(end + 1, end + 1 + bytes));
+    rest = rest.subarray(end + 1 + bytes + 2);
+  }
+  return Uint8Array.from(body);
+}
+
+const grpc = (probe: HostProbeItem, address: string): Exchange => ({
+  request: grpcRequest(probe, address),
+  judge: judgeGrpc,
+});
+
+function dns({ query, queryType = "A" }: HostProbeItem, _address: string, id: number): Exchange {
+  const question = { name: query ?? ".", type: queryType as RecordType }; // the Managers admit only types
+  return {
+    // Without a name of the operator, the server need not ask others.
+    request: encode({ type: "query", id, flags: query === undefined ? 0 : RECURSION_DESIRED, questions: [question] }),
+    judge(received) {
+      const answer = decodeDns(received);
+      if (answer?.type !== "response" || answer.id !== id) return failed("the answer is not DNS");
+      if (query === undefined) return OK;
+      if (answer.rcode !== "NOERROR") return failed(`DNS: ${answer.rcode ?? ""}`);
+      // A truncated answer has more records than a datagram holds.
+      const hasRecord = answer.flag_tc || answer.answers?.some(({ type }) => type === question.type) === true;
+      return hasRecord ? OK : failed(`DNS: ${query} has no record of type ${queryType}`);
+    },
+  };
+}
+
+function decodeDns(bytes: Uint8Array): (DecodedPacket & { readonly rcode?: string }) | null {
+  try {
+    return decode(Buffer.from(bytes));
+  } catch {
+    return null;
+  }
+}
+
+/** `address`: that of the machine. `id`: a random number of 16 bits. */
+type ExchangeOf = (probe: HostProbeItem, address: string, id: number) => Exchange;
+
+export const EXCHANGES: Readonly<Record<Exclude<ProbeProtocol, "command">, ExchangeOf>> = {
+  tcp: payloads,
+  tls: payloads,
+  udp: payloads,
+  udpPort: payloads,
+  http,
+  https: http,
+  grpc,
+  grpcs: grpc,
+  dns,
+};

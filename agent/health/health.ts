@@ -1,17 +1,19 @@
 /**
  * Health of this host's members (Ananta §3.4.3): probes its own machines, and reports the results to the Managers.
  *
- *     tables (probe items) --> monitor --due--> prober --packets--> machines
+ *     tables (probe items) --> monitor --due--> runner --packets--> machines
  *                                 ^---outcome------'                   |
  *     Managers <--changes at once, all of it every few seconds-- monitor
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { ProbedHost } from "../dataplane/probed-host.js";
+import { commandStarter } from "./commands.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
+import { ProbeRunner, type StartCommand } from "./probe-runner.js";
 import { Prober, type ProberOptions } from "./prober.js";
 import { openTls } from "./tls-session.js";
 
@@ -22,6 +24,8 @@ export interface HealthOptions {
   /** Sends a report to the Managers. `whole`: `members` has all members, else only changed ones. */
   readonly report: (members: readonly MemberHealth[], whole: boolean) => void;
   readonly openTls?: ProberOptions["openTls"];
+  /** Default: this host has no commands. */
+  readonly startCommand?: StartCommand;
 }
 
 /** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
@@ -60,15 +64,15 @@ export class Health {
   readonly #options: HealthOptions;
   readonly #monitor: HealthMonitor;
   readonly #prober: Prober;
+  readonly #runner: ProbeRunner;
   readonly #batch = new PacketBatch({ packets: 256 });
   #version = -1;
   #wholeMs = 0;
   #formerCheckMs = Infinity;
   #probes = 0;
   #failures = 0;
-  /** Port checks under way, by the number of their attempt. Numbers are negative, because those of probes are not. */
-  readonly #checks = new Map<number, (outcome: ProbeOutcome) => void>();
-  #lastCheck = 0;
+  /** Functions that end the port checks under way. */
+  readonly #checks = new Set<(outcome: ProbeOutcome) => void>();
   /** Newest changes of all members, oldest first. */
   readonly #changes: (MemberHealth & { readonly atMs: number })[] = [];
 
@@ -80,16 +84,10 @@ export class Health {
       random: random.fork(),
       // if the batch is full, the packet is lost as on any network; TCP repeats it
       transmit: (dipId, packet) => void this.#batch.append(packet, dipId),
-      finished: (probe, attempt, outcome) => {
-        if (attempt < 0) {
-          this.#checks.get(attempt)?.(outcome);
-          return;
-        }
-        if (!outcome.ok) this.#failures++;
-        this.#monitor.finished(probe, attempt, outcome);
-      },
       openTls: options.openTls ?? openTls,
     });
+    const { host, startCommand = commandStarter(() => ({})) } = options;
+    this.#runner = new ProbeRunner({ host, prober: this.#prober, startCommand });
   }
 
   get counters(): { readonly probed: number; readonly probes: number; readonly failures: number } {
@@ -111,19 +109,24 @@ export class Health {
       this.#formerCheckMs = nowMs;
     }
     if (this.#formerCheckMs !== Infinity) this.#followFormer(nowMs);
+    this.#runner.nowMs = nowMs;
     this.#prober.tick(nowMs);
+    this.#runner.expire();
     for (const { probe, attempt } of this.#monitor.due(nowMs)) {
       this.#probes++;
-      const address = host.addressOf(probe.dipId);
-      if (address === null) this.#monitor.finished(probe, attempt, { ok: false, reason: "the machine is not here" });
-      else this.#prober.start(probe, attempt, address, nowMs);
+      this.#runner.start(probe, nowMs, (outcome) => {
+        if (!outcome.ok) this.#failures++;
+        this.#monitor.finished(probe, attempt, outcome);
+      });
     }
+    this.#runner.advance();
     this.#report(nowMs);
     this.#flush(nowMs, out);
   }
 
   /** Handles a packet of a machine to the host itself. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
+    this.#runner.nowMs = nowMs;
     this.#prober.receive(batch, index, dipId, nowMs);
   }
 
@@ -141,19 +144,18 @@ export class Health {
     this.#options.report(this.#monitor.states(), true);
   }
 
-  /** Opens a TCP connection to a port of a machine, and resets it. */
-  async checkPort(dipId: DipId, port: number, nowMs: number): Promise<PortAnswer> {
+  /** Opens a TCP connection to a port of a machine, and resets it. `served`: the ports that rules lead to. */
+  async checkPort(dipId: DipId, port: number, served: readonly ServedPort[], nowMs: number): Promise<PortAnswer> {
     const { host } = this.#options;
-    const address = host.addressOf(dipId);
-    if (address === null) return "silent";
+    if (host.addressOf(dipId) === null) return "silent";
     if (!host.letsHostIn(dipId, port)) return "blocked";
-    const attempt = --this.#lastCheck;
     const outcome = await new Promise<ProbeOutcome>((resolve) => {
-      this.#checks.set(attempt, resolve);
-      const probe: HostProbeItem = { ...PORT_CHECK, dipId, port };
-      this.#prober.start(probe, attempt, address, nowMs);
+      this.#checks.add(resolve);
+      this.#runner.start({ ...PORT_CHECK, dipId, port, served }, nowMs, (result) => {
+        this.#checks.delete(resolve);
+        resolve(result);
+      });
     });
-    this.#checks.delete(attempt);
     if (outcome.ok) return "open";
     return outcome.port === "closed" ? "refused" : "silent";
   }
@@ -167,8 +169,8 @@ export class Health {
   }
 
   stop(): void {
-    this.#prober.stop();
-    for (const end of this.#checks.values()) end({ ok: false, reason: "the agent stops" });
+    this.#runner.stop();
+    for (const end of this.#checks) end({ ok: false, reason: "the agent stops" });
   }
 
   /** Probes former members for as long as they have flows of datagrams, which leave them when they are dead. */

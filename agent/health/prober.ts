@@ -2,30 +2,31 @@
  * [pure] Executes probes with packets of the host itself, which go to the machine's virtual network card. A probe thus
  * has the same path as traffic, needs no address in the tenant's network, and works if tenants have the same addresses.
  *
- * The source address is the one of `PROBE_SOURCES` with the machine's family, which never appears on a wire. Each
- * attempt has its own port and connection, because a kept connection would hide that a service is draining.
+ * Each exchange has its own port and connection, because a kept connection would hide that a service is draining.
  *
  *     start --> packets --> machine --> packets --> receive --> outcome
  *
- * This file has the transports: TCP, TLS and UDP. `PROBE_PROTOCOLS` says what a probe sends and accepts.
+ * This file has the transports: TCP, TLS and UDP. `exchanges.ts` says what a probe sends and accepts.
  */
-import type { DipId } from "../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { joined } from "../../lib/core/bytes.js";
+import type { CheckOutcome } from "../../lib/core/http-check.js";
 import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
-import { type Exchange, exchangeOf } from "./exchanges.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
+import { isPortUnreachable } from "../../lib/packet/icmp.js";
 import { createPacketHeader, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
-import type { ProbeOutcome } from "./monitor.js";
-import { TcpAttempt } from "./tcp-attempt.js";
-import { PROBE_SOURCES } from "../dataplane/reserved.js";
 import { buildDatagram } from "../dataplane/segment.js";
+import { type Exchange, EXCHANGES, lackOf } from "./exchanges.js";
+import type { ProbeOutcome } from "./monitor.js";
+import type { ProbePath } from "./probe-paths.js";
+import { RECEIVED_MAX, TcpAttempt } from "./tcp-attempt.js";
 
 /** Input and output of an encrypted connection, see `tls-session.ts`. */
 export interface TlsSession {
@@ -49,16 +50,35 @@ export interface ProberOptions {
   readonly random: Random;
   /** Sends a packet to the machine of a DIP. */
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
-  readonly finished: (probe: HostProbeItem, attempt: number, outcome: ProbeOutcome) => void;
-  readonly openTls: (serverName: string | null, events: TlsEvents) => TlsSession;
+  /** `alpn`: the protocol that the machine must agree to; null: any. */
+  readonly openTls: (serverName: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
+}
+
+export interface ExchangeOptions {
+  /** Any protocol but "command". */
+  readonly probe: HostProbeItem;
+  /** The machine's own address. */
+  readonly address: IpAddress;
+  readonly path: ProbePath;
+  /** True resets the connection after the SYN-ACK, so that the service does not see it. */
+  readonly isSynOnly: boolean;
+}
+
+export interface RunningExchange {
+  /** True after the machine has accepted the connection. */
+  isConnected(): boolean;
+  /** Ends the exchange with the result of a timeout. */
+  expire(): void;
+  /** Ends the exchange without a result. */
+  cancel(): void;
 }
 
 interface Attempt {
   readonly probe: HostProbeItem;
   readonly exchange: Exchange;
-  readonly attempt: number;
+  readonly finished: (outcome: ProbeOutcome) => void;
   readonly port: number;
-  readonly deadlineMs: number;
+  readonly startMs: number;
   readonly tcp: TcpAttempt | null;
   readonly tls: TlsSession | null;
   plain: Uint8Array;
@@ -68,9 +88,24 @@ interface Attempt {
 
 const PORT_FIRST = 1_024;
 const PORTS = 65_536 - PORT_FIRST;
+/** Time in ms without "port unreachable" after which a UDP port counts as open. The machine's kernel sends it at once. */
+const SILENCE_MS = 200;
 
-/** True for "destination unreachable" in both families, with any code. */
-const isPortUnreachable = ({ family, icmpType }: PacketHeader): boolean => icmpType === (family === 6 ? 1 : 3);
+export const CLOSED_WITHOUT_ANSWER = "closed without an answer";
+
+/** Codes of "destination unreachable" that firewalls send, by family (RFC 1812 §5.2.7.1, RFC 4443 §3.1). */
+const PROHIBITED = { 4: [9, 10, 13], 6: [1, 5, 6] };
+const FRAGMENTATION_NEEDED = 4;
+
+/** Returns what an ICMP message means for the probe that it quotes; null: nothing. */
+function outcomeOfError(header: PacketHeader, isTcp: boolean): ProbeOutcome | null {
+  const { family, icmpType, icmpCode } = header;
+  if (isPortUnreachable(header))
+    return { ok: false, reason: isTcp ? "connection refused" : "port unreachable", port: "closed" };
+  if (family === 6 ? icmpType !== 1 : icmpType !== 3 || icmpCode === FRAGMENTATION_NEEDED) return null;
+  const isProhibited = PROHIBITED[family === 6 ? 6 : 4].includes(icmpCode);
+  return { ok: false, reason: isProhibited ? "a firewall rejects the probe" : "the machine is unreachable" };
+}
 
 export class Prober {
   readonly #options: ProberOptions;
@@ -84,29 +119,30 @@ export class Prober {
     this.#nextPort = options.random.below(PORTS);
   }
 
-  start(probe: HostProbeItem, attempt: number, address: string, nowMs: number): void {
+  /** Calls `finished` at most once, and not before it has returned. */
+  start(options: ExchangeOptions, nowMs: number, finished: (outcome: ProbeOutcome) => void): RunningExchange {
     const { random, transmit, openTls } = this.#options;
-    const destination = addressWords(address);
-    if (destination === null || this.#attempts.size >= PORTS) {
-      this.#options.finished(probe, attempt, { ok: false, reason: "this host has too many probes under way" });
-      return;
+    const { probe, address, isSynOnly } = options;
+    const { protocol } = probe;
+    if (protocol === "command" || this.#attempts.size >= PORTS) {
+      const expire = (): void => finished({ ok: false, reason: "this host has too many probes under way" });
+      return { isConnected: () => false, expire, cancel: () => undefined };
     }
-    const [a, b, c] = destination as unknown as readonly [number, number, number];
-    // both are valid addresses
-    const source = addressWords(isIpv4Words(a, b, c) ? PROBE_SOURCES.ipv4 : PROBE_SOURCES.ipv6)!;
     const port = this.#freePort();
+    // both are valid addresses
+    const [source, destination] = [addressWords(options.path.source)!, addressWords(options.path.target)!];
     const path = { source, sourcePort: port, destination, destinationPort: probe.port };
     const send = (packet: Uint8Array): void => transmit(probe.dipId, packet);
-    const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
-    const exchange = exchangeOf(probe, address);
+    const sequence = random.below(0x1_0000_0000);
+    const exchange = EXCHANGES[protocol](probe, address, sequence & 0xffff);
     const { request } = exchange;
-    const { transport } = PROBE_PROTOCOLS[probe.protocol];
+    const { transport } = PROBE_PROTOCOLS[protocol];
     let tcp: TcpAttempt | null = null;
     if (transport === "udp") send(buildDatagram({ ...path, payload: request }));
-    else tcp = new TcpAttempt(path, random.below(0x1_0000_0000), send, nowMs);
+    else tcp = new TcpAttempt({ path, firstSequence: sequence, transmit: send, isSynOnly }, nowMs);
     const tls =
       transport === "tls"
-        ? openTls(probe.host ?? null, {
+        ? openTls(probe.host ?? null, protocol === "grpcs" ? "h2" : null, {
             transmit: (bytes) => tcp?.send(bytes, nowMs),
             secured: () => {
               current.isSecured = true;
@@ -114,7 +150,7 @@ export class Prober {
               this.#checkOutcome(current);
             },
             plain: (bytes) => {
-              current.plain = joined([current.plain, bytes]);
+              current.plain = joined([current.plain, bytes.subarray(0, RECEIVED_MAX - current.plain.length)]);
               this.#checkOutcome(current);
             },
             failed: (reason) => {
@@ -126,9 +162,9 @@ export class Prober {
     const current: Attempt = {
       probe,
       exchange,
-      attempt,
+      finished,
       port,
-      deadlineMs,
+      startMs: nowMs,
       tcp,
       tls,
       plain: new Uint8Array(0),
@@ -137,9 +173,14 @@ export class Prober {
     };
     if (tls === null) tcp?.send(request, nowMs);
     this.#attempts.set(port, current);
+    return {
+      isConnected: () => tcp !== null && tcp.state !== "opening",
+      expire: () => this.#end(current, timeoutOutcome(current)),
+      cancel: () => this.#end(current, null),
+    };
   }
 
-  /** Handles a packet that the machine of `dipId` sent to the source address of probes. */
+  /** Handles a packet that the machine of `dipId` sent to a source address of probes. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     const header = this.#header;
     if (parseIpPacket(batch.view, batch.offsets[index]!, batch.lengths[index]!, header) !== NO_FAULT) return;
@@ -155,34 +196,30 @@ export class Prober {
     } else if (header.protocol === PROTOCOL_UDP && current.tcp === null) {
       const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
       const outcome = current.exchange.judge(payload);
-      if (outcome !== null) this.#end(current, outcome);
+      if (outcome !== null) this.#end(current, answered(outcome));
     }
   }
 
   tick(nowMs: number): void {
     for (const current of this.#attempts.values()) {
-      if (nowMs >= current.deadlineMs) this.#end(current, { ok: false, reason: timeoutReason(current) });
+      if (current.probe.protocol === "udpPort" && nowMs - current.startMs >= SILENCE_MS)
+        this.#end(current, { ok: true });
       else current.tcp?.tick(nowMs);
     }
   }
 
-  stop(): void {
-    for (const current of this.#attempts.values()) current.tls?.end();
-    this.#attempts.clear();
-  }
-
-  /** Handles the ICMP error of a machine that has no service on the UDP port. */
   #receiveError(batch: PacketBatch, dipId: number): void {
-    const header = this.#header;
-    if (!isPortUnreachable(header) || parseQuoted(batch.view, header, this.#quoted) !== NO_FAULT) return;
-    const current = this.#attempts.get(this.#quoted.sourcePort);
-    if (current?.probe.dipId === dipId && current.tcp === null)
-      this.#end(current, { ok: false, reason: "port unreachable", port: "closed" });
+    const quoted = this.#quoted;
+    if (parseQuoted(batch.view, this.#header, quoted) !== NO_FAULT) return;
+    const current = this.#attempts.get(quoted.sourcePort);
+    if (current?.probe.dipId !== dipId || current.probe.port !== quoted.destinationPort) return;
+    const outcome = outcomeOfError(this.#header, current.tcp !== null);
+    if (outcome !== null && (current.tcp?.state ?? "opening") === "opening") this.#end(current, outcome);
   }
 
   #checkOutcome(current: Attempt): void {
     const { exchange, tcp, tls } = current;
-    if (tcp === null || !this.#attempts.has(current.port)) return;
+    if (tcp === null || this.#attempts.get(current.port) !== current) return;
     if (tcp.state === "refused") {
       this.#end(current, { ok: false, reason: "connection refused", port: "closed" });
       return;
@@ -190,26 +227,27 @@ export class Prober {
     // A TLS record is readable only as a whole, and may be longer than `tcp` keeps.
     if (tls !== null && tcp.received.length > 0) tls.received(tcp.takeReceived());
     if (current.failure !== null) {
-      this.#end(current, { ok: false, reason: current.failure });
+      this.#end(current, unfinished(current, current.failure));
       return;
     }
     const isOpen = tls === null ? tcp.state !== "opening" : current.isSecured;
-    const outcome = isOpen ? exchange.judge(tls === null ? tcp.received : current.plain) : null;
+    const outcome = isOpen ? exchange.judge(receivedBy(current)) : null;
     if (outcome !== null) {
-      this.#end(current, outcome);
+      this.#end(current, answered(outcome));
       return;
     }
     if (tcp.state !== "closed") return;
     // The session returns decrypted bytes one event-loop turn after they arrived, and fails after the last ones.
     if (tls !== null) tls.closed();
-    else this.#end(current, { ok: false, reason: "closed without an answer" });
+    else this.#end(current, unfinished(current, CLOSED_WITHOUT_ANSWER));
   }
 
-  #end(current: Attempt, outcome: ProbeOutcome): void {
-    if (!this.#attempts.delete(current.port)) return;
+  #end(current: Attempt, outcome: ProbeOutcome | null): void {
+    if (this.#attempts.get(current.port) !== current) return;
+    this.#attempts.delete(current.port);
     current.tls?.end();
     current.tcp?.end();
-    this.#options.finished(current.probe, current.attempt, outcome);
+    if (outcome !== null) current.finished(outcome);
   }
 
   #freePort(): number {
@@ -221,9 +259,21 @@ export class Prober {
   }
 }
 
-function timeoutReason({ tcp, tls, isSecured }: Attempt): string {
-  if (tcp === null) return "no reply to a datagram";
-  if (tcp.state === "opening") return "timed out: no answer to SYN";
-  if (tls !== null && !isSecured) return "timed out in the TLS handshake";
-  return "timed out: connected, but no answer";
+const receivedBy = ({ tcp, tls, plain }: Attempt): Uint8Array => (tls === null && tcp !== null ? tcp.received : plain);
+
+const answered = (outcome: CheckOutcome): ProbeOutcome => (outcome.ok ? outcome : { ...outcome, port: "open" });
+
+/** Failure of a connection that has ended before its answer could be judged. */
+function unfinished(current: Attempt, reason: string): ProbeOutcome {
+  const { expectText } = current.probe;
+  const lacksText = expectText !== undefined && receivedBy(current).length > 0;
+  return { ok: false, reason: lacksText ? lackOf(expectText) : reason, port: "open" };
+}
+
+function timeoutOutcome(current: Attempt): ProbeOutcome {
+  const { tcp, tls, isSecured } = current;
+  if (tcp === null) return { ok: false, reason: "no reply to a datagram" };
+  if (tcp.state === "opening") return { ok: false, reason: "timed out: no answer to SYN" };
+  const isInHandshake = tls !== null && !isSecured;
+  return unfinished(current, isInHandshake ? "timed out in the TLS handshake" : "timed out: connected, but no answer");
 }

@@ -21,7 +21,7 @@ import {
 
 const RETRY_MS = 1_000;
 /** Maximum number of received bytes that wait to be read. The status line and headers of an answer are shorter. */
-const RECEIVED_MAX = 16_384;
+export const RECEIVED_MAX = 16_384;
 const SEGMENT_BYTES = 1_200;
 
 export interface TcpPath {
@@ -32,20 +32,30 @@ export interface TcpPath {
   readonly destinationPort: number;
 }
 
+export interface TcpAttemptOptions {
+  readonly path: TcpPath;
+  /** Initial sequence number: 32 bits, unpredictable. */
+  readonly firstSequence: number;
+  readonly transmit: (packet: Uint8Array) => void;
+  /** True leaves the SYN-ACK unacknowledged, so that the machine's program never gets the connection. */
+  readonly isSynOnly: boolean;
+}
+
 export class TcpAttempt {
   state: "opening" | "open" | "refused" | "closed" = "opening";
   /** Bytes from the machine, in order. */
   received = new Uint8Array(0);
   readonly #path: TcpPath;
   readonly #transmit: (packet: Uint8Array) => void;
+  readonly #isSynOnly: boolean;
   #unsent = new Uint8Array(0);
   /** Sequence number of the first byte in `#unsent`. */
   #sendNext: number;
   #receiveNext = 0;
   #sentMs: number;
 
-  /** `firstSequence`: initial sequence number, unpredictable, 32 bits. */
-  constructor(path: TcpPath, firstSequence: number, transmit: (packet: Uint8Array) => void, nowMs: number) {
+  constructor({ path, firstSequence, transmit, isSynOnly }: TcpAttemptOptions, nowMs: number) {
+    this.#isSynOnly = isSynOnly;
     this.#path = path;
     this.#transmit = transmit;
     this.#sendNext = firstSequence >>> 0;
@@ -72,7 +82,7 @@ export class TcpAttempt {
         this.state = "open";
         this.#sendNext = acknowledgement;
         this.#receiveNext = (sequence + 1) >>> 0;
-        this.#put(TCP_ACK, this.#sendNext, this.#receiveNext);
+        if (!this.#isSynOnly) this.#put(TCP_ACK, this.#sendNext, this.#receiveNext);
         this.#flush(nowMs);
       }
       return;

@@ -1,13 +1,13 @@
 /**
- * TLS for HTTPS probes, with Node's implementation over a byte stream instead of a socket. Certificates are not
+ * TLS for probes, with Node's implementation over a byte stream instead of a socket. Certificates are not
  * verified: a probe checks whether the service answers, and machines behind a load balancer rarely have a certificate
  * for their own address.
  */
 import { Duplex } from "node:stream";
 import { connect } from "node:tls";
-import type { TlsEvents, TlsSession } from "./prober.js";
+import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./prober.js";
 
-export function openTls(serverName: string | null, events: TlsEvents): TlsSession {
+export function openTls(serverName: string | null, alpn: string | null, events: TlsEvents): TlsSession {
   let isOver = false;
   const wire = new Duplex({
     read: () => undefined,
@@ -17,7 +17,12 @@ export function openTls(serverName: string | null, events: TlsEvents): TlsSessio
     },
   });
   const isName = serverName !== null && /[a-z]/i.test(serverName) && !serverName.includes(":");
-  const session = connect({ socket: wire, rejectUnauthorized: false, ...(isName ? { servername: serverName } : {}) });
+  const session = connect({
+    socket: wire,
+    rejectUnauthorized: false,
+    ...(isName ? { servername: serverName } : {}),
+    ...(alpn === null ? {} : { ALPNProtocols: [alpn] }),
+  });
   const unlessOver =
     <Arguments extends unknown[]>(action: (...given: Arguments) => void) =>
     (...given: Arguments): void => {
@@ -37,7 +42,7 @@ export function openTls(serverName: string | null, events: TlsEvents): TlsSessio
   );
   session.on(
     "end",
-    unlessOver(() => events.failed("closed without an answer")),
+    unlessOver(() => events.failed(CLOSED_WITHOUT_ANSWER)),
   );
   return {
     received: (bytes) => void wire.push(bytes),

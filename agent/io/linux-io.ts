@@ -187,6 +187,10 @@ export class LinuxIo implements PacketIo {
     return { badFrames: 0, unknownNic: this.#unknownNic, lost: { ...this.#lost } };
   }
 
+  get neighbourSources(): ReadonlyMap<IpAddress, IpAddress> {
+    return this.#sideWays.neighbourSources;
+  }
+
   warnings(): readonly string[] {
     return this.#sideWays.egress.warnings();
   }
@@ -371,7 +375,8 @@ export class LinuxIo implements PacketIo {
   #updateAddresses(uplink: Link | null): void {
     const { config } = this.#options;
     const { view } = this.#network;
-    const flags = addressFlags(this.#dips, config.gateways, (name) => {
+    const probers = this.#sideWays.keepNeighbourSources(this.#dips, uplink).values();
+    const flags = addressFlags(this.#dips, config.gateways, probers, (name) => {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
     });

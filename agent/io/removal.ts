@@ -1,12 +1,14 @@
 /** Implements `--remove`: undoes the changes that agents made to interfaces, also those of killed agents. */
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { removeBridgePrograms } from "../kernel/host-bridges.js";
 import { removeHostPrograms } from "../kernel/host-programs.js";
 import { removeLocalPrograms } from "../kernel/ports/local-port.js";
 import { interfaceNames } from "../kernel/network/interfaces.js";
-import { removeAddresses } from "../kernel/network/own-addresses.js";
+import { ipBatch, removeAddresses } from "../kernel/network/own-addresses.js";
 import { removeTable } from "../kernel/netfilter/nft-table.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { EGRESS_TABLE } from "./egress-rules.js";
+import { entryCommands } from "./neighbour-sources.js";
 import { QUARANTINE_TABLE } from "./quarantine.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
 
@@ -20,5 +22,14 @@ export function removeFromInterfaces(): readonly string[] {
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
     .map((name) => `addresses for probes at ${name}`);
-  return [...tables, ...programs, ...own, ...ports, ...addresses];
+  return [...tables, ...programs, ...own, ...ports, ...addresses, ...removeNeighbourEntries()];
+}
+
+function removeNeighbourEntries(): readonly string[] {
+  const network = HostNetwork.shared;
+  network.refresh();
+  const commands = entryCommands(network.view, []);
+  if (commands.length === 0) return [];
+  ipBatch(commands);
+  return ["neighbour entries for probes"];
 }

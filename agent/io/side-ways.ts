@@ -3,6 +3,7 @@
  * bridge. Each kind has its programs and rules while the host has such a machine (`agent/kernel/bpf/host-ways.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostBridges, removeBridgePrograms } from "../kernel/host-bridges.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
@@ -10,7 +11,7 @@ import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { OwnDestinations } from "../kernel/network/local-destinations.js";
 import type { Link, LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
-import { removeAddresses } from "../kernel/network/own-addresses.js";
+import { InterfaceSetup, removeAddresses } from "../kernel/network/own-addresses.js";
 import { LocalPort, removeLocalPrograms } from "../kernel/ports/local-port.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
@@ -18,6 +19,7 @@ import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { DipsOfPort } from "./dips-of-port.js";
 import { EgressKeeper, type EgressKeeperOptions } from "./egress-keeper.js";
 import { isCard } from "./host-routes.js";
+import { entryCommands, neighbourSources } from "./neighbour-sources.js";
 import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
 import { RuleKeeper, type RuleKeeperOptions } from "./rule-keeper.js";
 import type { ServedInterface } from "./served-interfaces.js";
@@ -48,7 +50,10 @@ type Kept<Part> = (Part & { readonly rules: RuleKeeper }) | null | undefined;
 
 export class SideWays {
   readonly egress: EgressKeeper;
+  /** Source of probes in the server's own subnets, by the address of the machine. */
+  neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   readonly #options: SideWaysOptions;
+  readonly #neighbourEntries: InterfaceSetup;
   #server: Kept<OwnStack>;
   #bridges: Kept<{ readonly programs: HostBridges }>;
   #items: readonly HostItem[] = [];
@@ -57,6 +62,7 @@ export class SideWays {
 
   constructor(options: SideWaysOptions) {
     this.#options = options;
+    this.#neighbourEntries = new InterfaceSetup(options.network);
     this.egress = new EgressKeeper(options);
   }
 
@@ -70,6 +76,14 @@ export class SideWays {
     this.#server?.rules.setItems(items);
     this.#bridges?.rules.setItems(items);
     this.egress.setItems(items);
+  }
+
+  /** Updates `neighbourSources` and their entries in the kernel, and returns them. */
+  keepNeighbourSources(dips: readonly DipConfig[], uplink: Link | null): ReadonlyMap<IpAddress, IpAddress> {
+    const index = uplink?.index ?? 0;
+    const sources = neighbourSources(this.#options.network.view, dips, index);
+    this.#neighbourEntries.restore(index, (_link, view) => entryCommands(view, sources.values()));
+    return (this.neighbourSources = new Map([...sources].map(([dip, { address }]) => [dip, address])));
   }
 
   /** Attaches to this server's own network stack while it has DIPs. Without `uplink`, programs stay as they are. */

@@ -10,6 +10,7 @@
  *
  * Equal sites give equal files, byte for byte.
  */
+import { fieldOf, isMapping } from "../../lib/objects/unchecked.js";
 import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { certificatesOf, managerAddresses, ROLE_FACTS, settingsOf } from "./process-settings.js";
 import type { Role, Server, Settings, Site } from "./site-schema.js";
@@ -73,11 +74,21 @@ function processFiles(server: Server, role: Role, settings: Settings): readonly 
   const dataFolder = typeof settings["dataFolder"] === "string" ? settings["dataFolder"] : null;
   const name = role === "manager" ? `${server.nodeId ?? ""} on ${server.name}` : server.name;
   const hasLowPort = role === "manager" && (settings["dns"] ?? null) !== null;
+  const commands = settings["probeCommands"];
+  const switchesUser = isMapping(commands) && Object.values(commands).some((one) => fieldOf(one, "user") !== undefined);
   return [
     { path: `etc/ananta/${program}.json`, text: `${JSON.stringify(settings, null, 2)}\n` },
     {
       path: unitPath(`ananta-${program}.service`),
-      text: serviceUnit({ role, program, name, dataFolder, hasLowPort, isEnrolled: isEnrolled(settings) }),
+      text: serviceUnit({
+        role,
+        program,
+        name,
+        dataFolder,
+        hasLowPort,
+        switchesUser,
+        isEnrolled: isEnrolled(settings),
+      }),
     },
   ];
 }

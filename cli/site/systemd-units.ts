@@ -118,14 +118,20 @@ export interface ServiceOptions {
   readonly dataFolder: string | null;
   /** True if the process may listen at ports below 1024, as for DNS. */
   readonly hasLowPort?: boolean;
+  /** True if the process runs commands of probes as other users, and ends them. */
+  readonly switchesUser?: boolean;
   /** True if the process renews its certificates in the server's folder. */
   readonly isEnrolled?: boolean;
 }
 
 export function serviceUnit(options: ServiceOptions): string {
-  const { role, program, name, dataFolder, hasLowPort = false, isEnrolled = false } = options;
+  const { role, program, name, dataFolder, hasLowPort = false, switchesUser = false, isEnrolled = false } = options;
   const { title, capabilities, families, lines } = SERVICES[role];
-  const granted = [...capabilities, ...(hasLowPort ? ["CAP_NET_BIND_SERVICE"] : [])].join(" ");
+  const granted = [
+    ...capabilities,
+    ...(hasLowPort ? ["CAP_NET_BIND_SERVICE"] : []),
+    ...(switchesUser ? ["CAP_SETUID", "CAP_SETGID", "CAP_KILL"] : []),
+  ].join(" ");
   return unit({
     Unit: [
       `Description=Ananta ${title} ${name}`,

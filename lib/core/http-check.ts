@@ -16,14 +16,14 @@ const STATUS_LINE = /^HTTP\/1\.[01] ([1-5][0-9]{2})(?: [^\r\n]*)?\r?\n/;
 /** Maximum length in bytes of a status line. A longer first line is not HTTP. */
 const STATUS_LINE_MAX = 1_024;
 
+/** Value of the Host header. */
+export const hostOf = ({ host = "", port }: HttpCheck, address: string): string =>
+  host === "" ? `${address.includes(":") ? `[${address}]` : address}:${port}` : host;
+
 export function httpRequest(check: HttpCheck, address: string): Uint8Array {
-  const host =
-    check.host === undefined || check.host === ""
-      ? `${address.includes(":") ? `[${address}]` : address}:${check.port}`
-      : check.host;
   const lines = [
     `GET ${check.path ?? "/"} HTTP/1.1`,
-    `Host: ${host}`,
+    `Host: ${hostOf(check, address)}`,
     "User-Agent: ananta-health-probe",
     "Accept: */*",
     "Connection: close",
@@ -54,7 +54,7 @@ function isWithin(code: number, range: string): boolean {
 }
 
 /** Bytes after the first header section; empty if it is not complete. */
-function afterHead(bytes: Uint8Array): Uint8Array {
+export function afterHead(bytes: Uint8Array): Uint8Array {
   for (let at = 0; at + 3 < bytes.length; at++) {
     if (bytes[at] === 13 && bytes[at + 1] === 10 && bytes[at + 2] === 13 && bytes[at + 3] === 10)
       return bytes.subarray(at + 4);

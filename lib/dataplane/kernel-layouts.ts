@@ -230,7 +230,7 @@ export const HOST_BPF = {
     port_table: { ranges: 8192, by_vip_port: 65536, by_machine_port: 65536, closed: 65536 },
   },
   enums: {
-    address_flag: { LOCATOR: 1, SERVER: 2, GATEWAY: 4, MACHINE: 8, ROUTED: 16 },
+    address_flag: { LOCATOR: 1, SERVER: 2, GATEWAY: 4, MACHINE: 8, ROUTED: 16, PROBER: 32 },
     hop_kind: { ON_LINK: 0, ROUTER_IPV4: 1, ROUTER_IPV6: 2, BY_FRAME: 3, INTO_SERVER: 4 },
     stage: { WITH_AGENT: 0, TAKEN: 1, UNLOGGED: 2, OPENING: 3, LOGGED: 4 },
     port_word: {

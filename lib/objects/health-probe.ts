@@ -28,7 +28,7 @@ const textPayload = (description: string) =>
 const later = <Of extends Field>(field: Of) =>
   since(LEVEL_OF.serviceProbes, {
     ...field,
-    description: `${field.description} Needs feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
+    description: `${field.description ?? ""} Needs feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
   });
 
 const QUERY_TYPES = ["A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"] as const;

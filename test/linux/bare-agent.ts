@@ -125,6 +125,7 @@ export class BareAgent {
     const nowMs = this.#clock.nowMs();
     this.io.cutsSegments = this.dataplane.encapsulates(nowMs);
     this.dataplane.setFabricMtu(this.io.mtuBytes);
+    this.dataplane.setNeighbourSources(this.io.neighbourSources);
     this.dataplane.tick(nowMs, this.#out);
     this.health.tick(nowMs, this.#out);
     this.#send();

@@ -176,7 +176,7 @@ static __always_inline bool has_vip(const struct ways *ways) { return ways->way 
 
 // Records a packet that the agent, or a program in its place, delivers.
 static __always_inline void note_delivered(const struct packet *packet) {
-  if (!has_ports(packet) || is_reserved(&packet->source)) return;
+  if (!has_ports(packet) || is_reserved(&packet->source) || has_flag(&packet->source, PROBER)) return;
   struct connection connection = received(packet);
   struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
   if (!ways && packet->is_syn)

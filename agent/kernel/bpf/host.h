@@ -52,6 +52,7 @@ enum address_flag {
   GATEWAY = 4, // address of this server that machines may reach
   MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
   ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
+  PROBER = 32, // source of health probes in a subnet of this server (agent/io/neighbour-sources.ts)
 };
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);

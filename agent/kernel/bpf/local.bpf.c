@@ -37,7 +37,11 @@ static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
   // This server's errors about packets that it cannot forward to a routed machine may have any of its addresses.
   bool is_own_error = !skb->ingress_ifindex && is_icmp_error(&packet);
-  return is_own_error || has_flag(&packet.source, SERVER | ROUTED) ? owner_of(skb, &packet, uplink) : OF_MACHINE;
+  bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED);
+  enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_MACHINE;
+  if (owner != OF_MACHINE) return owner;
+  // The answer to a probe may also come from a floating VIP.
+  return is_reserved(&packet.destination) || has_flag(&packet.destination, PROBER) ? OF_VIP : OF_MACHINE;
 }
 
 // Accepts a packet with the mark `NEEDS_VIP`. Returns false if it was masqueraded, or if its machine is gone.

@@ -1,0 +1,112 @@
+/**
+ * [pure] One probe over several paths, of which a firewall or an access list may admit only one. It succeeds when any
+ * path does. As in Happy Eyeballs (RFC 8305), the path that succeeded last has a head start:
+ *
+ * - While it succeeds, no other path is used.
+ * - The others start when it fails, or when the machine has not answered on it after `HEAD_START_MS`.
+ * - After it has failed, those on which the machine does not answer within the same time are given up. So a firewall
+ *   that drops them does not delay the result.
+ */
+import type { ProbeOutcome } from "./monitor.js";
+import type { ProbePath } from "./probe-paths.js";
+import type { RunningExchange } from "./prober.js";
+
+/** Time in ms. A machine is on this host, so its kernel answers a SYN within microseconds. */
+const HEAD_START_MS = 200;
+
+/** What earlier runs of a probe have found. A race updates `proven`. */
+export interface PathMemory {
+  /** The path that succeeded last; null: none has. */
+  proven: ProbePath | null;
+  /** Result of the last run; null: there was none. */
+  last: ProbeOutcome | null;
+}
+
+export type StartExchange = (path: ProbePath, finished: (outcome: ProbeOutcome) => void) => RunningExchange;
+
+interface Lane {
+  readonly path: ProbePath;
+  exchange: RunningExchange | null;
+  failure: Extract<ProbeOutcome, { ok: false }> | null;
+}
+
+export class PathRace {
+  #lanes: readonly Lane[];
+  readonly #isProven: boolean;
+  readonly #memory: PathMemory;
+  readonly #start: StartExchange;
+  readonly #finished: (outcome: ProbeOutcome) => void;
+  /** Time in ms at which the latest lane started; null: unknown until the next tick. */
+  #startedMs: number | null = null;
+  #isOver = false;
+
+  /** `paths` is not empty. Neither `start` nor the race calls its `finished` before it has returned. */
+  constructor(
+    paths: readonly ProbePath[],
+    memory: PathMemory,
+    start: StartExchange,
+    finished: (outcome: ProbeOutcome) => void,
+  ) {
+    const proven = paths.find(
+      ({ source, target }) => source === memory.proven?.source && target === memory.proven.target,
+    );
+    const ordered = new Set([proven ?? [], paths].flat());
+    this.#lanes = [...ordered].map((path) => ({ path, exchange: null, failure: null }));
+    this.#isProven = proven !== undefined;
+    this.#memory = memory;
+    this.#start = start;
+    this.#finished = finished;
+    // After a failure there is no head start: a service that accepts a stranger and is then silent would use it up.
+    this.#run(memory.last?.ok === false ? this.#lanes : this.#lanes.slice(0, 1));
+  }
+
+  tick(nowMs: number): void {
+    if (this.#isOver || nowMs - (this.#startedMs ??= nowMs) < HEAD_START_MS) return;
+    const { exchange, failure } = this.#lanes[0]!; // there is a path
+    const isWaiting = (lane: Lane): boolean => lane.failure === null && lane.exchange?.isConnected() === true;
+    if (failure === null && exchange?.isConnected() === false) this.#run(this.#lanes);
+    else if (this.#isProven && failure?.port !== undefined && !this.#lanes.some(isWaiting)) this.#fail();
+  }
+
+  /** Ends the race at the probe's timeout, with a result. */
+  expire(): void {
+    this.#lanes = this.#lanes.filter(({ exchange }) => exchange !== null);
+    for (const { exchange } of this.#lanes) exchange?.expire();
+  }
+
+  /** Ends the race without a result. */
+  cancel(): void {
+    this.#isOver = true;
+    for (const { exchange } of this.#lanes) exchange?.cancel();
+  }
+
+  #run(lanes: readonly Lane[]): void {
+    for (const lane of lanes.filter(({ exchange }) => exchange === null)) {
+      this.#startedMs = null;
+      lane.exchange = this.#start(lane.path, (outcome) => this.#laneFinished(lane, outcome));
+    }
+  }
+
+  #laneFinished(lane: Lane, outcome: ProbeOutcome): void {
+    if (outcome.ok) {
+      this.#memory.proven = lane.path;
+      this.#end(outcome);
+      return;
+    }
+    lane.failure = outcome;
+    if (this.#lanes.every(({ failure }) => failure !== null)) this.#fail();
+    else this.#run(this.#lanes);
+  }
+
+  /** Reports the failure that got furthest: an answer of the service, then a refusal, then silence. */
+  #fail(): void {
+    const failures = this.#lanes.flatMap(({ failure }) => failure ?? []);
+    const at = (port: string) => failures.find((failure) => failure.port === port);
+    this.#end(at("open") ?? at("closed") ?? failures[0]!); // callers have seen a failure
+  }
+
+  #end(outcome: ProbeOutcome): void {
+    this.cancel();
+    this.#finished(outcome);
+  }
+}

@@ -1,0 +1,64 @@
+/** [pure] Chooses the addresses and ports of a probe (docs/probes.md). */
+import { familyOf } from "../../lib/core/address.js";
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
+import type { HostItem, HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { PROBE_SOURCES } from "../dataplane/reserved.js";
+
+export interface ProbePath {
+  readonly source: IpAddress;
+  readonly target: IpAddress;
+}
+
+/** Maximum number of floating VIPs that one probe tries. */
+const VIPS_MAX = 4;
+
+const protocolOf = ({ protocol }: HostProbeItem): number =>
+  PROBE_PROTOCOLS[protocol].transport === "udp" ? PROTOCOL_UDP : PROTOCOL_TCP;
+
+/** Sources for a machine, the preferred one first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
+export const sourcesOf = (address: IpAddress, neighbour: IpAddress | null): readonly IpAddress[] => [
+  ...(neighbour === null ? [] : [neighbour]),
+  PROBE_SOURCES[familyOf(address)],
+];
+
+/**
+ * Returns the paths on which a probe may succeed, the preferred one first. A port that a rule leads to is probed at the
+ * address that clients use. Any other port may be bound to a floating VIP or to the machine's own `address`.
+ */
+export function pathsOf(probe: HostProbeItem, address: IpAddress, sources: readonly IpAddress[]): readonly ProbePath[] {
+  const { served = [] } = probe;
+  const same = served.filter(({ protocol, port }) => protocol === protocolOf(probe) && port === probe.port);
+  const vips = new Set((same.length > 0 ? same : served).flatMap(({ vip }) => vip ?? []));
+  const hasOwn = same.length === 0 || same.some(({ vip }) => vip === undefined);
+  const targets = [...[...vips].slice(0, VIPS_MAX), ...(hasOwn ? [address] : [])];
+  const paths = targets.flatMap((target) => sources.map((source) => ({ source, target })));
+  // Silence is a success for this protocol, so a path that a firewall drops would hide a closed port.
+  return probe.protocol === "udpPort" ? paths.slice(0, 1) : paths;
+}
+
+/** Returns the ports of a machine that the rules of all its pools lead to. */
+export function servedPorts(items: Iterable<HostItem>, dipId: DipId): readonly ServedPort[] {
+  const served: ServedPort[] = [];
+  for (const item of items)
+    if (item.kind === "endpoint" && item.dipId === dipId)
+      served.push({ protocol: item.protocol, port: item.dipPort, ...(item.floating ? { vip: item.vip } : {}) });
+  return served;
+}
+
+/** Returns the checks that `allPorts` adds to a probe, each for one port at one address. */
+export function portChecksOf(
+  probe: HostProbeItem,
+  address: IpAddress,
+  passed: ProbePath | null,
+): readonly HostProbeItem[] {
+  const { kind, poolId, dipId, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = probe;
+  const common = { kind, poolId, dipId, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold };
+  return (probe.allPorts === true ? (probe.served ?? []) : []).flatMap((served) => {
+    const { protocol, port, vip = address } = served;
+    const isChecked = passed?.target === vip && protocol === protocolOf(probe) && port === probe.port;
+    if (port === 0 || isChecked) return [];
+    return [{ ...common, protocol: protocol === PROTOCOL_TCP ? "tcp" : "udpPort", port, served: [served] } as const];
+  });
+}

@@ -1,0 +1,84 @@
+/**
+ * Source addresses for probes of this server itself and of routed machines. Their probes pass the server's firewall and
+ * the access lists of its services, which often admit only the LAN. So they come from an address of the server's subnet
+ * that no machine has: the network address in IPv4, and prefix::a9fe:6401 in IPv6.
+ *
+ * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the card without ARP, and
+ * `local.bpf.c` takes them there.
+ */
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { formatPrefix, parsePrefix } from "../../lib/core/prefix.js";
+import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import type { DipConfig } from "../config.js";
+import { NEIGHBOUR_SOURCES_MAX } from "../dataplane/reserved.js";
+import { isCard } from "./host-routes.js";
+
+/** Hardware address in the neighbour entries. It tells them from all others, also for a later process. */
+const ENTRY_MAC = "02:00:a9:fe:64:01";
+
+export interface NeighbourSource {
+  readonly address: IpAddress;
+  /** Index of the card with its subnet. */
+  readonly link: number;
+}
+
+/**
+ * Returns the source for each DIP that has one. It is in the subnet of the DIP if that is on a card, and else in one of
+ * the uplink.
+ */
+export function neighbourSources(
+  view: NetworkView,
+  dips: readonly DipConfig[],
+  uplink: number,
+): ReadonlyMap<IpAddress, NeighbourSource> {
+  const sources = new Map<IpAddress, NeighbourSource>();
+  const used = new Set<IpAddress>();
+  const known = new Map<LinkAddress, NeighbourSource | null>();
+  const sourceAt = (own: LinkAddress): NeighbourSource | null => {
+    if (!known.has(own)) known.set(own, sourceIn(view, own));
+    return known.get(own) ?? null;
+  };
+  const addresses = new Map(view.addresses.map((own) => [own.address, own]));
+  for (const { address } of dips.filter(({ nic }) => nic === null)) {
+    const subnets = [addresses.get(address) ?? [], view.addressesAt(uplink)].flat();
+    const subnet = subnets.find((own) => familyOf(own.address) === familyOf(address) && sourceAt(own) !== null);
+    const source = subnet && sourceAt(subnet);
+    if (!source || (used.size === NEIGHBOUR_SOURCES_MAX && !used.has(source.address))) continue;
+    used.add(source.address);
+    sources.set(address, source);
+  }
+  return sources;
+}
+
+/** Returns null if the subnet has no spare address: it is too small, or a machine uses that address after all. */
+function sourceIn(
+  view: NetworkView,
+  { link, address: own, prefixLength, isGlobal }: LinkAddress,
+): NeighbourSource | null {
+  const isIpv6 = familyOf(own) === "ipv6";
+  const card = view.linkAt(link);
+  if (!isGlobal || prefixLength > (isIpv6 ? 96 : 30) || card === null || !isCard(card)) return null;
+  const { groups } = parsePrefix(`${own}/${prefixLength}`)!; // both are the kernel's
+  const prefix = formatPrefix({ groups: isIpv6 ? [...groups.slice(0, 6), 0xa9fe, 0x6401] : groups, length: 0 });
+  const address = prefix.split("/")[0] as IpAddress;
+  // There is no such route to an address of this server, nor to one that the kernel takes for a broadcast address.
+  const isOnLink = view.route({ destination: address })?.hops.some((hop) => hop.link === link && hop.gateway === null);
+  const isTaken =
+    (view.neighbour(link, address)?.mac ?? ENTRY_MAC) !== ENTRY_MAC || view.facts(link)?.router === address;
+  return isOnLink === true && !isTaken ? { address, link } : null;
+}
+
+/** Returns the commands of `ip` that leave the neighbour entries of exactly these sources. */
+export function entryCommands(view: NetworkView, sources: Iterable<NeighbourSource>): readonly string[] {
+  const place = ({ address, link }: NeighbourSource): string => `${address} dev ${view.linkAt(link)?.name ?? ""}`;
+  const wanted = new Set([...sources].map(place));
+  const present = view.neighbours.filter(({ mac, isFixed }) => isFixed && mac === ENTRY_MAC).map(place);
+  return [
+    ...[...wanted]
+      .filter((it) => !present.includes(it))
+      .map((it) => `neigh replace ${it} lladdr ${ENTRY_MAC} nud permanent`),
+    ...present.filter((it) => !wanted.has(it)).map((it) => `neigh del ${it}`),
+  ];
+}
