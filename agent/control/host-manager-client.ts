@@ -15,6 +15,7 @@ import { hex } from "../../lib/core/hex.js";
 import type { FlowFilter, TrafficCounter } from "../../lib/dataplane/contract.js";
 import { flowFilter } from "../../lib/dataplane/flow-filter.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { verdictNumber } from "../../lib/dataplane/member-facts.js";
 import type { Position } from "../../lib/dataplane/projection-receiver.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
@@ -29,12 +30,14 @@ import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
 import type { VipTraffic } from "../dataplane/records/vip-traffic.js";
+import type { MemberGates } from "../dataplane/tables/member-gates.js";
 import { DipLists } from "./dip-lists.js";
 import { answerFlowQuery } from "./flow-answers.js";
 import type { HeldBlock } from "./held-range.js";
 import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js";
 import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
+import { LeaseRequests } from "./lease-requests.js";
 import type { Machines } from "./machines.js";
 import { PortReporter, type ReportedPorts } from "./port-reporter.js";
 import { PortRequests } from "./port-requests.js";
@@ -64,6 +67,7 @@ export interface ManagerClientOptions {
   readonly bootId: () => string;
   readonly newBootId: () => void;
   readonly dataplane: HostSnat;
+  readonly gates: MemberGates;
   readonly held: HeldRanges;
   /** Called when an update is in force, because held packets may now be able to leave. */
   readonly tablesChanged: () => void;
@@ -104,6 +108,7 @@ export class HostManagerClient {
   readonly #dipLists: DipLists;
   readonly #portReports: PortReporter;
   readonly #trafficAnswers: TrafficAnswers;
+  readonly #leases: LeaseRequests;
   #hostId = 0;
   #incarnation = 0;
 
@@ -160,6 +165,10 @@ export class HostManagerClient {
       streams: this.#follower.streams,
       newSession: () => this.#newSession(),
     });
+    this.#leases = new LeaseRequests(options.gates, (leases) => {
+      const { active, standby } = this.#follower.streams;
+      for (const stream of [active, standby]) if (stream?.isBlocked === false) stream.send({ leases });
+    });
     this.#dipLists = new DipLists({
       env,
       machines: options.machines,
@@ -181,6 +190,15 @@ export class HostManagerClient {
     this.#trafficAnswers.stop();
     this.#follower.stop();
     await this.#inForce.stop();
+  }
+
+  tick(nowMs: number): void {
+    this.#leases.tick(nowMs);
+  }
+
+  /** True while a replica takes this host's reports. */
+  get isConnected(): boolean {
+    return this.#follower.streams.active !== null;
   }
 
   /** Checks the reserve in this event-loop turn, because a flow has found no port. */
@@ -205,10 +223,14 @@ export class HostManagerClient {
   /** Sends a health report if possible. A later whole report replaces one that could not be sent. */
   reportHealth(members: readonly MemberHealth[], whole: boolean): void {
     const { active } = this.#follower.streams;
-    if (active === null || active.isBlocked || members.length === 0) return;
-    active.send({
-      health: { whole, members: members.map((member) => ({ ...member, reason: member.reason.slice(0, 128) })) },
-    });
+    const terms = [...this.#options.gates.heardTerms];
+    if (active === null || active.isBlocked || members.length + terms.length === 0) return;
+    const encoded = members.map((member) => ({
+      ...member,
+      reason: member.reason.slice(0, 128),
+      verdict: verdictNumber(member.verdict),
+    }));
+    active.send({ health: { whole, members: encoded, terms } });
   }
 
   status(): ManagerClientStatus {
@@ -229,6 +251,7 @@ export class HostManagerClient {
 
   #receive(message: FromManager, stream: Stream): void {
     if (message.answers) this.#requests.answered(message.answers, stream);
+    else if (message.leases) this.#leases.granted(message.leases);
     else if (message.dips) this.#dipLists.confirmed(message.dips);
     else if (message.beat) {
       this.#portReports.beat(stream);

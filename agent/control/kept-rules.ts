@@ -9,10 +9,13 @@
  *      corrects the differences.
  * (K3) A record that is damaged, of another cluster or in an unknown format is not used, which is logged.
  * (K4) Keys are not written. Without its key the host accepts no FastPath messages until the first view.
+ * (K5) The record also has the active members that MUXes chose without Managers, and the boot id of the server. Another
+ *      boot id shows the next agent that nothing is known about the health of its machines.
  */
 import type { AbstractPutOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { PoolTerm } from "../../lib/dataplane/member-facts.js";
 import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
 import type { Clock, Disk, Log, Store, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
@@ -25,13 +28,23 @@ const KEY = new TextEncoder().encode("rules");
 /** abstract-level leaves this option to its implementations. All implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractPutOptions<Uint8Array, Uint8Array> = { sync: true };
 
-interface Record {
+/** (K5) Records of earlier builds have neither. */
+export interface KeptFacts {
+  readonly terms?: readonly PoolTerm[];
+  readonly serverBootId?: string;
+}
+
+interface Record extends KeptFacts {
   readonly form: number;
   readonly clusterId: string;
   readonly items: readonly HostItem[];
 }
 
+type Content = () => KeptFacts & { readonly items: Iterable<HostItem> };
+
 export class KeptRules {
+  /** Facts of the record that `read` has found. */
+  facts: KeptFacts = {};
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Log;
@@ -69,6 +82,7 @@ export class KeptRules {
       });
       return [];
     }
+    this.facts = record;
     const here = new Set(dips.map(({ tenant, address }) => `${tenant}/${address}`));
     const gone = new Set(
       record.items.flatMap((item) =>
@@ -83,12 +97,15 @@ export class KeptRules {
     return this.#wasUsed;
   }
 
-  /** Schedules a write. `items` is called when it begins. */
-  writeSoon(items: () => Iterable<HostItem>): void {
-    this.#timer ??= this.#clock.setTimer(WRITE_DELAY_MS, () => {
-      this.#timer = null;
-      this.#writing = this.#writing.then(() => this.#write(items()));
-    });
+  /** Schedules a write. `content` is called when it begins. */
+  writeSoon(content: Content): void {
+    this.#timer ??= this.#clock.setTimer(WRITE_DELAY_MS, () => this.writeNow(content));
+  }
+
+  writeNow(content: Content): void {
+    this.#timer?.cancel();
+    this.#timer = null;
+    this.#writing = this.#writing.then(() => this.#write(content()));
   }
 
   async close(): Promise<void> {
@@ -97,12 +114,12 @@ export class KeptRules {
     await this.#store.close();
   }
 
-  async #write(items: Iterable<HostItem>): Promise<void> {
+  async #write({ items, ...facts }: ReturnType<Content>): Promise<void> {
     const kept = [...items].filter(({ kind }) => kind !== "range").map(withoutKey); // (K1), (K4)
     try {
       await this.#store.put(
         KEY,
-        encodeChecked({ form: FORMAT_VERSION, clusterId: this.#clusterId, items: kept }),
+        encodeChecked({ form: FORMAT_VERSION, clusterId: this.#clusterId, items: kept, ...facts }),
         SYNCED,
       );
     } catch (caught) {

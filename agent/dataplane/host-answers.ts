@@ -1,6 +1,9 @@
 /**
  * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that
  * the Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
+ *
+ * MUXes also get this host's word on its members, after an answer and at once after a change: on those in pools with
+ * one active member always, and on all others while the MUX or this host has no Manager.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import {
@@ -9,6 +12,7 @@ import {
   formatAmongHosts,
   HOST_ANSWER,
   HOST_FAREWELL,
+  HOST_MEMBERS,
   HOST_PROBE,
   HOST_PROBE_PORT,
   type HostProbeMessage,
@@ -16,11 +20,14 @@ import {
   type PoolMember,
   PROCESS_MARK_BYTES,
   readHostProbe,
+  readsMembers,
+  withMembers,
 } from "../../lib/dataplane/host-probe.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { formatOf, IP_IN_IP, type TunnelFormat } from "../../lib/packet/tunnel.js";
 import { FROM_MUX, type HostPacket } from "./host-packet.js";
+import type { MemberGates } from "./tables/member-gates.js";
 import { DONE, type Verdict } from "./verdict.js";
 
 /**
@@ -33,13 +40,12 @@ const PROBERS_MAX = 256;
 const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
-/**
- * Minimum interval in ms at which a MUX without Managers is told the members that are down, and their maximum number.
- */
-const MEMBERS_MS = 800;
-const MEMBERS_MAX = 64;
-/** Time in ms for which such a report counts: longer than the pauses between probes. */
-const REPORTED_MS = 3_000;
+/** Minimum interval in ms at which words that have not changed are repeated. */
+const REPEAT_MS = 800;
+/** Time in ms for which a MUX may rely on words, and therefore gets their changes. It expires them after 3.5 s. */
+const RELIED_MS = 4_000;
+/** Maximum number of members that a MUX of 0.3.0 is told as down, in a packet each. */
+const DOWN_MEMBERS_MAX = 64;
 const NO_MEMBERS: readonly PoolMember[] = [];
 
 interface Prober {
@@ -48,8 +54,11 @@ interface Prober {
   readonly mux: Int32Array;
   readonly format: TunnelFormat;
   readonly atMs: number;
-  /** Time in ms at which it was last told the members that are down. */
-  readonly toldAtMs: number;
+  /** Version of the words that it has, and the time in ms at which it got them. */
+  version: number;
+  toldAtMs: number;
+  /** Time in ms at which it last needed the words on all members. */
+  wantedAllAtMs: number;
 }
 
 export class HostAnswers {
@@ -65,14 +74,16 @@ export class HostAnswers {
   /** Members that were last reported as down, and the time in ms of that. */
   #reported = NO_MEMBERS;
   #reportedAtMs = -Infinity;
-
-  readonly #downMembers: () => readonly PoolMember[];
+  readonly #gates: MemberGates;
+  readonly #isReported: () => boolean;
 
   constructor(
+    gates: MemberGates,
     agentMark: Uint8Array = new Uint8Array(PROCESS_MARK_BYTES),
-    downMembers: () => readonly PoolMember[] = () => [],
+    isReported: () => boolean = () => true,
   ) {
-    this.#downMembers = downMembers;
+    this.#gates = gates;
+    this.#isReported = isReported;
     this.agentMark = agentMark;
   }
 
@@ -91,9 +102,9 @@ export class HostAnswers {
     return this.#format;
   }
 
-  /** Members that MUXes without Managers avoid on this host's word. */
+  /** Members that MUXes avoid on this host's word. */
   reportedDown(nowMs: number): readonly PoolMember[] {
-    return nowMs - this.#reportedAtMs < REPORTED_MS ? this.#reported : NO_MEMBERS;
+    return nowMs - this.#reportedAtMs < RELIED_MS ? this.#reported : NO_MEMBERS;
   }
 
   /** Handles a decapsulated packet to `HOST_PROBE_ADDRESS`. */
@@ -103,14 +114,18 @@ export class HostAnswers {
     const bytes = inner.offset + inner.totalBytes - inner.payloadOffset;
     const probe = isToUs ? readHostProbe(batch.arena, inner.payloadOffset, bytes) : null;
     if (probe?.kind !== HOST_PROBE) return DROP.no_endpoint;
+    if (probe.members !== undefined) {
+      for (const { poolId, term } of probe.members) if (term !== null) this.#gates.hear(poolId, term);
+      return DONE;
+    }
     const mux = Int32Array.of(outer.source0, outer.source1, outer.source2, outer.source3);
     const own = Int32Array.of(outer.destination0, outer.destination1, outer.destination2, outer.destination3);
     const key = probe.muxMark.join();
-    const toldAtMs = this.#probers.get(key)?.toldAtMs ?? -Infinity;
-    const tells = asksForMembers(probe) && nowMs - toldAtMs >= MEMBERS_MS;
+    const { version = -1, toldAtMs = -Infinity, wantedAllAtMs = -Infinity } = this.#probers.get(key) ?? {};
     this.#probers.delete(key);
     const format = formatOf(outer);
-    this.#probers.set(key, { probe, own, mux, format, atMs: nowMs, toldAtMs: tells ? nowMs : toldAtMs });
+    const prober: Prober = { probe, own, mux, format, atMs: nowMs, version, toldAtMs, wantedAllAtMs };
+    this.#probers.set(key, prober);
     this.#followFormat(formatAmongHosts(probe), nowMs);
     const [oldest] = this.#probers.keys();
     if (this.#probers.size > PROBERS_MAX && oldest !== undefined) this.#probers.delete(oldest);
@@ -118,11 +133,33 @@ export class HostAnswers {
     const isSent = appendHostProbe(out, { ...probe, kind: HOST_ANSWER, agentMark: this.agentMark }, own, mux, format);
     if (!isSent) return DROP.output_full;
     this.#answered++;
-    if (!tells) return DONE;
-    this.#reported = this.#downMembers().slice(0, MEMBERS_MAX);
-    this.#reportedAtMs = nowMs;
-    for (const member of this.#reported) appendHostProbe(out, memberDownMessage(probe, member), own, mux, format);
+    const wantsAll = asksForMembers(probe) || !this.#isReported();
+    const isDue = nowMs - toldAtMs >= REPEAT_MS || (wantsAll && nowMs - wantedAllAtMs >= RELIED_MS);
+    if (wantsAll) prober.wantedAllAtMs = nowMs;
+    if (isDue) this.#tell(prober, wantsAll, nowMs, out);
     return DONE;
+  }
+
+  /** Sends changed words to the MUXes that rely on them. Call it with every tick. */
+  tick(nowMs: number, out: PacketBatch): void {
+    for (const prober of this.#probers.values())
+      if (prober.version !== this.#gates.version && nowMs - prober.atMs < RELIED_MS)
+        this.#tell(prober, nowMs - prober.wantedAllAtMs < RELIED_MS, nowMs, out);
+  }
+
+  #tell(prober: Prober, ofAll: boolean, nowMs: number, out: PacketBatch): void {
+    const { probe, own, mux, format } = prober;
+    const { version } = this.#gates;
+    prober.version = version;
+    if (!ofAll && this.#gates.size === 0) return;
+    prober.toldAtMs = nowMs;
+    const words = this.#gates.words(ofAll);
+    const down = words.filter(({ verdict }) => verdict !== null && verdict !== "passing");
+    if (ofAll) [this.#reported, this.#reportedAtMs] = [down, nowMs];
+    const messages = readsMembers(probe)
+      ? withMembers({ ...probe, kind: HOST_MEMBERS, sequence: version, agentMark: this.agentMark }, words)
+      : down.slice(0, asksForMembers(probe) ? DOWN_MEMBERS_MAX : 0).map((member) => memberDownMessage(probe, member));
+    for (const message of messages) appendHostProbe(out, message, own, mux, format);
   }
 
   #followFormat(asked: TunnelFormat | null, nowMs: number): void {

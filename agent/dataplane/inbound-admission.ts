@@ -102,7 +102,7 @@ export function admissionOf(tables: HostTables, dipId: DipId, tuple: FiveTuple):
     const own = tables.address[slot]!; // a slot in use
     if (endpoint === NOT_FOUND || isIpv6Number(vip) !== isIpv6Number(own)) return { port: 0, drop: "no_endpoint" };
     const port = endpoints.dipPortFor(endpoint, destinationPort);
-    if (endpoints.isEnded(endpoint)) return { port, drop: "drain_ended" };
+    if (endpoints.isEnded(endpoint)) return { port, drop: endpoints.isClosed(endpoint) ? "not_active" : "drain_ended" };
     const packet = { slot, source, isHairpin: source === own, inner: { protocol, destinationPort } };
     const refusal = refusalOf(tables, packet, endpoint);
     return { port, drop: isDrop(refusal) ? DROP_REASONS[refusal]! : null }; // an index in the list

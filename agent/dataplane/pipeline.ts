@@ -109,12 +109,9 @@ export class HostPipeline {
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
   process(batch: PacketBatch, link: number, nowMs: number, out: PacketBatch): void {
-    if (this.#generation !== this.#parts.tables.generation()) {
-      this.#parts.known.nowMs = nowMs;
-      this.#tablesChanged(nowMs);
-      // During a capture, packets of the same event-loop turn come one by one, and also need room.
+    // During a capture, packets of the same event-loop turn come one by one, and also need room.
+    if (this.#followTables(nowMs))
       this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
-    }
     this.#processAll(batch, link, nowMs, out);
   }
 
@@ -178,9 +175,9 @@ export class HostPipeline {
   }
 
   tick(nowMs: number, out: PacketBatch): void {
-    const { nat, held, tables, known } = this.#parts;
-    known.nowMs = nowMs;
-    if (this.#generation !== tables.generation()) this.#tablesChanged(nowMs);
+    const { nat, held, known } = this.#parts;
+    this.#followTables(nowMs);
+    this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
     known.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
@@ -207,7 +204,7 @@ export class HostPipeline {
     this.#parts.lent.tick(nowMs, this.#circumstances(nowMs));
   }
 
-  /** MUXes without Managers avoid the members that this host reports as down. Its own choice must do the same. */
+  /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */
   #avoidDownMembers(nowMs: number): void {
     const { tables, answers, known } = this.#parts;
     if (!tables.owners.avoid(answers.reportedDown(nowMs))) return;
@@ -231,11 +228,19 @@ export class HostPipeline {
     this.#inherited.addCopied(indexes);
   }
 
-  /** Updates the known flows before the next packet. */
-  #tablesChanged(nowMs: number): void {
-    this.#parts.known.tablesChanged();
-    this.#inherited.tablesChanged(nowMs);
-    this.#parts.lent.renew(nowMs, this.#circumstances(nowMs));
+  /** Updates gates, known flows and leases before the next packet. Returns true if the tables have changed. */
+  #followTables(nowMs: number): boolean {
+    const { tables, known, lent } = this.#parts;
+    known.nowMs = nowMs;
+    tables.followGates(nowMs);
+    const isChanged = this.#generation !== tables.generation();
+    if (isChanged) {
+      known.tablesChanged();
+      this.#inherited.tablesChanged(nowMs);
+      lent.renew(nowMs, this.#circumstances(nowMs));
+    }
+    known.followLeases();
+    return isChanged;
   }
 
   /** Removes a NAT entry for a reason outside the packet path. `end`: index in `FLOW_ENDS`. */

@@ -23,6 +23,8 @@ export interface HealthOptions {
   readonly host: ProbedHost;
   /** Sends a report to the Managers. `whole`: `members` has all members, else only changed ones. */
   readonly report: (members: readonly MemberHealth[], whole: boolean) => void;
+  /** Gets all members with a verdict, whenever one of them has changed. */
+  readonly changed?: (members: readonly MemberHealth[]) => void;
   readonly openTls?: ProberOptions["openTls"];
   /** Default: this host has no commands. */
   readonly startCommand?: StartCommand;
@@ -61,12 +63,15 @@ const PORT_CHECK: Omit<HostProbeItem, "dipId" | "port"> = {
 };
 
 export class Health {
+  /** True if the server has booted since the last agent ran. Set it before the first probes. */
+  hasBooted = false;
   readonly #options: HealthOptions;
   readonly #monitor: HealthMonitor;
   readonly #prober: Prober;
   readonly #runner: ProbeRunner;
   readonly #batch = new PacketBatch({ packets: 256 });
   #version = -1;
+  #hasView = false;
   #wholeMs = 0;
   #formerCheckMs = Infinity;
   #probes = 0;
@@ -98,16 +103,31 @@ export class Health {
     return this.#monitor.states();
   }
 
+  /** True while a member waits for its first probe after a boot. */
+  get hasPending(): boolean {
+    return this.hasBooted && this.#monitor.hasPending;
+  }
+
+  /** Call it when a view of the Managers is in force. Probes that come later are those of new members. */
+  viewArrived(): void {
+    this.#hasView = true;
+  }
+
+  /** Takes over the probes in the tables. */
+  followProbes(nowMs: number): void {
+    const { host, changed } = this.#options;
+    if (host.probesVersion() === this.#version) return;
+    this.#version = host.probesVersion();
+    this.#monitor.setProbes(host.probes(), nowMs, this.#hasView ? "new" : this.hasBooted ? "booted" : "inherited");
+    this.#formerCheckMs = nowMs;
+    changed?.(this.#monitor.states());
+  }
+
   /**
    * Starts the probes that are due. Call it every few tens of milliseconds. Packets of probes are appended to `out`.
    */
   tick(nowMs: number, out: PacketBatch): void {
-    const { host } = this.#options;
-    if (host.probesVersion() !== this.#version) {
-      this.#version = host.probesVersion();
-      this.#monitor.setProbes(host.probes(), nowMs);
-      this.#formerCheckMs = nowMs;
-    }
+    this.followProbes(nowMs);
     if (this.#formerCheckMs !== Infinity) this.#followFormer(nowMs);
     this.#runner.nowMs = nowMs;
     this.#prober.tick(nowMs);
@@ -187,8 +207,10 @@ export class Health {
 
   #report(nowMs: number): void {
     const changes = this.#monitor.changes();
+    if (changes.length > 0) this.#options.changed?.(this.#monitor.states());
     for (const change of changes) {
-      const { poolId, dipId, healthy, reason } = change;
+      const { poolId, dipId, healthy, reason, verdict } = change;
+      if (verdict === "pending") continue;
       this.#options.log.info(healthy ? "member is healthy" : "member is unhealthy", { poolId, dipId, reason });
       this.#changes.push({ ...change, atMs: nowMs });
       if (this.#changes.length > CHANGES_MAX) this.#changes.shift();

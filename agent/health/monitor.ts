@@ -1,13 +1,16 @@
 /**
  * [pure] Health state of each probed member. It decides when probes start and what their results mean (Ananta §3.4.3).
  *
- *     unknown --healthyThreshold successes in a row--> healthy --unhealthyThreshold failures in a row--> unhealthy
- *        \_________________________________________________________ failures ______________________________/
+ *     no verdict --first result--> healthy --unhealthyThreshold failures in a row--> unhealthy
+ *                                          <--healthyThreshold successes in a row--
  *
- * (M1) Probes of a member start exactly `intervalSeconds` apart and never overlap. Members are spread over the
- *      interval.
+ * (M1) The first probe of a member starts at once. Later ones start exactly `intervalSeconds` apart, spread over a
+ *      second, and never overlap.
  * (M2) Only consecutive results count: a success ends a series of failures, and a failure ends a series of successes.
  * (M3) Late results do not count: the attempt has timed out, or the probe was changed.
+ * (M4) The first result of a probe decides, except that a member that may be up needs `unhealthyThreshold` failures:
+ *      after a change of its probe, and after a restart of the agent.
+ * (M5) What is known about the port of an unhealthy member changes after `unhealthyThreshold` equal results in a row.
  *
  * A member that has left its pool keeps its flows. Its probe goes on as a *former* one, until it fails or those flows
  * have ended. The Managers do not hear of it.
@@ -19,6 +22,7 @@
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import { type BadVerdict, NOT_PROBED, type ProbeVerdict } from "../../lib/dataplane/member-facts.js";
 
 export type ProbeOutcome =
   | { readonly ok: true }
@@ -38,9 +42,16 @@ export interface MemberHealth {
   readonly poolId: PoolId;
   readonly dipId: DipId;
   readonly healthy: boolean;
+  readonly verdict: ProbeVerdict;
   /** Reason why the member is unhealthy; else empty. */
   readonly reason: string;
 }
+
+/**
+ * Past of a member that is new to the monitor. It has joined its pool; or the Managers have a verdict from an earlier
+ * agent; or they may have one from before the server booted, which is void.
+ */
+export type MemberOrigin = "new" | "inherited" | "booted";
 
 interface Member {
   probe: HostProbeItem;
@@ -50,7 +61,14 @@ interface Member {
   deadlineMs: number;
   /** Number of consecutive results of the same kind: positive for successes, negative for failures. */
   run: number;
-  byProbe: boolean | null;
+  /** Kind of the latest failure, and the number of consecutive ones of this kind. */
+  failure: BadVerdict;
+  sameFailures: number;
+  /** Null: there is none to report. */
+  verdict: ProbeVerdict | null;
+  isInherited: boolean;
+  /** True until the present probe has a result. */
+  isFirst: boolean;
   probeReason: string;
   reported: string;
   /** Time in ms at which the probe was removed; null: it is in force. */
@@ -58,6 +76,10 @@ interface Member {
 }
 
 const SECOND_MS = 1_000;
+/** Maximum number of attempts that start with one call of `due`, so that their packets fit into one batch. */
+const STARTS_MAX = 64;
+
+const FAILURES = { open: "failing", closed: "closed", unknown: "unanswered" } as const;
 
 const keyOf = ({ poolId, dipId }: { readonly poolId: number; readonly dipId: number }): string => `${poolId}/${dipId}`;
 
@@ -74,6 +96,12 @@ export class HealthMonitor {
     return this.#members.size;
   }
 
+  get hasPending(): boolean {
+    for (const member of this.#members.values())
+      if (member.verdict === "pending" && member.removedMs === null) return true;
+    return false;
+  }
+
   get hasFormer(): boolean {
     for (const { removedMs } of this.#members.values()) if (removedMs !== null) return true;
     return false;
@@ -83,17 +111,18 @@ export class HealthMonitor {
    * Replaces the probes of this host. Unchanged probes continue. A changed one starts again, and its member keeps the
    * last state.
    */
-  setProbes(probes: readonly HostProbeItem[], nowMs: number): void {
+  setProbes(probes: readonly HostProbeItem[], nowMs: number, origin: MemberOrigin = "new"): void {
     const wanted = new Map(probes.map((probe) => [keyOf(probe), probe]));
     for (const [key, member] of this.#members) if (!wanted.has(key)) member.removedMs ??= nowMs;
     for (const [key, probe] of wanted) {
       const member = this.#members.get(key);
-      if (member?.removedMs !== null) this.#members.set(key, this.#newMember(probe, nowMs));
+      if (member?.removedMs !== null) this.#members.set(key, newMember(probe, nowMs, origin));
       else if (JSON.stringify(member.probe) !== JSON.stringify(probe)) {
         member.probe = probe;
         member.nextMs = nowMs;
         member.attempt = 0; // (M3)
         member.run = 0;
+        member.isFirst = true;
       }
     }
   }
@@ -110,7 +139,7 @@ export class HealthMonitor {
    */
   takeFailedFormer(): readonly DipId[] {
     const former = [...this.#members].filter(([, { removedMs }]) => removedMs !== null);
-    const alive = new Set(former.filter(([, { byProbe }]) => byProbe !== false).map(([, { probe }]) => probe.dipId));
+    const alive = new Set(former.filter(([, member]) => !hasFailed(member)).map(([, { probe }]) => probe.dipId));
     const failed = former.filter(([, { probe }]) => !alive.has(probe.dipId));
     for (const [key] of failed) this.#members.delete(key);
     return failed.map(([, { probe }]) => probe.dipId);
@@ -121,7 +150,7 @@ export class HealthMonitor {
     const starts: ProbeStart[] = [];
     for (const member of this.#members.values()) {
       if (member.attempt !== 0 && nowMs >= member.deadlineMs) this.#judge(member, { ok: false, reason: "timed out" });
-      if (member.attempt !== 0 || nowMs < member.nextMs) continue;
+      if (member.attempt !== 0 || nowMs < member.nextMs || starts.length === STARTS_MAX) continue;
       const { probe } = member;
       member.attempt = ++this.#attempts;
       member.deadlineMs = nowMs + probe.timeoutSeconds * SECOND_MS;
@@ -129,6 +158,7 @@ export class HealthMonitor {
       member.nextMs += intervalMs; // (M1): counted from when it was due, so that delays do not add up
       // after a pause of the process there is no burst of probes
       if (member.nextMs <= nowMs) member.nextMs = nowMs + intervalMs;
+      if (member.isFirst) member.nextMs += this.#random.below(SECOND_MS);
       starts.push({ probe, attempt: member.attempt });
     }
     return starts;
@@ -149,7 +179,7 @@ export class HealthMonitor {
     const changed: MemberHealth[] = [];
     for (const member of this.#members.values()) {
       const state = stateOf(member);
-      const text = state === null ? "" : `${state.healthy ? "up" : "down"} ${state.reason}`;
+      const text = state === null ? "" : `${state.verdict} ${state.reason}`;
       if (text === member.reported) continue;
       member.reported = text;
       if (state !== null) changed.push(state);
@@ -157,35 +187,46 @@ export class HealthMonitor {
     return changed;
   }
 
-  #newMember(probe: HostProbeItem, nowMs: number): Member {
-    return {
-      probe,
-      // The first probes of a host's members are spread over the first second.
-      nextMs: nowMs + this.#random.below(Math.min(1_000, probe.intervalSeconds * SECOND_MS)),
-      attempt: 0,
-      deadlineMs: 0,
-      run: 0,
-      byProbe: null,
-      probeReason: "",
-      reported: "",
-      removedMs: null,
-    };
-  }
-
   #judge(member: Member, outcome: ProbeOutcome): void {
     const { healthyThreshold, unhealthyThreshold } = member.probe;
+    const { isFirst } = member;
+    member.isFirst = false;
     member.attempt = 0;
     member.run = outcome.ok ? Math.max(0, member.run) + 1 : Math.min(0, member.run) - 1; // (M2)
-    if (!outcome.ok && (member.byProbe !== true || -member.run >= unhealthyThreshold))
-      member.probeReason = outcome.reason;
-    if (member.run >= healthyThreshold) member.byProbe = true;
-    else if (-member.run >= unhealthyThreshold) member.byProbe = false;
+    if (outcome.ok) {
+      if (isFirst || member.run >= healthyThreshold) member.verdict = "passing"; // (M4)
+      return;
+    }
+    const failure = FAILURES[outcome.port ?? "unknown"];
+    member.sameFailures = failure === member.failure ? member.sameFailures + 1 : 1;
+    member.failure = failure;
+    const mayBeUp = member.verdict === "passing" || (member.verdict === null && member.isInherited);
+    if (mayBeUp && -member.run < unhealthyThreshold) return; // (M4)
+    member.probeReason = outcome.reason;
+    if (!hasFailed(member) || isFirst || member.sameFailures >= unhealthyThreshold) member.verdict = failure; // (M5)
   }
 }
 
-function stateOf({ probe, byProbe, probeReason, removedMs }: Member): MemberHealth | null {
-  const { poolId, dipId } = probe;
-  if (byProbe === null || removedMs !== null) return null;
-  if (!byProbe) return { poolId, dipId, healthy: false, reason: probeReason };
-  return { poolId, dipId, healthy: true, reason: "" };
+const newMember = (probe: HostProbeItem, nowMs: number, origin: MemberOrigin): Member => ({
+  probe,
+  nextMs: nowMs,
+  attempt: 0,
+  deadlineMs: 0,
+  run: 0,
+  failure: "pending",
+  sameFailures: 0,
+  verdict: origin === "booted" ? "pending" : null,
+  isInherited: origin === "inherited",
+  isFirst: true,
+  probeReason: NOT_PROBED,
+  reported: "",
+  removedMs: null,
+});
+
+const hasFailed = ({ verdict }: Member): boolean => verdict !== null && verdict !== "passing" && verdict !== "pending";
+
+function stateOf({ probe, verdict, probeReason, removedMs }: Member): MemberHealth | null {
+  if (verdict === null || removedMs !== null) return null;
+  const healthy = verdict === "passing";
+  return { poolId: probe.poolId, dipId: probe.dipId, healthy, verdict, reason: healthy ? "" : probeReason };
 }

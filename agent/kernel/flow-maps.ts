@@ -10,6 +10,7 @@ import {
   type InheritedFlow,
   type KernelEndpoint,
   type KnownFlow,
+  type PortLease,
   RECORD_SEEN,
   RECORD_WORDS,
   type Tally,
@@ -20,6 +21,7 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
+import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/packet-port.js";
 import type { EndpointRecord, NewConnections } from "./new-connections.js";
 import { idleMs, seenNow } from "./seen-clock.js";
@@ -62,6 +64,7 @@ export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
   readonly #muxes: BpfMap;
+  readonly #leases: LeaseMap;
   readonly tookOver: boolean;
   readonly #machines = new Map<number, MachineInterfaces>();
   /** Machines whose known flows the kernel still sends on their former way. */
@@ -84,8 +87,9 @@ export class FlowMaps implements KernelFlows {
   /** `connections`: null if the kernel translates known flows only. */
   constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null) {
     this.#connections = connections;
-    this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all four
+    this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all of them
     this.#muxes = new BpfMap(maps.get("muxes")!);
+    this.#leases = new LeaseMap(maps.get("leases")!);
     this.tookOver = tookOver;
     this.records = new Uint32Array(
       mapMemory(MAPS.records.entries * MAPS.records.valueBytes, maps.get("records")).bytes,
@@ -121,6 +125,10 @@ export class FlowMaps implements KernelFlows {
   setEndpoints(endpoints: readonly KernelEndpoint[]): void {
     this.#endpoints = endpoints;
     this.#updateEndpoints();
+  }
+
+  setLeases(leases: readonly PortLease[]): void {
+    this.#leases.replace(leases);
   }
 
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {

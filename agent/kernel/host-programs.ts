@@ -42,6 +42,8 @@ const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
 /** Maps of host-log.h. Programs of older agents lack them. */
 const LOG_MAPS = ["log_state", "log_packets"] as const;
+/** Map of host-leases.h. Likewise. */
+const LEASE_MAP = "leases";
 /** Maps of connections.h and host-probes.h. Each process has its own. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
@@ -53,11 +55,12 @@ export const SHARED_MAPS = [
   ...FLOW_MAPS,
   ...ROUTE_MAPS,
   ...LOG_MAPS,
+  LEASE_MAP,
   ...YOUNG_MAPS,
   ...CHOICE_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
-const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS]);
+const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS, LEASE_MAP]);
 
 const BPF_F_IPV6 = 1 << 7;
 export const HOST_OBJECT = programFile("bpf/host.bpf.o", import.meta.url);

@@ -1,5 +1,6 @@
 /** `ananta pool`, and `pool health`, which shows the state of pool members with its reason. */
 import { Command } from "commander";
+import { given } from "../../lib/core/present.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
@@ -11,13 +12,14 @@ import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 import { addMemberCommands } from "./pool-members.js";
+import { switchCommand } from "./pool-switch.js";
 
 export function poolCommand(context: Context): Command {
   const pool = new Command("pool").description("backend pools: the health of members, and changes of one");
   pool.configureHelp({ subcommandTerm: (command) => command.name() }); // arguments leave no room for the text
   pool
     .command("health")
-    .description("the state of each member with its reason; exits 3 when one is neither up nor draining")
+    .description("the state of each member with its reason; exits 3 unless all are up, standby or draining")
     .argument("[backendpool...]", "names of pools; left out: all of the tenant")
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the pools", DEFAULT_TENANT)
@@ -25,6 +27,7 @@ export function poolCommand(context: Context): Command {
     .option(...STALE)
     .action(context.runsWithOptions(health));
   addMemberCommands(context, pool);
+  pool.addCommand(switchCommand(context));
   return pool;
 }
 
@@ -58,13 +61,13 @@ async function health(context: Context, names: readonly string[], options: ReadO
       member.pool,
       member.dip,
       member.host,
-      stateCell(member.health),
-      member.reason,
+      stateCell(member.standby ? "standby" : member.health),
+      noteOn(member),
       ...(ofAll ? [member.tenant] : []),
     ]);
     context.print(createTable(header, context.paint).render(rows));
   }
-  return members.every(({ health: is }) => WANTED.has(is)) ? EXIT.ok : EXIT.unhealthy;
+  return members.every(({ health: is, standby }) => WANTED.has(is) || standby) ? EXIT.ok : EXIT.unhealthy;
 }
 
 /** States that are healthy or requested by an operator. */
@@ -77,16 +80,29 @@ interface MemberHealth {
   readonly host: string;
   readonly health: string;
   readonly reason: string;
+  /** True if it gets new connections. Absent: the Managers are of an older build. */
+  readonly serving?: boolean;
+  /** Present for the active member of a pool with `singleActive`. */
+  readonly activeEpoch?: number;
+  /** Present if it fails its probe because another member is the primary. */
+  readonly standby?: true;
+}
+
+function noteOn({ health: is, reason, serving, activeEpoch }: MemberHealth): string {
+  const active = activeEpoch === undefined ? "" : `active, epoch ${activeEpoch}`;
+  const use = serving === undefined || serving === (is === "up") ? "" : serving ? "serves anyway" : "does not serve";
+  return [reason, active, use].filter((part) => part !== "").join("; ");
 }
 
 const membersOf = (pool: DecodedObject): readonly MemberHealth[] =>
-  statusOf(pool).members.map(({ dip, host, health: is, reason }) => ({
+  statusOf(pool).members.map(({ dip, host, health: is, reason, serving, activeEpoch, standby }) => ({
     tenant: metadataOf(pool).tenant,
     pool: metadataOf(pool).name,
     dip,
     host,
     health: is,
     reason,
+    ...given({ serving, activeEpoch: activeEpoch || undefined, standby: standby || undefined }),
   }));
 
 const documentOf = (member: MemberHealth): Readonly<Record<string, unknown>> => ({

@@ -8,7 +8,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { HostRow, MuxRow } from "../status/cluster-rows.js";
 import { clusterView } from "../status/cluster-view.js";
 import { protocolText, serviceProblem } from "../objects/object-columns.js";
-import { type MemberFacts, memberShares } from "./member-shares.js";
+import { type MemberShare, memberShares } from "./member-shares.js";
 import { Rates } from "./rates.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
@@ -71,7 +71,7 @@ export interface VipFacts {
   /** "serving", or the reason why it is not. */
   readonly state: string;
   /** Members of its pools. */
-  readonly members: readonly MemberFacts[];
+  readonly members: readonly MemberShare[];
 }
 
 /** SNAT ports of one VIP, for TCP and UDP together. */

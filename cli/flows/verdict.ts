@@ -69,6 +69,7 @@ const DROPS: Readonly<Record<string, string>> = {
   hairpin: "the VIP led the machine back to itself, and its hairpin action is drop",
   nat_table_full: "the host has too many flows",
   drain_ended: "the drain of the machine is over",
+  not_active: "the machine is not the active member of its pool",
 };
 
 function drop({ state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict {
@@ -171,6 +172,7 @@ function ending(record: FlowRecord): Verdict {
     case FlowEnd.FLOW_END_DIP_GONE:
     case FlowEnd.FLOW_END_RANGE_GONE:
     case FlowEnd.FLOW_END_DRAINED:
+    case FlowEnd.FLOW_END_NOT_ACTIVE:
     case FlowEnd.FLOW_END_UNSPECIFIED: {
       const text = `ended by the host agent: ${record.endText}`;
       return { cause: "configuration", by: "host agent", text, afterMs: idleMs };

@@ -67,6 +67,7 @@ export const DROP_REASONS = [
   "outside_region", // a new flow to a VIP that is bound to its region, from another network
   "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
   "flood_limit", // a packet of an unknown flow, above the rate at which a host's kernel passes such flows to its agent
+  "not_active", // the member is not, or no longer, the active one of its pool
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];

@@ -6,7 +6,7 @@ import type { DipId, IpAddress, MuxId, PoolId, VipId } from "../core/brands.js";
 import type { Destinations } from "../core/destinations.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
-import type { PortProtocol } from "./mux-items.js";
+import type { ActiveMember, PortProtocol } from "./mux-items.js";
 import type { ProbeProtocol, ProbeSettings } from "../core/probe-protocols.js";
 
 export type HostItem =
@@ -16,6 +16,7 @@ export type HostItem =
   | HostRangeItem
   | HostRecallItem
   | HostProbeItem
+  | HostGateItem
   | HostGroupItem
   | HostMuxItem
   | HostInternalItem
@@ -73,6 +74,18 @@ export interface HostEndpointItem {
   readonly groups?: readonly string[];
   /** Only clients that the `regionGroup` of the tenant allows may use it. Absent: all clients. */
   readonly regionOnly?: true;
+  /** Present in a pool with one active member: the endpoint is open while the gate of this pool and DIP is. */
+  readonly poolId?: PoolId;
+}
+
+/** The DIP is in a pool with one active member, and gets packets only while it is that one. Key: poolId, dipId. */
+export interface HostGateItem {
+  readonly kind: "gate";
+  readonly poolId: PoolId;
+  readonly dipId: DipId;
+  readonly active: ActiveMember;
+  /** The member gets no packets while its probes fail. */
+  readonly onlyUp?: true;
 }
 
 /** The DIP's own connections may use this VIP as source. */
@@ -303,6 +316,8 @@ export function hostItemKey(item: HostItem): string {
       return `recall/${item.dipId}/${item.vipId}/${item.protocol}`;
     case "probe":
       return `probe/${item.poolId}/${item.dipId}`;
+    case "gate":
+      return `gate/${item.poolId}/${item.dipId}`;
     case "group":
       return `group/${item.group}`;
     case "mux":

@@ -5,26 +5,32 @@
  *
  *     MUX --probe--> host --answer--> MUX
  *                    host --farewell--> MUX       its agent ends in order and will soon be back
- *                    host --member down--> MUX    only if the probe asks for that
+ *                    host --members--> MUX        health and active members; see `agent/dataplane/host-answers.ts`
+ *     MUX --probe with members--> host            active members that the host does not know yet; it has no answer
+ *                    host --member down--> MUX    instead of "members", between processes of which one is of 0.3.0
  *
  * The message is a UDP packet from and to `HOST_PROBE_ADDRESS`, which no machine has. Numbers are big-endian:
  *
  *     0  4  "AHP1"
- *     4  4  kind: 1 probe, 2 answer, 3 farewell, 4 member down
+ *     4  4  kind: 1 probe, 2 answer, 3 farewell, 4 member down, 5 members
  *     8  4  id of the host, as the MUX knows it
  *    12  4  sequence of the probe, modulo 2^32
  *    16  8  random number of the MUX's process: only a receiver of the probe can answer it
  *    24  8  mark of the agent's process: first 8 bytes of its boot id
  *           in a probe, byte 24 says how hosts are to send to each other: 0 IP-in-IP, 1 UDP, 2 not known yet
- *           and byte 25 is 1 if the MUX has no Manager, and asks for the members that are down
+ *           byte 25 is 1 if the MUX has no Manager, and asks for the health of the members
+ *           and byte 26 is 1 if the MUX reads "members"
+ *    32     only in a message with members: 16 of them, unused ones as zeros. Each has five numbers of 4 bytes: its
+ *           pool, its DIP, its verdict, and the epoch and DIP of the pool's active member. 0: not known
  *
- * "Member down" has the id of the pool at byte 12, and that of the DIP at byte 24.
+ * "Members" has the version of the host's knowledge at byte 12. "Member down" has the id of the pool there, and that of
+ * the DIP at byte 24.
  *
  * An answer repeats bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of build 0.1.0 drops
  * probes. The boot ids of all others end with `BOOT_ID_END`, so that the Managers can tell a dead host from such an
  * agent, even if every MUX has started after the host's death.
  */
-import type { Ipv4 } from "../core/brands.js";
+import type { DipId, Ipv4 } from "../core/brands.js";
 import { hex } from "../core/hex.js";
 import { isIpv4Words } from "../packet/address-words.js";
 import { buildUdpPacket } from "../packet/build.js";
@@ -42,6 +48,7 @@ import {
   TunnelWriter,
 } from "../packet/tunnel.js";
 import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES } from "../packet/udp.js";
+import { type ActiveTerm, type ProbeVerdict, verdictNumber, verdictOfNumber } from "./member-facts.js";
 import { type PacketBatch, WIRE_LINK } from "./packet-batch.js";
 
 /** A link-local address (RFC 3927), which no machine has and which appears only inside tunnels. */
@@ -52,20 +59,41 @@ export const HOST_PROBE = 1;
 export const HOST_ANSWER = 2;
 export const HOST_FAREWELL = 3;
 export const HOST_MEMBER_DOWN = 4;
+export const HOST_MEMBERS = 5;
 
 export const PROCESS_MARK_BYTES = 8;
 export const HOST_PROBE_BYTES = 32;
 const MAGIC = 0x41485031; // "AHP1"
-const PACKET_BYTES = IPV4_HEADER_BYTES + UDP_HEADER_BYTES + HOST_PROBE_BYTES;
+const HEADERS_BYTES = IPV4_HEADER_BYTES + UDP_HEADER_BYTES;
+const MEMBER_BYTES = 20;
+const MEMBERS_PER_MESSAGE = 16;
+/** Length of a message with members. Two fixed lengths let a MUX pass over other packets by their length alone. */
+const LONG_BYTES = HOST_PROBE_BYTES + MEMBERS_PER_MESSAGE * MEMBER_BYTES;
+
+/** Knowledge of a host about one of its members. */
+export interface MemberWord extends PoolMember {
+  readonly verdict: ProbeVerdict | null;
+  /** Null unless the pool has an active member that MUXes may change. */
+  readonly term: ActiveTerm | null;
+}
 
 export interface HostProbeMessage {
-  readonly kind: typeof HOST_PROBE | typeof HOST_ANSWER | typeof HOST_FAREWELL | typeof HOST_MEMBER_DOWN;
+  /** `HOST_PROBE` to `HOST_MEMBERS`. */
+  readonly kind: number;
   readonly hostId: number;
   readonly sequence: number;
   /** Marks of `PROCESS_MARK_BYTES` each. */
   readonly muxMark: Uint8Array;
   readonly agentMark: Uint8Array;
+  readonly members?: readonly MemberWord[];
 }
+
+/** Returns as many copies of the message as the members need. */
+export const withMembers = (message: HostProbeMessage, members: readonly MemberWord[]): readonly HostProbeMessage[] =>
+  Array.from({ length: Math.ceil(members.length / MEMBERS_PER_MESSAGE) }, (_, part) => ({
+    ...message,
+    members: members.slice(part * MEMBERS_PER_MESSAGE, (part + 1) * MEMBERS_PER_MESSAGE),
+  }));
 
 const BOOT_ID_END = "a9e47b05";
 
@@ -86,6 +114,7 @@ export function markOfProbe(amongHosts: TunnelFormat | null, wantsMembers = fals
   const mark = new Uint8Array(PROCESS_MARK_BYTES);
   mark[0] = FORMAT_CODES.indexOf(amongHosts);
   mark[1] = wantsMembers ? 1 : 0;
+  mark[2] = 1;
   return mark;
 }
 
@@ -93,6 +122,8 @@ export const formatAmongHosts = (probe: HostProbeMessage): TunnelFormat | null =
   FORMAT_CODES[probe.agentMark[0] ?? 0] ?? null;
 
 export const asksForMembers = (probe: HostProbeMessage): boolean => probe.agentMark[1] === 1;
+
+export const readsMembers = (probe: HostProbeMessage): boolean => probe.agentMark[2] === 1;
 
 export interface PoolMember {
   readonly poolId: number;
@@ -125,7 +156,7 @@ export function appendHostProbe(
   to: Int32Array,
   format: TunnelFormat = IP_IN_IP,
 ): boolean {
-  const payload = new Uint8Array(HOST_PROBE_BYTES);
+  const payload = new Uint8Array(message.members ? LONG_BYTES : HOST_PROBE_BYTES);
   const view = new DataView(payload.buffer);
   view.setUint32(0, MAGIC);
   view.setUint32(4, message.kind);
@@ -133,6 +164,9 @@ export function appendHostProbe(
   view.setUint32(12, message.sequence);
   payload.set(message.muxMark, 16);
   payload.set(message.agentMark, 24);
+  for (const [place, { poolId, dipId, verdict, term }] of message.members?.entries() ?? [])
+    for (const [word, value] of [poolId, dipId, verdictNumber(verdict), term?.epoch ?? 0, term?.dipId ?? 0].entries())
+      view.setUint32(HOST_PROBE_BYTES + place * MEMBER_BYTES + word * 4, value);
   const nobody = (HOST_PROBE_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: HOST_PROBE_PORT, destinationPort: HOST_PROBE_PORT };
   const packet = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
@@ -147,44 +181,59 @@ export function appendHostProbe(
 
 /** Reads the message in a UDP payload at `at`. Returns null if there is none. */
 export function readHostProbe(arena: Uint8Array, at: number, bytes: number): HostProbeMessage | null {
-  if (bytes !== HOST_PROBE_BYTES) return null;
+  if (bytes !== HOST_PROBE_BYTES && bytes !== LONG_BYTES) return null;
   const view = new DataView(arena.buffer, arena.byteOffset + at, bytes);
   const kind = view.getUint32(4);
-  if (
-    view.getUint32(0) !== MAGIC ||
-    (kind !== HOST_PROBE && kind !== HOST_ANSWER && kind !== HOST_FAREWELL && kind !== HOST_MEMBER_DOWN)
-  )
-    return null;
+  if (view.getUint32(0) !== MAGIC || kind < HOST_PROBE || kind > HOST_MEMBERS) return null;
   return {
     kind,
     hostId: view.getUint32(8),
     sequence: view.getUint32(12),
     muxMark: arena.slice(at + 16, at + 24),
     agentMark: arena.slice(at + 24, at + 32),
+    ...(bytes === LONG_BYTES ? { members: readMembers(view) } : {}),
   };
 }
+
+function readMembers(view: DataView): readonly MemberWord[] {
+  const members: MemberWord[] = [];
+  for (let at = HOST_PROBE_BYTES; at < LONG_BYTES && view.getUint32(at) !== 0; at += MEMBER_BYTES) {
+    const term = { epoch: view.getUint32(at + 12), dipId: view.getUint32(at + 16) as DipId };
+    members.push({
+      poolId: view.getUint32(at),
+      dipId: view.getUint32(at + 4),
+      verdict: verdictOfNumber(view.getUint32(at + 8)),
+      term: term.epoch === 0 ? null : term,
+    });
+  }
+  return members;
+}
+
+/** Length of the message in a packet of this length, if it has one. */
+export const hostProbeBytes = (length: number): number => (length < LONG_BYTES ? HOST_PROBE_BYTES : LONG_BYTES);
 
 /**
  * Returns the offset of the message in a packet with an outer header, or -1 if the packet has none. Cheap for all other
  * packets.
  */
 export function hostProbeAt(view: DataView, offset: number, length: number): number {
-  const outerBytes = length - PACKET_BYTES;
+  const innerBytes = HEADERS_BYTES + hostProbeBytes(length);
+  const outerBytes = length - innerBytes;
   if (outerBytes < overheadBytes(IP_IN_IP, false) || outerBytes > overheadBytes(GRE_IN_UDP, true)) return -1;
-  const inner = offset + length - PACKET_BYTES;
+  const inner = offset + outerBytes;
   const isProbe =
     view.getUint8(inner) === 0x45 &&
     view.getInt32(inner + IPV4_DESTINATION) === HOST_PROBE_ADDRESS &&
     view.getUint16(inner + IPV4_HEADER_BYTES + UDP_DESTINATION_PORT) === HOST_PROBE_PORT &&
     parseIpHeader(view, offset, length, outer) === NO_FAULT &&
     tunnelledFamily(view, outer) === 4 &&
-    innerLength(outer) === PACKET_BYTES;
-  return isProbe ? inner + PACKET_BYTES - HOST_PROBE_BYTES : -1;
+    innerLength(outer) === innerBytes;
+  return isProbe ? inner + HEADERS_BYTES : -1;
 }
 
 /** Format of the tunnel of a message, from the length of its packet. */
 export function hostProbeFormat(length: number): TunnelFormat {
-  const outerBytes = length - PACKET_BYTES;
+  const outerBytes = length - HEADERS_BYTES - hostProbeBytes(length);
   const isUdp = outerBytes === overheadBytes(GRE_IN_UDP, false) || outerBytes === overheadBytes(GRE_IN_UDP, true);
   return isUdp ? GRE_IN_UDP : IP_IN_IP;
 }

@@ -96,12 +96,22 @@ export interface KernelFlows {
   setEndpoints(endpoints: readonly KernelEndpoint[]): void;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
+  /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
+  setLeases(leases: readonly PortLease[]): void;
   /** Sets the outer sources whose packets are translated. */
   setMuxes(muxes: readonly AddressWords[]): void;
   /** Returns the time in ms since the newest packet of the record's flow. */
   idleMs(record: number): number;
   /** Returns flows that a former process has added, longest idle first. */
   inherited(): readonly InheritedFlow[];
+}
+
+export interface PortLease {
+  readonly vip: AddressWords;
+  readonly protocol: number;
+  readonly port: number;
+  /** End of the lease in ms, by the clock of this process. */
+  readonly untilMs: number;
 }
 
 export interface InheritedFlow extends KnownFlow {

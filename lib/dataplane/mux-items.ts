@@ -11,6 +11,7 @@
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../core/brands.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
+import type { ActiveTerm, MemberFacts } from "./member-facts.js";
 
 /** Transport protocols with ports, as IANA numbers: 6 TCP, 17 UDP. */
 export type PortProtocol = 6 | 17;
@@ -80,12 +81,21 @@ export interface MuxPoolItem {
   readonly members: readonly MuxPoolMember[];
   /** Backups serve if fewer than this many in 1,000 of the primaries are up. Absent: if no primary is up. */
   readonly failoverPermille?: number;
-  /** If no member is up, new flows go to all members (fail open). Absent: new flows are dropped. */
+  /** If no member is up, new flows go to the least bad ones (fail open). Absent: new flows are dropped. */
   readonly failOpen?: true;
   /** TCP flows of a member that goes down are reset. Absent: they stay. UDP flows always move. */
   readonly resetOnProbeDown?: true;
   /** If no member takes new flows, they get a TCP reset or "port unreachable". Absent: no answer. */
   readonly rejects?: true;
+  /** Absent: all members that are up share the flows. */
+  readonly active?: ActiveMember;
+}
+
+export interface ActiveMember extends ActiveTerm {
+  /** The member does not serve yet, because its predecessor may still have flows. */
+  readonly waiting?: true;
+  /** Only the Managers choose the member, and it gets packets only while its host has their lease. */
+  readonly fenced?: true;
 }
 
 /** The member takes new flows. */
@@ -94,15 +104,15 @@ export const MEMBER_UP = 0;
 export const MEMBER_DOWN = 1;
 /** The member takes no new flows, and keeps those that it has. */
 export const MEMBER_DRAINING = 2;
-/** The drain has ended, and the member's remaining flows end. */
+/** The member's remaining flows end: its drain is over, or another member is the active one. */
 export const MEMBER_ENDED = 3;
 export type MemberState = 0 | 1 | 2 | 3;
 
-export interface MuxPoolMember {
+export interface MuxPoolMember extends MemberFacts {
   readonly dipId: DipId;
   /** Integer 0..1000, reduced during slow start. A member with 0 gets no new flows. */
   readonly weight: number;
-  /** Absent: up. */
+  /** Follows from the facts, see `withStates`. Absent: up. */
   readonly state?: Exclude<MemberState, 0>;
   readonly backup?: true;
 }

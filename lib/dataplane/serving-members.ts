@@ -1,24 +1,100 @@
 /**
- * Selects the members of a pool that get new flows, and their weights, from which its Maglev table is built. The result
- * depends only on the pool's item, so it is the same on every MUX and agent.
+ * The rule that decides which members of a pool get new flows (docs/health.md). It depends only on the pool's item, so
+ * Managers and MUXes that know the same facts build the same Maglev table.
  *
- *     enough primaries are up -> the primaries that are up
- *     else backups are up     -> the backups and the primaries that are up
- *     else fail open          -> every member that is not draining
- *     else                    -> none: new flows are dropped
+ * Each member has a *standing*, and only the best standing in the pool serves:
+ *
+ *     up                     the primaries; with the backups if too few primaries are up
+ *     failing                \
+ *     pending, unanswered     } only if the pool fails open
+ *     closed                 /
+ *     silent                 the last resort, since its host may only be busy: if it is up otherwise, or fails open
+ *
+ * A member without weight, one that drains, and one with `adminState: down` have none. In a pool with one active
+ * member, that one serves while it has the best standing.
  */
-import { MEMBER_DOWN, MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "./mux-items.js";
+import type { DipId } from "../core/brands.js";
+import type { BadVerdict } from "./member-facts.js";
+import {
+  MEMBER_DOWN,
+  MEMBER_DRAINING,
+  MEMBER_ENDED,
+  MEMBER_UP,
+  type MemberState,
+  type MuxPoolItem,
+  type MuxPoolMember,
+} from "./mux-items.js";
+
+const UP = 0;
+const FAILING_OPEN: Readonly<Record<BadVerdict, number>> = { failing: 1, pending: 2, unanswered: 2, closed: 3 };
+const LAST_RESORT = 4;
+const NEVER = 5;
+
+/** True for a member of which only the state is known. Managers below `LEVEL_OF.memberFacts` send no facts. */
+export const lacksFacts = ({ state, verdict, order, silent, rank }: MuxPoolMember): boolean =>
+  state !== undefined && (verdict ?? order ?? silent ?? rank) === undefined;
+
+function standingOf(member: MuxPoolMember, { failOpen }: MuxPoolItem): number {
+  const { weight, state, verdict, order, silent } = member;
+  if (weight === 0 || (order !== undefined && order !== "up")) return NEVER;
+  if (lacksFacts(member)) return state === MEMBER_DOWN && failOpen ? FAILING_OPEN.failing : NEVER;
+  if (verdict !== undefined && !failOpen) return NEVER;
+  if (silent) return LAST_RESORT;
+  return verdict === undefined ? UP : FAILING_OPEN[verdict];
+}
+
+/** Members with the best standing in the pool. */
+export function bestMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
+  const best = pool.members.reduce((least, member) => Math.min(least, standingOf(member, pool)), NEVER);
+  return best === NEVER ? [] : pool.members.filter((member) => standingOf(member, pool) === best);
+}
 
 export function servingMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
-  const takesFlows = (member: MuxPoolMember): boolean => member.weight > 0 && (member.state ?? MEMBER_UP) === MEMBER_UP;
+  const { active, failoverPermille = 0 } = pool;
+  const best = bestMembers(pool);
+  if (active !== undefined) return active.waiting ? [] : best.filter(({ dipId }) => dipId === active.dipId);
   const isPrimary = (member: MuxPoolMember): boolean => member.backup !== true;
-  const up = pool.members.filter(takesFlows);
-  const primariesUp = up.filter(isPrimary);
+  const primariesUp = best.filter((member) => isPrimary(member) && member.verdict === undefined && !lacksFacts(member));
   const primaries = pool.members.filter(isPrimary).length;
-  const hasEnough = primariesUp.length > 0 && primariesUp.length * 1_000 >= primaries * (pool.failoverPermille ?? 0);
-  if (hasEnough) return primariesUp;
-  if (up.length > 0) return up;
-  if (pool.failOpen !== true) return [];
-  // The health probes themselves may be at fault. Weight 0 and draining are the operator's choice, and still apply.
-  return pool.members.filter(({ weight, state }) => weight > 0 && (state ?? MEMBER_UP) === MEMBER_DOWN);
+  return primariesUp.length > 0 && primariesUp.length * 1_000 >= primaries * failoverPermille ? primariesUp : best;
+}
+
+/** True if members get new flows although none is up. */
+export const failsOpen = (pool: MuxPoolItem): boolean =>
+  servingMembers(pool).some((member) => member.verdict !== undefined || lacksFacts(member));
+
+/**
+ * Returns the member that takes over from the active one, or null if nothing changes. The active member stays for as
+ * long as it can serve, and while its first probe is under way. The first election waits for first probes, too, so that
+ * it does not depend on which host reports first.
+ */
+export function successorIn(pool: MuxPoolItem): DipId | null {
+  const { active, members } = pool;
+  const best = bestMembers(pool);
+  if (active === undefined || best.length === 0 || best.some(({ dipId }) => dipId === active.dipId)) return null;
+  const first = best.reduce((a, b) => (b.rank! < a.rank! ? b : a)); // members of such a pool have a rank
+  const isAwaited = (member: MuxPoolMember): boolean =>
+    member.verdict === "pending" && member.weight > 0 && member.order === undefined && member.silent === undefined;
+  const awaited = members.filter(isAwaited);
+  if (awaited.some(({ dipId }) => dipId === active.dipId)) return null;
+  if (active.epoch === 0 && awaited.some(({ rank }) => rank! <= first.rank!)) return null;
+  return first.dipId;
+}
+
+/** Returns the pool with the state of each member, which says what happens to its open flows. */
+export function withStates(pool: MuxPoolItem): MuxPoolItem {
+  const lastResort = new Set(pool.members.some(({ silent }) => silent) ? servingMembers(pool) : []);
+  const stateOf = (member: MuxPoolMember): MemberState => {
+    const { dipId, verdict, order, silent } = member;
+    if (order === "drained" || (pool.active !== undefined && pool.active.dipId !== dipId)) return MEMBER_ENDED;
+    if (order === "down" || verdict !== undefined || (silent && !lastResort.has(member))) return MEMBER_DOWN;
+    return order === "drain" ? MEMBER_DRAINING : MEMBER_UP;
+  };
+  const members = pool.members.map((member): MuxPoolMember => {
+    const state = lacksFacts(member) ? member.state : stateOf(member);
+    if (state === (member.state ?? MEMBER_UP)) return member;
+    const { state: _, ...facts } = member;
+    return state ? { ...facts, state } : facts;
+  });
+  return { ...pool, members };
 }

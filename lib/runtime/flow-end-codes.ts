@@ -20,6 +20,7 @@ export const FLOW_END_CODES = {
   "the drain of the DIP was over": FlowEnd.FLOW_END_DRAINED,
   "a new connection with the same ports began": FlowEnd.FLOW_END_REPLACED,
   "its packets were dropped": FlowEnd.FLOW_END_DROPPED,
+  "the DIP is not the active member any more": FlowEnd.FLOW_END_NOT_ACTIVE,
 } as const;
 
 const BY_TEXT: ReadonlyMap<string, FlowEnd> = new Map(Object.entries(FLOW_END_CODES));

@@ -1,4 +1,6 @@
 /** Handlers for what operators do to VIPs, MUXes and hosts, apart from changing objects. Each is one log entry. */
+import { parseIpAddress } from "../../lib/core/address.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import type { CallContext } from "../../lib/runtime/env.js";
@@ -85,6 +87,25 @@ export const undrainHost: OperatorHandlers["undrainHost"] = async ({ replica }, 
   await checkDrainLevel(replica, call);
   const { index, value, leftMs } = await commit(replica, request, call, command, "host-undrained");
   return { index, changed: value.changed, inForce: await whenMuxesHave(replica, index, leftMs()) };
+};
+
+export const switchPool: OperatorHandlers["switchPool"] = async ({ replica }, request, call) => {
+  const { tenant, name } = refOf({ kind: "BackendPool", tenant: request.tenant, name: request.name }, "pool");
+  const dip = request.dip === "" ? null : parseIpAddress(request.dip);
+  if (dip === null && request.dip !== "")
+    throw new AnantaError("INVALID_ARGUMENT", "dip: name the address of a member, as in 10.1.0.4");
+  const command: Command = { kind: "switch-pool", tenant, name, dip };
+  const { index, value, leftMs } = await commit(replica, request, call, command, "pool-switched");
+  const { state } = replica;
+  const serves = async (): Promise<boolean> => {
+    await replica.whenApplied(index, leftMs());
+    while (state.activeMember(value.poolId)?.handover !== undefined)
+      await replica.whenApplied((state.appliedIndex + 1) as LogIndex, leftMs());
+    const isStillActive = state.activeMember(value.poolId)?.epoch === value.epoch;
+    return isStillActive && whenMuxesHave(replica, state.appliedIndex, leftMs());
+  };
+  const inForce = await serves().catch(() => false);
+  return { index, changed: value.changed, dip: value.dip, epoch: value.epoch, inForce };
 };
 
 async function checkDrainLevel(replica: ReplicaView, call: CallContext): Promise<void> {

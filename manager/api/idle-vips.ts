@@ -2,7 +2,7 @@
 import type { PoolObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isPool, isVip } from "../state/vip-map.js";
-import { memberStatus } from "./objects/status.js";
+import { failOpenText, memberStatus } from "./objects/pool-status.js";
 
 /** Yields once for each VIP: a sentence, or null if it has no such pool. */
 export function* idleVips(state: StateMachine, tenant: string | null): Generator<string | null, void> {
@@ -29,5 +29,5 @@ function faultOf(pool: PoolObject, state: StateMachine): string | null {
   const down = members.find(({ dip, health }) => health === "down" && !takenOut.has(dip ?? ""));
   return down === undefined
     ? null
-    : `no member of pool ${pool.ref.name} is up (${down.dip ?? ""}: ${down.reason ?? ""})`;
+    : `no member of pool ${pool.ref.name} is up (${down.dip ?? ""}: ${down.reason ?? ""})${failOpenText(pool, state)}`;
 }

@@ -17,6 +17,7 @@ import { budget, commit, throwIfRefused } from "./commit.js";
 import { whenInForce } from "./in-force.js";
 import { endedByDeletion, endedConnections } from "./objects/ended-connections.js";
 import { levelOfClient, withLaterFields } from "./objects/later-fields.js";
+import { checkFencedPools } from "./objects/fenced-pools.js";
 import { checkMirrorTimes } from "./objects/mirror-times.js";
 import { levelError, levelProblems, problemsError } from "../../lib/documents/request-problems.js";
 import { objectPage } from "./objects/pages.js";
@@ -37,6 +38,7 @@ export const applyObjects: OperatorHandlers["apply"] = async ({ replica, tenantS
   checkVipPrefixes(given, config.vipPrefixes, state);
   checkMirrorTimes(given, state, env.clock.wallMs());
   await checkLevel(replica, given, call);
+  checkFencedPools(given, replica);
   const level = levelOfClient(request.featureLevel, given);
   const isOlder = level < FEATURE_LEVEL_MAX;
   const tenant = call.identity?.tenant ?? null;

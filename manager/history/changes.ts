@@ -57,6 +57,7 @@ const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "undrain-host",
   "drain-mux",
   "undrain-mux",
+  "switch-pool",
   "raise-level",
   "change-servers",
   "record-action",
@@ -110,7 +111,7 @@ export function changesOf(
 }
 
 function doneBy(
-  { command }: SubmittedCommand,
+  { command, origin }: SubmittedCommand,
   { value }: CommandResult & { readonly ok: true },
   isNew: (outcome: ObjectOutcome) => boolean,
   state: StateAfter,
@@ -128,6 +129,11 @@ function doneBy(
     }
     case "restore-vip":
       return [{ action: "restored", kind: "Vip", tenant: command.tenant, name: command.name }];
+    case "switch-pool": {
+      const reason = value.kind === "pool-switched" ? `to ${value.dip}, epoch ${value.epoch}` : "";
+      const subject = { kind: "BackendPool", tenant: command.tenant, name: command.name };
+      return [{ action: "switched", ...subject, reason, ...(origin === null ? { actor: MANAGERS } : {}) }];
+    }
     case "fence-host":
       return [{ action: "fenced", kind: "Host", name: command.name, reason: command.reason }];
     case "remove-host":

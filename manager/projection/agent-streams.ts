@@ -28,6 +28,7 @@ import { PortReports } from "./port-reports.js";
 import { Questions } from "./questions.js";
 import { checkOrigin } from "./origin.js";
 import { HealthReports } from "./health-report.js";
+import { LeaseGrants } from "./lease-grants.js";
 import { ReceiverSession, OpenSessions } from "./receiver-session.js";
 import { mayMissIdentities, registration } from "./registration.js";
 import { INITIAL_WINDOW } from "./stream-windows.js";
@@ -246,6 +247,7 @@ class AgentSession {
   readonly #leader: LeaderChanges;
   readonly #questions: Questions<HostAnswer>;
   readonly #health: HealthReports;
+  readonly #leases: LeaseGrants;
   readonly #requests: AgentRequests;
   readonly #dips: DeclaredDips;
   #registered: RegisteredHost | null = null;
@@ -257,6 +259,9 @@ class AgentSession {
     this.#leader = new LeaderChanges(replica);
     this.#questions = new Questions(replica.env.clock, RESET_DEADLINE_MS);
     this.#health = new HealthReports(replica);
+    this.#leases = new LeaseGrants(replica, (leases) => {
+      if (!this.receiver.isOver) stream.send({ leases });
+    });
     this.#requests = new AgentRequests(stream, options);
     this.#dips = new DeclaredDips(replica, (dips) => {
       if (!this.receiver.isOver) stream.send({ dips });
@@ -321,7 +326,10 @@ class AgentSession {
     else if (message.requests) this.#requests.take(this.#registered, message.requests);
     else if (message.dips) this.#dips.take(this.#registered, message.dips);
     else if (message.health) this.#health.take(this.#registered, message.health);
-    else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
+    else if (message.leases) {
+      this.#options.leader().hostAnswered(this.#registered.hostId);
+      this.#leases.take(this.#registered.hostId, message.leases);
+    } else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
     else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
     else if (message.answer) {
       this.#options.leader().hostAnswered(this.#registered.hostId);

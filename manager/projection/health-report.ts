@@ -4,12 +4,18 @@
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import type { Feature } from "../../lib/core/feature-level.js";
+import { given } from "../../lib/core/present.js";
+import { isLaterTerm, verdictOfNumber } from "../../lib/dataplane/member-facts.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 import { isSilentText } from "../stages/host-watch.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { HealthTransition } from "../state/apply/health.js";
+import type { DownMember } from "../state/health-table.js";
+import type { StateMachine } from "../state/state-machine.js";
+import { poolTerms } from "./lease-grants.js";
 
 /** Maximum number of members in a report: enough for every DIP of a host in several pools. */
 const MEMBERS_MAX = 16_384;
@@ -22,13 +28,16 @@ interface Reporter {
   readonly incarnation: number;
 }
 
+type Down = Pick<DownMember, "reason" | "verdict">;
+
 interface KnownHealth {
+  has(feature: Feature): boolean;
   /** Returns null for a member that is up. */
-  memberHealth(pool: PoolId, dip: DipId): { readonly reason: string } | null;
+  memberHealth(pool: PoolId, dip: DipId): Down | null;
 }
 
 type Replica = Pick<ReplicaView, "submit" | "whenApplied"> & {
-  readonly state: KnownHealth;
+  readonly state: KnownHealth & Pick<StateMachine, "activeMember">;
   readonly env: { readonly log: Pick<Log, "warn"> };
 };
 
@@ -46,8 +55,12 @@ export class HealthReports implements KnownHealth {
     this.#replica = replica;
   }
 
+  has(feature: Feature): boolean {
+    return this.#replica.state.has(feature);
+  }
+
   /** Health of the member once the submitted reports are applied. */
-  memberHealth(pool: PoolId, dip: DipId): { readonly reason: string } | null {
+  memberHealth(pool: PoolId, dip: DipId): Down | null {
     const pending = this.#pending.get(keyOf(pool, dip));
     if (pending === undefined) return this.#replica.state.memberHealth(pool, dip);
     return pending.healthy ? null : pending;
@@ -57,6 +70,13 @@ export class HealthReports implements KnownHealth {
   take(host: Reporter, report: ananta.v1.HealthReport): void {
     const command = healthCommand(this, host, report);
     if (command !== null) void this.#submit(command);
+    if (!this.has("singleActive")) return;
+    for (const term of poolTerms(report.terms, "health.terms")) {
+      const adoption = { kind: "adopt-term", hostId: host.hostId, ...term } as const;
+      const known = this.#replica.state.activeMember(term.poolId);
+      if (known === null || isLaterTerm(term, known))
+        void this.#replica.submit({ origin: null, command: adoption }, DEADLINE_MS);
+    }
   }
 
   async #submit(command: CommandOf<"report-health">): Promise<void> {
@@ -83,17 +103,20 @@ export function healthCommand(
   const members = report.members;
   if (members.length > MEMBERS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `health.members: ${members.length} given; at most ${MEMBERS_MAX}`);
-  const transitions = members.flatMap(({ poolId, dipId, healthy, reason }, at): readonly HealthTransition[] => {
+  const transitions = members.flatMap((member, at): readonly HealthTransition[] => {
+    const { poolId, dipId, healthy, reason } = member;
     const pool = poolId as PoolId;
     const dip = dipId as DipId;
     if (pool < 1 || dip < 1) throw new AnantaError("INVALID_ARGUMENT", `health.members[${at}]: ids count from 1`);
-    const isHealthy = healthy;
     const known = state.memberHealth(pool, dip);
+    if (healthy) return known === null ? [] : [{ poolId: pool, dipId: dip, healthy, reason: "" }];
+    const told = verdictOfNumber(member.verdict);
+    if (told === "pending" && !state.has("memberFacts")) return []; // nothing would replace its reason
+    const verdict = told === null || told === "passing" || !state.has("memberFacts") ? undefined : told;
     // A later reason of a failing probe is not worth a log entry, but that of a host that answers again is.
-    const isNews = isHealthy ? known !== null : known === null || isSilentText(known.reason);
-    if (!isNews) return [];
-    const why = isHealthy ? "" : reason.slice(0, REASON_CHARACTERS_MAX);
-    return [{ poolId: pool, dipId: dip, healthy: isHealthy, reason: why }];
+    if (known !== null && known.verdict === verdict && !isSilentText(known.reason)) return [];
+    const why = reason.slice(0, REASON_CHARACTERS_MAX);
+    return [{ poolId: pool, dipId: dip, healthy, reason: why, ...given({ verdict }) }];
   });
   return transitions.length === 0 ? null : { kind: "report-health", ...host, transitions };
 }

@@ -298,10 +298,11 @@ export class HostWatch {
     const isFirst = suspect.proposedAtMs === -Infinity;
     if (isFirst) log.warn("a host does not answer: its DIPs get no new connections", { host: name, incarnation, why });
     const reason = silentText(suspect.sinceWallMs);
+    const verdict = state.has("memberFacts") ? { verdict: "pending" as const } : {};
     const transitions = state
       .probedMembersOf(hostId)
       .filter(({ poolId, dipId }) => state.memberHealth(poolId, dipId) === null)
-      .map((member) => ({ ...member, healthy: false, reason }));
+      .map((member) => ({ ...member, healthy: false, reason, ...verdict }));
     if (transitions.length > 0) propose({ kind: "report-health", hostId, incarnation, transitions }, () => undefined);
     propose({ kind: "expire-hosts", hosts: [{ hostId, incarnation }] }, (refusal) => {
       if (refusal === null || !isFirst) return;

@@ -1,8 +1,8 @@
 /**
  * Stage 3, route management: decides when MUXes begin to use a change of configuration. Host Agents must know new
  * endpoints before a MUX sends them packets, so every change has a second entry (`activate`). It is proposed
- * (S1) when all hosts concerned have acknowledged the first entry. Of several changes, it covers those that all hosts
- * know.
+ * (S1) when all hosts concerned have acknowledged the first entry. They must also have probed its new members, or a
+ * change that replaces all members would leave none that is up. Of several changes, it covers those that are ready.
  * (S2) or 500 ms after the hosts could have acknowledged it, so that a dead host does not delay the others. Hosts see
  * only what every live MUX has in force (their views end at muxSafeIndex), so this time begins when no MUX lags behind
  * the change.
@@ -89,8 +89,8 @@ export class RouteManagement {
    * Returns the index that all hosts know. Below `fromIndex` the value is not exact, because the first host that knows
    * less ends the search.
    */
-  #knownToAll({ fromIndex, upToIndex, hosts }: NonNullable<ReturnType<StateMachine["pendingActivation"]>>): LogIndex {
-    let known = upToIndex;
+  #knownToAll({ fromIndex, probedIndex, hosts }: NonNullable<ReturnType<StateMachine["pendingActivation"]>>): LogIndex {
+    let known = probedIndex;
     for (const host of hosts) {
       const index = this.#hostIndex(host);
       if (index < known) known = index;

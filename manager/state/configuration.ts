@@ -4,11 +4,13 @@
  * functions.
  */
 import type { HostId } from "../../lib/core/brands.js";
+import type { DipRecord } from "./dip-table.js";
 import { memberIds } from "./kinds/backend-pool.js";
 import { behaviourOf } from "./kinds/index.js";
-import type { AnyStoredObject } from "./objects.js";
+import type { AnyStoredObject, PoolObject } from "./objects.js";
 import { byNumber } from "./order.js";
 import type { State } from "./state.js";
+import { verdictOn } from "./views/pool-items.js";
 import { isPool, isVip } from "./vip-map.js";
 
 /** Inserts or replaces an object. Pools must be stored before the VIPs that name them. */
@@ -32,8 +34,7 @@ export function removeObject(state: State, object: AnyStoredObject): void {
  */
 export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[] {
   const hosts = new Set<HostId>();
-  const pools = isPool(object) ? [object] : isVip(object) ? state.objects.poolsNamedBy(object) : [];
-  for (const pool of pools) {
+  for (const pool of poolsOf(state, object)) {
     for (const id of memberIds(state, pool)) {
       const { hostId } = state.dips.must(id);
       if (hostId !== null && !state.hosts.must(hostId).isExpired) hosts.add(hostId);
@@ -41,3 +42,18 @@ export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[
   }
   return [...hosts].sort(byNumber);
 }
+
+/** True if the first probe of a member of the object, or of the pools that it names, is under way. */
+export function awaitsProbes(state: State, object: AnyStoredObject): boolean {
+  if (object.deleting || !state.has("memberFacts")) return false;
+  const isAwaited = (pool: PoolObject, dip: DipRecord): boolean =>
+    dip.hostId !== null && verdictOn(state, pool, dip) === "pending" && !state.hosts.must(dip.hostId).isExpired;
+  return [...poolsOf(state, object)].some(
+    (pool) =>
+      pool.spec.probe !== null &&
+      state.dips.mustAll(pool.ref.tenant, pool.spec.members).some((dip) => isAwaited(pool, dip)),
+  );
+}
+
+const poolsOf = (state: State, object: AnyStoredObject): Iterable<PoolObject> =>
+  isPool(object) ? [object] : isVip(object) ? state.objects.poolsNamedBy(object) : [];

@@ -9,6 +9,7 @@ import { addressUsage } from "./addresses/pools.js";
 import { Problems } from "./apply/problems.js";
 import { type ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
+import { settleActive } from "./apply/active-members.js";
 import { endDrains } from "./apply/drains.js";
 import { hasProbe } from "./apply/health.js";
 import { dipChanges } from "./apply/host-dips.js";
@@ -19,11 +20,13 @@ import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type CommandBatch, COMMANDS, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
-import { hostsOf } from "./configuration.js";
+import { awaitsProbes, hostsOf } from "./configuration.js";
 import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
-import { poolItems, vipItems } from "./views/item-sources.js";
+import { vipItems } from "./views/item-sources.js";
+import { poolItems, specInUse } from "./views/pool-items.js";
+import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
 import type { Quarantine } from "./snat/port-space.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
@@ -181,6 +184,13 @@ export function createStateMachine(): InspectableStateMachine {
     objectsOfMuxKeys: (keys) => objectsOfMuxKeys(state, keys),
     memberHealth: (pool, dip) => state.health.get(pool, dip),
     memberUpSinceMs: (pool, dip) => state.health.upSinceMs(pool, dip),
+    isProbed: (pool, dip) => isProbed(state, pool, state.dips.must(dip)),
+    activeMember: (pool) => state.actives.get(pool),
+    activeMembers: () =>
+      state.actives.all().flatMap((record) => {
+        const pool = state.objects.poolById(record.poolId);
+        return pool === null ? [] : { ...record, ref: pool.ref, isFenced: specInUse(pool).singleActive === "fenced" };
+      }),
     drainsOf: (pool) => state.drains.ofPool(pool),
     get withdrawnVips() {
       return state.withdrawals.count;
@@ -254,7 +264,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     results.push(applySubmitted(context, submitted));
   }
   // Once for all commands: hosts that register together mostly have members in the same pools.
-  yield* settling(state);
+  yield* settling(state, index);
   const ended = state.snat.takeEnded();
   forgetUnusedDips(state, nextDipId, ended);
   state.appliedIndex = index;
@@ -305,7 +315,9 @@ function pendingActivation(state: State): Pending {
   const indexes = pending.map((object) => object.updatedIndex);
   const fromIndex = Math.min(...indexes) as LogIndex;
   const upToIndex = Math.max(...indexes) as LogIndex;
-  return { fromIndex, upToIndex, hosts: [...hosts].sort(byNumber) };
+  const unprobed = pending.filter((object) => awaitsProbes(state, object)).map((object) => object.updatedIndex - 1);
+  const probedIndex = Math.min(upToIndex, ...unprobed) as LogIndex;
+  return { fromIndex, upToIndex, hosts: [...hosts].sort(byNumber), probedIndex };
 }
 
 function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number | null {
@@ -325,14 +337,15 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
 }
 
 /**
- * Updates history and views after commands have marked what they changed. The history comes first, because the views
- * read it.
+ * Updates active members, history and views after commands have marked what they changed. The views come last,
+ * because they read the others.
  *
  * Runs in steps, because an entry may have marked thousands of DIPs.
  */
-function* settling(state: State): Generator<void, void> {
+function* settling(state: State, index: LogIndex): Generator<void, void> {
   for (const id of state.projection.markedPools()) {
     const pool = state.objects.poolById(id);
+    settleActive(state, id, index);
     if (pool === null) state.tables.remove(id);
     else state.tables.note(id, servingSets(state, pool));
     yield;

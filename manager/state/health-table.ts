@@ -1,14 +1,17 @@
 /**
- * Pool members that are down according to their hosts' probes. Hosts report only changes, and only members that are
- * down are stored. For a draining member that has left its pool, the last state stays.
+ * Pool members that are down according to their hosts' probes, or that wait for their first probe. Hosts report only
+ * changes, and members that are up are not stored. For a draining member that has left its pool, the last state stays.
  */
 import type { DipId, LogIndex, PoolId } from "../../lib/core/brands.js";
+import type { BadVerdict } from "../../lib/dataplane/member-facts.js";
 
 export interface DownMember {
   readonly poolId: PoolId;
   readonly dipId: DipId;
   /** Reason given by the probe: "connection refused". */
   readonly reason: string;
+  /** Absent below `LEVEL_OF.memberFacts`, and from older agents: it counts as "failing". */
+  readonly verdict?: BadVerdict;
   readonly sinceMs: number;
   readonly index: LogIndex;
 }

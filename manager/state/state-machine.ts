@@ -16,7 +16,7 @@ import type { Host, Mux } from "./hosts-and-muxes.js";
 import type { LentPorts } from "./snat/lent-ports.js";
 import type { PortReserveSize } from "./snat/reserves.js";
 import type { PortCeiling } from "./snat/ceiling.js";
-import type { AnyStoredObject, Dip, Stored, VipObject } from "./objects.js";
+import type { AnyStoredObject, Dip, PoolObject, Stored, VipObject } from "./objects.js";
 import type { Version } from "../../lib/objects/differences.js";
 import type { AddressPoolSpec } from "../../lib/objects/address-pool.js";
 import type { ApplyObject, ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
@@ -30,7 +30,8 @@ import type { StateCapture } from "./snapshot/snapshot-writer.js";
 import type { Fence } from "./state.js";
 import type { ViewCapture } from "./views/view-capture.js";
 import type { EndpointHealth } from "./regions/endpoint-health.js";
-import type { PoolView } from "./views/item-sources.js";
+import type { PoolView } from "./views/pool-items.js";
+import type { ActiveRecord } from "./active-table.js";
 import type { OverloadBackoff } from "./overload-backoff.js";
 import type { Withdrawal } from "./withdrawals.js";
 
@@ -150,10 +151,16 @@ export interface StateMachine {
   unsettledEpoch(): UnsettledEpoch | null;
   /** Fence of the host; null: it is not fenced. */
   fence(host: HostId): Fence | null;
-  /** Health of the member; null: no report says that it is down. */
+  /** Health of the member; null: it is neither down nor waiting for its first probe. */
   memberHealth(pool: PoolId, dip: DipId): DownMember | null;
   /** Cluster time in ms at which the member came back up; null: it is down, or this replica has seen no change. */
   memberUpSinceMs(pool: PoolId, dip: DipId): number | null;
+  /** True if the host of the DIP probes it for the pool. */
+  isProbed(pool: PoolObject, dip: DipId): boolean;
+  /** Active member of a pool with `singleActive`; null: it has had none. */
+  activeMember(pool: PoolId): ActiveRecord | null;
+  /** Active members of all pools, in order of pool. */
+  activeMembers(): readonly (ActiveRecord & { readonly ref: ObjectRef; readonly isFenced: boolean })[];
   /** Memberships of the host's DIPs in pools with a probe. */
   probedMembersOf(host: HostId): readonly { readonly poolId: PoolId; readonly dipId: DipId }[];
   /** Drains with a timeout of members and former members of the pool, in order of DIP. */
@@ -203,6 +210,8 @@ export interface StateMachine {
     readonly fromIndex: LogIndex;
     readonly upToIndex: LogIndex;
     readonly hosts: readonly HostId[];
+    /** Newest entry up to which no change has a member whose first probe is under way. */
+    readonly probedIndex: LogIndex;
   } | null;
   /**
    * Cluster time at which a `tick` would change something, or null. With the caller's `muxSafeIndex`, it ignores

@@ -1,6 +1,7 @@
 /** The whole replicated state, with one part per concept. `apply/` changes it; `snapshot` writes and reads it. */
 import type { HostId, LogIndex, NodeId } from "../../lib/core/brands.js";
 import { type Feature, FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
+import { ActiveTable } from "./active-table.js";
 import { TakenAddresses } from "./addresses/taken-addresses.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { ClusterEpoch } from "./cluster-epoch.js";
@@ -66,6 +67,7 @@ export interface State {
   readonly dips: DipTable;
   readonly hosts: HostTable;
   readonly health: HealthTable;
+  readonly actives: ActiveTable;
   readonly withdrawals: Withdrawals;
   readonly backoffs: OverloadBackoffs;
   /** Health of regional endpoints. */
@@ -91,6 +93,7 @@ export function createState(): State {
     dips,
     hosts: new HostTable(),
     health: new HealthTable(),
+    actives: new ActiveTable(),
     withdrawals: new Withdrawals(),
     backoffs: new OverloadBackoffs(),
     drains: new DrainTable(),

@@ -158,7 +158,8 @@ export class DipSelector {
         // The entry stays until a SYN or its idle time. Without it, the next segment would count as first seen in
         // mid-stream and reach its old DIP (S1).
         this.#encapsulator.reset(batch, header, now, out);
-        return members.state[member] === MEMBER_ENDED ? ~DROP.drain_ended : ~DROP.probe_down_reset;
+        if (members.state[member] !== MEMBER_ENDED) return ~DROP.probe_down_reset;
+        return rules.pool(rule).item?.active === undefined ? ~DROP.drain_ended : ~DROP.not_active;
       }
     }
     let member = NOT_FOUND;
@@ -167,7 +168,9 @@ export class DipSelector {
     if (member === NOT_FOUND) member = this.#selectMember(header, rule, ports, hash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
-      if (rules.pool(rule).item?.rejects === true) this.#encapsulator.reject(batch, header, now, out);
+      const { item } = rules.pool(rule);
+      if (item?.rejects === true) this.#encapsulator.reject(batch, header, now, out);
+      else if (isTcp && !isFirst && item?.active !== undefined) this.#encapsulator.reset(batch, header, now, out);
       return ~DROP.no_dip;
     }
     const dipSlot = members.dipSlot[member]!;

@@ -86,7 +86,8 @@ export interface MuxDataplaneOptions {
 
 export interface MuxDataplane extends PacketProcessor {
   /** `stage` prepares a large view while it arrives. `dips` and `peers` say where hosts and MUXes are. */
-  readonly tables: Tables<MuxItem, MuxChange> & Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "avoid">;
+  readonly tables: Tables<MuxItem, MuxChange> &
+    Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "useNews" | "termOf">;
   readonly flows: Flows;
   readonly telemetry: Telemetry;
   /** Current numbers of packets that the pipeline dropped, in the order of `DROP_REASONS`. */

@@ -5,7 +5,7 @@
  */
 import type { PoolId } from "../../lib/core/brands.js";
 import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
-import type { MuxPoolItem } from "../../lib/dataplane/mux-items.js";
+import { MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { MemberTable } from "./members.js";
@@ -23,7 +23,7 @@ export class Pool {
   slots: Uint16Array = NO_SLOTS;
   /** Slots of the members in the member table. */
   members: Int32Array = NO_MEMBERS;
-  /** Slots of all members if none takes new flows; else empty. */
+  /** Slots of the members that may have flows, if none takes new ones; else empty. */
   resting: Int32Array = NO_MEMBERS;
 
   constructor(poolId: PoolId) {
@@ -44,13 +44,17 @@ export class Pool {
 
   /**
    * Returns a member slot for a known flow while no member takes new flows. Its host knows the flow's earlier owners.
-   * `NOT_FOUND`: the pool has no member.
+   * `NOT_FOUND`: no member can have the flow.
    */
   selectResting(hash: number): number {
     const count = this.resting.length;
     return count === 0 ? NOT_FOUND : this.resting[(hash >>> 0) % count]!; // below count
   }
 }
+
+/** In a pool with one active member, no other has flows. */
+const mayHaveFlows = ({ active, resetOnProbeDown }: MuxPoolItem, { dipId, state, silent }: MuxPoolMember): boolean =>
+  active === undefined || (dipId === active.dipId && !silent && !(state === MEMBER_DOWN && resetOnProbeDown));
 
 export class PoolTable {
   readonly #pools = new Map<number, Pool>();
@@ -76,7 +80,10 @@ export class PoolTable {
     pool.members = Int32Array.from(table.dipIds, (dipId) => members.find(item.poolId, dipId));
     pool.resting =
       table.slots.length === 0
-        ? Int32Array.from(item.members, ({ dipId }) => members.find(item.poolId, dipId))
+        ? Int32Array.from(
+            item.members.filter((member) => mayHaveFlows(item, member)),
+            ({ dipId }) => members.find(item.poolId, dipId),
+          )
         : NO_MEMBERS;
     return pool;
   }

@@ -8,6 +8,7 @@ import type { ApplyResult, TableDelta, Tables } from "../../lib/dataplane/contra
 import { FlowHasher } from "../../lib/dataplane/flow-hash.js";
 import { RANGE_SHIFT, type MuxLayout } from "../../lib/dataplane/layouts.js";
 import { maglevSize } from "../../lib/dataplane/maglev.js";
+import type { ActiveTerm } from "../../lib/dataplane/member-facts.js";
 import {
   muxStoreKey,
   muxStoreKeyOf,
@@ -18,10 +19,10 @@ import {
 import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
-import { type Avoided, AvoidedMembers } from "./avoided-members.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipLocators } from "./dip-locators.js";
 import type { FlowTable } from "./flow-table.js";
+import { type HostNews, JudgedPools } from "./judged-pools.js";
 import { KernelBalancer } from "./kernel-balancer.js";
 import type { KernelTables } from "./kernel-tables.js";
 import { MemberTable } from "./members.js";
@@ -63,7 +64,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly #kernel: KernelTables | null;
   readonly #flows: Pick<FlowTable, "idleClass">;
   readonly #store = new ProjectionStore<MuxItem>(muxStoreKey, muxStoreKeyOf);
-  readonly #avoided = new AvoidedMembers((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
+  readonly #judged = new JudgedPools((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
   #index = 0 as LogIndex;
   #generation = 0;
 
@@ -99,8 +100,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     // Removals come first, because a VIP's address may pass to another VIP within one delta.
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { before, after } of steps) if (after !== null) this.#put(after, before);
-    if (!this.#avoided.isEmpty && steps.some(({ after }) => after?.kind === "dip"))
-      this.#putAvoided(this.#avoided.outdated());
+    if (this.#judged.hasNews && steps.some(({ after }) => after?.kind === "dip"))
+      this.#putAgain(this.#judged.outdated());
     else if (steps.some(({ before }) => before?.kind === "pool")) this.#releaseSilent();
     kernel?.endChange();
     this.#store.commit(steps);
@@ -109,17 +110,22 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     return "in-force";
   }
 
-  /** Sets the members that get no new flows although the Managers have not taken them out. */
-  avoid(avoided: Avoided): void {
-    this.#avoided.avoided = avoided;
-    const pools = this.#avoided.outdated();
+  /** Sets what this MUX knows about hosts by itself. Returns the number of pools that change. */
+  useNews(news: HostNews): number {
+    this.#judged.news = news;
+    const pools = this.#judged.outdated();
     if (pools.length > 0) this.beforeChange();
     this.#kernel?.beginChange();
-    this.#putAvoided(pools);
+    this.#putAgain(pools);
     this.#kernel?.endChange();
+    return pools.length;
   }
 
-  #putAvoided(pools: readonly MuxPoolItem[]): void {
+  termOf(poolId: number): ActiveTerm | null {
+    return this.#judged.termOf(poolId);
+  }
+
+  #putAgain(pools: readonly MuxPoolItem[]): void {
     for (const pool of pools) this.#put(pool, null);
     this.#releaseSilent();
   }
@@ -131,7 +137,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
 
   /** Moves flows of datagrams away from members of silent hosts that get no new flows. Their clients would stay. */
   #releaseSilent(): void {
-    const { silentHosts } = this.#avoided.avoided;
+    const { silentHosts } = this.#judged.news;
     if (silentHosts.size === 0) return;
     const takesFlows = (poolId: number, member: number): boolean => this.pools.takesFlows(poolId, member);
     this.dips.visitHosts((hostId, slot) => {
@@ -201,7 +207,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "pool":
         this.members.takePool(before, after?.kind === "pool" ? after : null);
         if (after !== null) return;
-        this.#avoided.remove(before.poolId);
+        this.#judged.remove(before.poolId);
         this.balancer?.removePool(before.poolId);
         this.pools.remove(before.poolId);
         return;
@@ -249,7 +255,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.balancer?.putNat(item, this.#flows.idleClass(0));
         return;
       case "pool":
-        const stored = this.#avoided.put(item);
+        const stored = this.#judged.put(item);
         this.members.putPool(stored, this.dips);
         const pool = this.pools.put(stored, this.members);
         this.balancer?.putPool(pool);

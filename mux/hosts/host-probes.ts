@@ -7,7 +7,7 @@
  *     report() --> Managers: who answers this MUX, who does not
  *
  * Two MUXes judge each host for the Managers. The others probe it less often, to avoid it by themselves if it dies
- * (`avoidance.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
+ * (`host-news.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
  * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Twins add a fifth.
  *
  * A host that is silent here may be reachable from elsewhere. The report therefore says whether this MUX hears any host
@@ -19,20 +19,23 @@ import {
   HOST_ANSWER,
   HOST_FAREWELL,
   HOST_MEMBER_DOWN,
+  HOST_MEMBERS,
   HOST_PROBE,
-  HOST_PROBE_BYTES,
   hostProbeAt,
+  hostProbeBytes,
   hostProbeFormat,
+  type HostProbeMessage,
   markOfProbe,
   memberOf,
   readHostProbe,
+  withMembers,
 } from "../../lib/dataplane/host-probe.js";
 import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
 import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
-import { Avoidance, type AvoidanceOptions } from "./avoidance.js";
+import { HostNewsCollector, type NewsOptions } from "./host-news.js";
 import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";
 import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.js";
@@ -78,8 +81,8 @@ export interface HostProbesOptions {
   readonly mark: Uint8Array;
   /** `use` gets the formats of the tunnel at the start, and when they change. Default: IP-in-IP. */
   readonly tunnel?: { readonly setting: TunnelSetting; use(plan: TunnelPlan): void };
-  /** Default: this MUX avoids nobody by itself. */
-  readonly avoidance?: AvoidanceOptions;
+  /** Default: this MUX follows the Managers alone. */
+  readonly news?: NewsOptions;
 }
 
 export interface HostReport {
@@ -104,7 +107,7 @@ export class HostProbes {
   /** False while no Manager renews this MUX's lease. Agents are then asked for the health of their members. */
   hasManagers = true;
   readonly #options: HostProbesOptions;
-  readonly #avoidance: Avoidance | null;
+  readonly #news: HostNewsCollector | null;
   readonly #hosts = new Map<number, ProbedHost>();
   #dipsGeneration = -1;
   #peersGeneration = -1;
@@ -122,7 +125,7 @@ export class HostProbes {
 
   constructor(options: HostProbesOptions) {
     this.#options = options;
-    this.#avoidance = options.avoidance === undefined ? null : new Avoidance(options.avoidance);
+    this.#news = options.news === undefined ? null : new HostNewsCollector(options.news);
     this.#setting = options.tunnel?.setting ?? "ip-in-ip";
     this.#plan = planTunnels(this.#setting, []);
     options.tunnel?.use(this.#plan);
@@ -161,8 +164,21 @@ export class HostProbes {
     }
     if (hasRoom && isSuspicious && nowMs - this.#heardAtMs > REACH_MS / 2) this.#probeOthers(out);
     if (isChanged) this.onChange();
-    if (hasRoom) this.#avoidance?.tick(this.#hosts.values(), this.hasManagers, nowMs);
+    if (hasRoom && this.#news !== null) this.#useNews(this.#news, nowMs, out);
     return hasRoom;
+  }
+
+  /** Hosts that know an earlier active member get the new one with each tick, until their word shows it. */
+  #useNews(news: HostNewsCollector, nowMs: number, out: PacketBatch): void {
+    news.tick(this.#hosts, this.hasManagers, nowMs);
+    for (const hostId of news.speakers) {
+      const terms = news.termsFor(hostId);
+      const host = this.#hosts.get(hostId)!; // `tick` has forgotten the words of other hosts
+      const way = terms.length === 0 ? null : this.#wayTo(host);
+      if (way === null) continue;
+      for (const message of withMembers(way.probe, terms))
+        appendHostProbe(out, message, way.source, way.to, this.#formatTo(host));
+    }
   }
 
   /** Handles answers in the batch, and removes them from it. */
@@ -174,7 +190,7 @@ export class HostProbes {
       const length = lengths[index]!;
       const at = hostProbeAt(view, offset, length);
       if (at >= 0) {
-        this.#heard(batch.arena, at, hostProbeFormat(length), nowMs);
+        this.#heard(readHostProbe(batch.arena, at, hostProbeBytes(length)), hostProbeFormat(length), nowMs);
         continue;
       }
       if (kept !== index) {
@@ -205,19 +221,26 @@ export class HostProbes {
     return false;
   }
 
-  /** Does nothing if the interface has no frame for the probe, which must not count as lost. */
-  #probe(host: ProbedHost, out: PacketBatch): void {
+  /** The next probe of the host with its outer addresses; null: the host has no locator. */
+  #wayTo(host: ProbedHost): { probe: HostProbeMessage; source: Int32Array; to: Int32Array } | null {
     const to = host.nextLocator;
-    if (to === null) return;
+    if (to === null) return null;
     const { from, mark } = this.#options;
     const source = isIpv4Words(to[0]!, to[1]!, to[2]!) ? from.ipv4 : from.ipv6; // four words
-    if (source === null) return; // never happens: such locators are not stored
+    if (source === null) return null; // never happens: such locators are not stored
     const { hostId, nextSequence: sequence } = host;
     const agentMark = markOfProbe(this.#plan.amongHosts, !this.hasManagers);
-    const probe = { kind: HOST_PROBE, hostId, sequence, muxMark: mark, agentMark } as const;
+    return { probe: { kind: HOST_PROBE, hostId, sequence, muxMark: mark, agentMark }, source, to };
+  }
+
+  /** Does nothing if the interface has no frame for the probe, which must not count as lost. */
+  #probe(host: ProbedHost, out: PacketBatch): void {
+    const way = this.#wayTo(host);
+    if (way === null) return;
+    const { probe, source, to } = way;
     const format = this.#formatTo(host);
     if (!appendHostProbe(out, probe, source, to, format)) return;
-    const wantsTwin = this.#setting === "auto" && (host.isSuspect || host.tunnel.wantsTwin(sequence));
+    const wantsTwin = this.#setting === "auto" && (host.isSuspect || host.tunnel.wantsTwin(probe.sequence));
     const hasTwin = wantsTwin && appendHostProbe(out, probe, source, to, otherFormat(format));
     host.probed();
     host.tunnel.probed(hasTwin);
@@ -254,17 +277,14 @@ export class HostProbes {
     }
   }
 
-  #heard(arena: Uint8Array, at: number, format: TunnelFormat, nowMs: number): void {
-    const message = readHostProbe(arena, at, HOST_PROBE_BYTES);
+  #heard(message: HostProbeMessage | null, format: TunnelFormat, nowMs: number): void {
     if (message === null || !message.muxMark.every((byte, index) => byte === this.#options.mark[index])) return;
     const host = this.#hosts.get(message.hostId);
     if (host === undefined) return;
     const mark = hex(message.agentMark);
     if (message.kind === HOST_FAREWELL) host.farewell(mark, nowMs);
-    if (message.kind === HOST_MEMBER_DOWN) {
-      const { poolId, dipId } = memberOf(message);
-      this.#avoidance?.memberIsDown(host.hostId, poolId, dipId, nowMs);
-    }
+    if (message.kind === HOST_MEMBERS) this.#news?.membersHeard(message, nowMs);
+    if (message.kind === HOST_MEMBER_DOWN) this.#news?.memberIsDown(host.hostId, memberOf(message), nowMs);
     if (message.kind !== HOST_ANSWER) return;
     this.#answers++;
     this.#heardAtMs = nowMs;

@@ -65,6 +65,7 @@ export class WholeSite extends VirtualSite {
   readonly #options: WholeSiteOptions;
   readonly #api: ManagerApi;
   readonly #agents = new Map<number, Agent>();
+  readonly #boots = new Map<number, number>();
   readonly #deadMuxes = new Set<number>();
   readonly #taps = new Set<Tap>();
   readonly #withoutProbes = new Set<string>();
@@ -204,10 +205,18 @@ export class WholeSite extends VirtualSite {
       {
         failed: (error) => this.managers.failures.push(`${name}: ${error.message}`),
         layout: { ...AGENT_LAYOUT, ...this.#options.agentLayout },
+        serverBootId: `boot ${this.#boots.get(n) ?? 0}`,
       },
     );
     this.#agents.set(n, agent);
     await this.world.run(agent.start());
+  }
+
+  /** Starts the host's server after a loss of power. */
+  async bootHost(n: number): Promise<void> {
+    this.#boots.set(n, (this.#boots.get(n) ?? 0) + 1);
+    this.world.restart(`host-${n}`);
+    await this.startHost(n);
   }
 
   /** Kills the host's agent and starts another one. The machines continue to run. */

@@ -1,4 +1,4 @@
-/** Finds the flows that end with a drain: inbound flows of endpoints whose items are marked as ended. */
+/** Finds the inbound flows of endpoints whose drain has ended, or whose gate has closed. */
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import type { HostParts } from "../host-parts.js";
 import { INBOUND } from "./nat-state.js";

@@ -12,6 +12,8 @@
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
+ * (M5) The kernel knows the lease of each fenced endpoint, and drops its packets after that, whatever this process does.
+ *      A lease names one port, so the flows of a fenced endpoint for all ports pass through the pipeline.
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
@@ -97,6 +99,8 @@ export class FlowOffload {
   /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
   #selectionVersion = 0;
   #securityVersion = 0;
+  /** Stays 0 until the first rules, so that the leases of a former process go on guarding its flows. */
+  #leaseVersion = 0;
   readonly #endpoints = new KernelEndpoints();
   /** Scopes of captures. Their flows stay with the pipeline. */
   #watched: readonly CaptureScope[] = [];
@@ -294,6 +298,25 @@ export class FlowOffload {
     this.#kernel.setMuxes(muxes.map((mux) => addresses.wordsOf(mux)));
   }
 
+  /** Passes the leases to the kernel if they may have changed (M5). Flows of closed gates must be forgotten by now. */
+  followLeases(): void {
+    const { tables, addresses } = this.#parts;
+    const { gates, endpoints } = tables;
+    const version = tables.selectionVersion + gates.leaseVersion;
+    if (this.#kernel === null || version === this.#leaseVersion) return;
+    this.#leaseVersion = version;
+    const leases = [...endpoints.gated].flatMap(([endpoint, { poolId, dipId, protocol, port }]) => {
+      if (endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId) || port === 0) return [];
+      return {
+        vip: addresses.wordsOf(endpoints.vip(endpoint)),
+        protocol,
+        port,
+        untilMs: gates.openUntilMs(poolId, dipId),
+      };
+    });
+    this.#kernel.setLeases(leases);
+  }
+
   /** Assigns the record of an inherited flow to the entry that was created from it (M3). */
   adopt(entry: number, { record, version }: InheritedFlow): void {
     const words = this.#kernel!.records; // inherited flows exist only with a kernel's table
@@ -341,10 +364,19 @@ export class FlowOffload {
     if (nat.remotePort(entry) !== nat.remotePortInside(entry)) return false;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
+    if (this.#parts.tables.gates.size > 0 && this.#isFencedAtAllPorts(entry)) return false; // (M5)
     const queue = nat.state(entry);
     if (this.#lacksAnswer(entry, nowMs) || this.needsLog(entry)) return false; // (M4)
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);
+  }
+
+  #isFencedAtAllPorts(entry: number): boolean {
+    const { nat, tables } = this.#parts;
+    const { endpoints, gates } = tables;
+    const endpoint = endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), this.#dipId(entry));
+    const item = endpoints.gated.get(endpoint);
+    return item?.port === 0 && gates.isFenced(item.poolId, item.dipId);
   }
 
   #lacksAnswer(entry: number, nowMs: number): boolean {

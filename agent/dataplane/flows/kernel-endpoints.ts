@@ -90,6 +90,8 @@ function endpointOf(
   const only = endpoints.findOnlyByDipPort(dipId, protocol, dipPort);
   const isIpv6 = isIpv6Number(vip);
   if (isIpv6 !== isIpv6Number(dip) || only !== endpoints.find(vip, protocol, port, dipId)) return null;
+  // The kernel checks the lease only for known flows.
+  if (endpoints.isClosed(only) || (item.poolId !== undefined && tables.gates.isFenced(item.poolId, dipId))) return null;
   const choice = choices.of(item, slot);
   if (choice === "unknown") return null;
   // as in `refusalOf`

@@ -27,6 +27,7 @@ export const FLOW_ENDS = [
   "the drain of the DIP was over",
   "a new connection with the same ports began",
   "its packets were dropped", // the flow never got a NAT entry
+  "the DIP is not the active member any more",
 ] as const;
 
 export type FlowEnd = (typeof FLOW_ENDS)[number];
@@ -46,6 +47,7 @@ export const END_OPERATOR = 10;
 export const END_DRAINED = 11;
 export const END_REPLACED = 12;
 export const END_DROPPED = 13;
+export const END_NOT_ACTIVE = 14;
 
 /** True if the last packets ended the flow, and not a timer or an operator. */
 export const isClosedBySide = (end: number): boolean => end <= END_REMOTE_RESET;

@@ -2,7 +2,7 @@
  * Endpoints of this host: (VIP, protocol, port, DIP) -> DIP port. The reverse look-up finds the endpoint of a machine's
  * packet from (DIP, protocol, DIP port) that has no NAT entry.
  */
-import type { VipId } from "../../../lib/core/brands.js";
+import type { PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 import type { NatState } from "../flows/nat-state.js";
@@ -13,6 +13,8 @@ import { hasPorts } from "../../../lib/packet/parse.js";
 
 const NO_GROUPS: readonly string[] = [];
 const NO_DIPS: readonly number[] = [];
+
+type GatedEndpoint = HostEndpointItem & { readonly poolId: PoolId };
 
 export class EndpointTable {
   readonly #addresses: Addresses;
@@ -26,6 +28,8 @@ export class EndpointTable {
   readonly #byDipPort = new Map<number, readonly number[]>();
   /** Ids of DIPs by (VIP, protocol, port) as one number. */
   readonly #byVipPort = new Map<number, number[]>();
+  readonly #gated = new Map<number, GatedEndpoint>();
+  readonly #closed = new Set<number>();
 
   constructor(capacity: number, addresses: Addresses) {
     this.#addresses = addresses;
@@ -108,9 +112,31 @@ export class EndpointTable {
     return this.#items[endpoint]?.hairpin === "drop";
   }
 
-  /** The drain of the DIP is over: the endpoint takes no new flows. */
+  /** The endpoint takes no new flows: the drain of the DIP is over, or its gate is closed. */
   isEnded(endpoint: number): boolean {
-    return this.#items[endpoint]?.ended === true;
+    return this.#items[endpoint]?.ended === true || this.#closed.has(endpoint);
+  }
+
+  /** The gate of the endpoint is closed (`member-gates.ts`). False for `NOT_FOUND`. */
+  isClosed(endpoint: number): boolean {
+    return this.#closed.has(endpoint);
+  }
+
+  get hasClosed(): boolean {
+    return this.#closed.size > 0;
+  }
+
+  /** Endpoints that have a gate, by record. */
+  get gated(): ReadonlyMap<number, GatedEndpoint> {
+    return this.#gated;
+  }
+
+  /** Returns true if that is a change. A new endpoint is open. */
+  setClosed(endpoint: number, isClosed: boolean): boolean {
+    if (isClosed === this.#closed.has(endpoint)) return false;
+    if (isClosed) this.#closed.add(endpoint);
+    else this.#closed.delete(endpoint);
+    return true;
   }
 
   /** Security groups of the VIP. */
@@ -141,6 +167,7 @@ export class EndpointTable {
     this.#dipPort[record] = item.dipPort;
     this.#vipId[record] = item.vipId;
     this.#items[record] = item;
+    if (item.poolId !== undefined) this.#gated.set(record, { ...item, poolId: item.poolId });
     if (item.floating === true) this.#countFloating(vip, item.dipId, 1);
     const key = portKey(item.dipId, item.protocol, item.dipPort);
     this.#byDipPort.set(key, [...(this.#byDipPort.get(key) ?? []), record]);
@@ -153,6 +180,8 @@ export class EndpointTable {
     const record = this.#records.find(vip, item.dipId, (item.protocol << 16) | item.port);
     if (record === NOT_FOUND) return;
     this.#items[record] = undefined;
+    this.#gated.delete(record);
+    this.#closed.delete(record);
     if (item.floating === true) this.#countFloating(vip, item.dipId, -1);
     this.#records.remove(record);
     const key = portKey(item.dipId, item.protocol, item.dipPort);

@@ -2,9 +2,9 @@
  * Tables of a Host Agent, filled from the items of the control plane. As in the MUX, a delta is checked completely
  * first, so that it is in force as a whole or not at all (D1).
  *
- * Flows survive changes of rules: a removed endpoint takes no new flows, and its flows end by themselves. Only three
- * changes end flows at once: a DIP that leaves the host, a port range that is no longer owned, and the end of a drain.
- * `onGone` is called before they take effect.
+ * Flows survive changes of rules: a removed endpoint takes no new flows, and its flows end by themselves. Only four
+ * changes end flows at once: a DIP that leaves the host, a port range that is no longer owned, the end of a drain, and
+ * a gate that closes or goes. `onGone` is called before they take effect.
  */
 import { assertNever } from "../../../lib/core/assert.js";
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
@@ -27,6 +27,7 @@ import { type Addresses, isIpv6Number, NO_ADDRESS } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { LocatorTable } from "./locator-table.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
+import { MemberGates } from "./member-gates.js";
 import { MuxTable } from "./mux-table.js";
 import { type OutboundVip, OutboundVips } from "./outbound-vips.js";
 import { parsePrefix, PrefixList } from "./prefix-list.js";
@@ -35,12 +36,23 @@ import { SlotOwners } from "./slot-owners.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 
 /** Kinds of items that decide which machine a MUX selects, and those that name the MUXes. */
-const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "rule", "table", "owner", "mux", "dip"]);
+const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set([
+  "endpoint",
+  "rule",
+  "table",
+  "owner",
+  "mux",
+  "dip",
+  "gate",
+]);
 
 /** Kinds of items that decide `hasInternalVip`. */
 const INTERNAL_VIP_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "internal", "dip"]);
 
+const GATE_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "gate"]);
+
 const NO_GROUPS: readonly string[] = [];
+const NONE: ReadonlySet<number> = new Set();
 
 /** Slots and records whose flows end or move with a change of the tables. */
 export interface Gone {
@@ -49,8 +61,9 @@ export interface Gone {
   readonly movedSlots: ReadonlySet<number>;
   /** Records of port ranges that will be removed. */
   readonly ranges: ReadonlySet<number>;
-  /** Endpoints whose flows end. */
+  /** Endpoints whose flows end, because of a drain, and because their DIP is not the active member. */
   readonly ended: readonly HostEndpointItem[];
+  readonly closed: readonly HostEndpointItem[];
 }
 
 /** Called before the tables change. */
@@ -63,6 +76,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly internal: PrefixList;
   readonly security: SecurityGroups;
   readonly mirrors = new MirrorTable();
+  readonly gates = new MemberGates();
   readonly addresses: Addresses;
   /** Address of each DIP, by slot. */
   readonly address: Int32Array;
@@ -88,6 +102,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
   #behindInternalVips: ReadonlySet<number> | null = null;
   #index = 0 as LogIndex;
   #generation = 0;
+  /** Sum of the versions of the gates that the endpoints follow, and the time in ms at which a lease ends next. */
+  #gatesVersion = 0;
+  #gatesDueMs = Infinity;
 
   constructor(layout: HostLayout, addresses: Addresses, ports: SnatPorts, nowMs: () => number, onGone: OnGone) {
     this.#layout = layout;
@@ -250,7 +267,33 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.#store.commit(steps);
     this.#index = index;
     this.#generation++;
+    if (steps.some(({ before, after }) => GATE_KINDS.has((after ?? before)?.kind ?? "range"))) {
+      this.gates.prune();
+      this.#gatesDueMs = -Infinity;
+      this.followGates(this.#nowMs());
+    }
     return "in-force";
+  }
+
+  /** Opens and closes endpoints as their gates say. Call it before each batch of packets, and with each tick. */
+  followGates(nowMs: number): void {
+    const { gates, endpoints } = this;
+    if (nowMs < this.#gatesDueMs && this.#gatesVersion === gates.version + gates.leaseVersion) return;
+    this.#gatesVersion = gates.version + gates.leaseVersion;
+    this.#gatesDueMs = Infinity;
+    const closed: HostEndpointItem[] = [];
+    let isChanged = false;
+    for (const [endpoint, item] of endpoints.gated) {
+      const untilMs = gates.openUntilMs(item.poolId, item.dipId);
+      if (nowMs < untilMs) this.#gatesDueMs = Math.min(this.#gatesDueMs, untilMs);
+      if (!endpoints.setClosed(endpoint, nowMs >= untilMs)) continue;
+      isChanged = true;
+      if (nowMs >= untilMs) closed.push(item);
+    }
+    if (!isChanged) return;
+    this.selectionVersion++;
+    this.#generation++;
+    if (closed.length > 0) this.#onGone({ dipSlots: NONE, movedSlots: NONE, ranges: NONE, ended: [], closed });
   }
 
   #fits(steps: readonly PlanStep<HostItem>[]): boolean {
@@ -270,7 +313,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
     const movedSlots = new Set<number>();
     const ranges = new Set<number>();
     const ended: HostEndpointItem[] = [];
+    const closed: HostEndpointItem[] = [];
     for (const { before, after } of steps) {
+      if (before?.kind === "endpoint" && before.poolId !== undefined && after === null) closed.push(before);
       if (after?.kind === "endpoint" && after.ended === true && !isEnded(before)) ended.push(after);
       if (before?.kind === "dip") {
         const { address, locator } = (after ?? {}) as Partial<HostDipItem>;
@@ -281,8 +326,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
         ranges.add(this.#ports.findRange(this.addresses.find(before.vip), before.protocol, before.range));
       }
     }
-    if (dipSlots.size + movedSlots.size + ranges.size + ended.length > 0)
-      this.#onGone({ dipSlots, movedSlots, ranges, ended });
+    if (dipSlots.size + movedSlots.size + ranges.size + ended.length + closed.length > 0)
+      this.#onGone({ dipSlots, movedSlots, ranges, ended, closed });
   }
 
   #take(before: HostItem, after: HostItem | null): void {
@@ -324,6 +369,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
       case "probe":
         this.#probes.delete(hostItemKey(before));
         this.probesVersion++;
+        return;
+      case "gate":
+        this.gates.remove(before);
         return;
       case "group":
         this.security.remove(before);
@@ -382,6 +430,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
       case "probe": // the health monitor's, no packet's
         this.#probes.set(hostItemKey(item), item);
         this.probesVersion++;
+        return;
+      case "gate":
+        this.gates.put(item);
         return;
       case "group":
         this.security.put(item);
@@ -450,6 +501,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
       case "site":
         return item.hashKey.length === 8;
       case "probe":
+      case "gate":
       case "group":
       case "table":
       case "mirror":

@@ -9,6 +9,7 @@
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
 //   hears_*         packet sockets of these   select the packets for the agent, which the programs above drop
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
+#include "host-leases.h"
 #include "host-outbound.h"
 #include "host-routes.h"
 
@@ -63,6 +64,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
       hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
     return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
   if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  if (side == WIRE && hit.record && hit.outer_bytes && lacks_lease(&hit)) return TC_ACT_SHOT;
   report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))

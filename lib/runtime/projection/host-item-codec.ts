@@ -1,13 +1,22 @@
 /** Converts items of a host's projection to messages and back. Fields have the same names in both forms. */
 import { assertNever } from "../../core/assert.js";
-import type { DipId } from "../../core/brands.js";
+import type { DipId, PoolId } from "../../core/brands.js";
 import { groupKey } from "../../core/destinations.js";
 import { AnantaError } from "../../core/errors.js";
 import { given } from "../../core/present.js";
 import { hostItemKey, type HostItem } from "../../dataplane/host-items.js";
 import { MAGLEV_SIZE_MAX } from "../../dataplane/maglev.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import { copied, copiedUnlessEmpty, decodeStep, ItemFields, only, type ItemCodec, withoutKind } from "./item-codec.js";
+import {
+  copied,
+  copiedUnlessEmpty,
+  decodeActive,
+  decodeStep,
+  ItemFields,
+  only,
+  type ItemCodec,
+  withoutKind,
+} from "./item-codec.js";
 import { PROBE_PROTOCOL_NAMES } from "../../core/probe-protocols.js";
 
 const field = new ItemFields("host_items", "agent");
@@ -33,6 +42,8 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
       const { expectedStatus = [], served = [] } = item;
       return { probe: { ...withoutKind(item), expectedStatus: [...expectedStatus], served: [...served] } };
     }
+    case "gate":
+      return { gate: withoutKind(item) };
     case "group":
       return {
         group: { group: item.group, rules: item.rules.map((rule) => ({ ...rule, ports: [...rule.ports] })) },
@@ -105,6 +116,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         ended: only(endpoint.ended, true),
         groups: unlessEmpty(endpoint.groups),
         regionOnly: only(endpoint.regionOnly, true),
+        poolId: endpoint.poolId ? field.id<PoolId>(endpoint.poolId) : undefined,
       }),
     };
   if (probe)
@@ -205,6 +217,11 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       ranges: [...recall.ranges],
       ...given({ surplus: recall.surplus || undefined }),
     };
+  if (wire.gate?.active) {
+    const { poolId, dipId, active, onlyUp } = wire.gate;
+    const flags = given({ onlyUp: only(onlyUp, true) });
+    return { kind: "gate", poolId: field.id(poolId), dipId: field.id(dipId), active: decodeActive(active), ...flags };
+  }
   if (wire.mirror) return decodeMirror(wire.mirror);
   if (wire.mirrorSource) {
     const { dipId, locator } = wire.mirrorSource;

@@ -5,8 +5,9 @@
 import { parseIpAddress } from "../../core/address.js";
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
+import { given } from "../../core/present.js";
 import type { Distribution } from "../../dataplane/flow-hash.js";
-import type { PortProtocol } from "../../dataplane/mux-items.js";
+import type { ActiveMember, PortProtocol } from "../../dataplane/mux-items.js";
 import type { ProjectionStep } from "../../dataplane/projection-receiver.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 
@@ -110,3 +111,9 @@ export const copied = (bytes: Wire<Uint8Array>): Uint8Array => Uint8Array.from(b
 
 export const copiedUnlessEmpty = (bytes: Wire<Uint8Array>): Uint8Array | undefined =>
   bytes?.length ? Uint8Array.from(bytes) : undefined;
+
+export const decodeActive = ({ epoch, dipId, waiting, fenced }: ananta.v1.ActiveMember): ActiveMember => ({
+  epoch,
+  dipId: dipId as DipId,
+  ...given({ waiting: only(waiting, true), fenced: only(fenced, true) }),
+});

@@ -2,15 +2,26 @@
 import { assertNever } from "../../core/assert.js";
 import type { HostId, LogIndex } from "../../core/brands.js";
 import { given } from "../../core/present.js";
+import { ORDERS, verdictNumber, verdictOfNumber } from "../../dataplane/member-facts.js";
 import {
   MEMBER_ENDED,
   muxItemKey,
   type MemberState,
   type MuxItem,
+  type MuxPoolMember,
   type RuleProtocol,
 } from "../../dataplane/mux-items.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import { copied, copiedUnlessEmpty, decodeStep, ItemFields, only, type ItemCodec, withoutKind } from "./item-codec.js";
+import {
+  copied,
+  copiedUnlessEmpty,
+  decodeActive,
+  decodeStep,
+  ItemFields,
+  only,
+  type ItemCodec,
+  withoutKind,
+} from "./item-codec.js";
 
 const field = new ItemFields("mux_items", "MUX");
 
@@ -31,7 +42,7 @@ export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
     case "nat":
       return { nat: withoutKind(item) };
     case "pool":
-      return { pool: { ...withoutKind(item), members: [...item.members] } };
+      return { pool: { ...withoutKind(item), members: item.members.map(encodeMember) } };
     case "dip":
       return { dip: withoutKind(item) };
     case "snat":
@@ -90,16 +101,13 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
       kind: "pool",
       poolId: field.id(pool.poolId),
       maxMembers: pool.maxMembers,
-      members: pool.members.map((member) => ({
-        dipId: field.id(member.dipId),
-        weight: member.weight,
-        ...given({ state: memberState(member.state), backup: only(member.backup, true) }),
-      })),
+      members: pool.members.map(decodeMember),
       ...given({
         failoverPermille: pool.failoverPermille || undefined,
         failOpen: only(pool.failOpen, true),
         resetOnProbeDown: only(pool.resetOnProbeDown, true),
         rejects: only(pool.rejects, true),
+        active: pool.active ? decodeActive(pool.active) : undefined,
       }),
     };
   if (dip) {
@@ -126,6 +134,28 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
   if (site)
     return { kind: "site", hashKey: copied(site.hashKey), ...given({ muxKey: copiedUnlessEmpty(site.muxKey) }) };
   throw field.unknown("the kind of an item");
+}
+
+function encodeMember(member: MuxPoolMember): ananta.v1.PoolMemberWeight.$Properties {
+  const { verdict, order, ...others } = member;
+  if (verdict === undefined && order === undefined) return others;
+  return { ...others, verdict: verdictNumber(verdict ?? null), order: order ? ORDERS.indexOf(order) + 1 : 0 };
+}
+
+function decodeMember(member: ananta.v1.PoolMemberWeight): MuxPoolMember {
+  const verdict = verdictOfNumber(member.verdict) ?? "passing";
+  return {
+    dipId: field.id(member.dipId),
+    weight: member.weight,
+    ...given({
+      state: memberState(member.state),
+      backup: only(member.backup, true),
+      verdict: verdict === "passing" ? undefined : verdict,
+      order: member.order === 0 ? undefined : ORDERS[member.order - 1],
+      silent: only(member.silent, true),
+      rank: member.rank || undefined,
+    }),
+  };
 }
 
 /** Protocol 0 is valid only with port 0. Together they mean all traffic of the VIP. */

@@ -3,25 +3,22 @@
  * read from the state and from the index that the MUXes have in force, and never stored.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { failsOpen, servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import { isSilentText, silentText } from "../../stages/host-watch.js";
 import type { ObjectKind, ObjectSpec } from "../../../lib/objects/kinds.js";
-import type { Drain } from "../../state/drain-table.js";
 import type { LentPort } from "../../state/snat/lent-ports.js";
-import type { AnyStoredObject, Dip, PoolObject, Stored, VipObject } from "../../state/objects.js";
+import type { AnyStoredObject, Dip, Stored, VipObject } from "../../state/objects.js";
 import { isForMuxes } from "../../state/kinds/index.js";
 import { PORTS_PER_RANGE, formatBlock, protocolName } from "../../state/snat/port-ranges.js";
 import { forgottenAtMs, type OverloadBackoff } from "../../state/overload-backoff.js";
 import type { SnatUsage, StateMachine } from "../../state/state-machine.js";
-import { isMeant } from "../../state/pool-members.js";
 import { isPending } from "../../state/vip-map.js";
 import { endpointStatus, type EndpointStatus } from "./endpoint-status.js";
+import { memberStatus, poolFault } from "./pool-status.js";
 import { listed } from "../../../lib/core/listed.js";
 import { type WireObject, wireSpec } from "../../../lib/documents/wire.js";
 
 type Condition = ananta.v1.Condition.$Properties;
-type Member = ananta.v1.MemberStatus.$Properties;
 
 /** Status of a kind besides its phase. `conditions` come after "Ready". */
 type OwnStatus = Omit<ananta.v1.ObjectStatus.$Properties, "phase" | "updatedIndex">;
@@ -40,7 +37,8 @@ const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state
   }),
   BackendPool: (pool, state) => {
     const members = memberStatus(pool, state);
-    return { conditions: [service(members)], members };
+    const fault = poolFault(pool, members, state);
+    return { conditions: [fault === null ? holds("Serving") : fails("Serving", fault.reason, fault.message)], members };
   },
   GlobalEndpoint: (object, state) => {
     const endpoints = [...endpointStatus(object, state)];
@@ -140,22 +138,6 @@ function announcement(vip: VipObject, state: StateMachine): Condition {
 const timesLately = ({ times, forSeconds }: OverloadBackoff): string =>
   `${times === 1 ? "once" : `${times} times`} lately, the last time for ${forSeconds} s`;
 
-function service(members: readonly Member[]): Condition {
-  // Draining members are not counted as unhealthy, because their drain was requested.
-  const wanted = members.filter(({ health }) => health !== "draining" && health !== "drained");
-  const up = wanted.filter(({ health }) => health === "up").length;
-  const withoutHost = wanted.filter(({ health }) => health === "no-host").map(({ dip }) => dip ?? "");
-  if (members.length === 0) return fails("Serving", "NoMembers", "the pool has no members");
-  if (withoutHost.length > 0) {
-    return fails("Serving", "MembersWithoutHost", `no host runs ${listed(withoutHost)}: they get no traffic`);
-  }
-  if (wanted.length === 0) return fails("Serving", "AllDraining", "every member drains: none takes new flows");
-  if (up === 0) return fails("Serving", "AllDown", "no member is up");
-  if (up < wanted.length)
-    return fails("Serving", "MembersDown", `${wanted.length - up} of ${wanted.length} are not up`);
-  return holds("Serving");
-}
-
 /**
  * Condition of a VIP with rules that says whether new flows find a member. It describes what MUXes use, so there is
  * none before the first activation.
@@ -164,13 +146,16 @@ function vipService(vip: VipObject, state: StateMachine): readonly Condition[] {
   const { tenant } = vip.ref;
   const rules = vip.active?.rules ?? [];
   if (rules.length === 0) return [];
-  const takesFlows = (name: string): boolean =>
-    state
-      .muxItemsOf({ kind: "BackendPool", tenant, name }, "health")
-      .some((item) => item.kind === "pool" && servingMembers(item).length > 0);
-  const idle = [...new Set(rules.map(({ pool }) => pool))].filter((name) => !takesFlows(name));
-  if (idle.length === 0) return [holds("Serving")];
-  return [fails("Serving", "NoMemberTakesFlows", `no member of ${listed(idle)} takes new flows`)];
+  const pools = [...new Set(rules.map(({ pool }) => pool))].map((name) => {
+    const [item] = state.muxItemsOf({ kind: "BackendPool", tenant, name }, "health");
+    return { name, item: item?.kind === "pool" ? item : null };
+  });
+  const idle = pools.flatMap(({ name, item }) => (item === null || servingMembers(item).length === 0 ? name : []));
+  if (idle.length > 0) return [fails("Serving", "NoMemberTakesFlows", `no member of ${listed(idle)} takes new flows`)];
+  const open = pools.flatMap(({ name, item }) => (item !== null && failsOpen(item) ? name : []));
+  if (open.length === 0) return [holds("Serving")];
+  const message = `no member of ${listed(open)} is up; those that fail their probes get the new flows`;
+  return [{ type: "Serving", status: true, reason: "FailingOpen", message }];
 }
 
 /** Condition while a rule waits for SNAT ports. It names their owners and the time since which they are recalled. */
@@ -225,57 +210,6 @@ export function waitingText(
     since.recalledSinceMs === null ? "" : `, recalled ${Math.floor((nowMs - since.recalledSinceMs) / 1_000)} s ago`;
   const lost = host === null ? "; no host runs it: `ananta host fence` releases the ports of a lost host" : "";
   return `${waits}: ${owner} uses SNAT ports ${block}${asked}${lost}`;
-}
-
-export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
-  const drains = new Map(state.drainsOf(pool.poolId).map((drain) => [drain.dipId, drain]));
-  const listed = new Set<string>(pool.spec.members.map(({ dip }) => dip));
-  const former = [...drains.values()].flatMap((drain): Member[] => {
-    const dip = state.dip(drain.dipId);
-    if (drain.leftPort === null || dip === null || listed.has(dip.address)) return [];
-    const { hostId } = state.dipAt(dip.tenant, dip.address) ?? { hostId: null };
-    const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
-    const down = state.memberHealth(pool.poolId, drain.dipId);
-    const why = down === null ? "it has left the pool" : `it has left the pool, down (${down.reason})`;
-    return [{ dip: dip.address, host, ...draining(why, drain, state.clusterTimeMs) }];
-  });
-  const members = pool.spec.members.map((member): Member => {
-    const { dip, adminState, weight } = member;
-    const record = state.dipAt(pool.ref.tenant, dip);
-    const host = record === null || record.hostId === null ? null : state.host(record.hostId);
-    if (record === null || host === null)
-      return { dip, host: "", health: "no-host", reason: "no host has registered it" };
-    if (!isMeant(member, record))
-      return { dip, host: "", health: "no-host", reason: `its machine on host ${host.name} has another identity` };
-    const down = state.memberHealth(pool.poolId, record.dipId);
-    const is = (health: string, reason: string): Member => ({ dip, host: host.name, health, reason });
-    if (adminState === "down") return is("down", "adminState is down");
-    if (weight === 0) {
-      const drain = drains.get(record.dipId) ?? null;
-      return { dip, host: host.name, ...draining("its weight is 0", drain, state.clusterTimeMs) };
-    }
-    if (host.isExpired) return is("silent", silentText(state.silentSinceMs(host.hostId)));
-    if (host.drain !== undefined) return is("draining", `host ${host.name} is drained: ${host.drain.reason}`);
-    if (adminState === "none" && down !== null && isSilentText(down.reason))
-      return host.registeredIndex > down.index
-        ? is("down", "its host is back; it waits for its first good probe")
-        : is("silent", down.reason);
-    if (adminState === "none" && pool.spec.probe !== null && down !== null) return is("down", down.reason);
-    return is("up", "");
-  });
-  return [...members, ...former];
-}
-
-/** `drain` is null without a timeout, or before the drain has begun. */
-function draining(
-  why: string,
-  drain: Drain | null,
-  nowMs: number,
-): Pick<Member, "health" | "reason" | "drainSecondsLeft"> {
-  if (drain === null) return { health: "draining", reason: `${why}; its flows end by themselves` };
-  if (drain.isOver) return { health: "drained", reason: `${why}; its flows have ended` };
-  const drainSecondsLeft = Math.ceil((drain.endsMs - nowMs) / 1_000);
-  return { health: "draining", reason: `${why}; ${drainSecondsLeft} s left`, drainSecondsLeft };
 }
 
 const wireUsage = (usage: SnatUsage): ananta.v1.SnatUsage.$Properties => ({

@@ -115,6 +115,12 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
 
   withdrawVip: { does: "withdraw VIPs", rights: OPERATORS, handle: actions.withdrawVip },
   restoreVip: { does: "restore VIPs", rights: OPERATORS, handle: actions.restoreVip },
+  switchPool: {
+    does: "switch the active member of pools",
+    rights: { ...OPERATORS, tenant: "own" },
+    own: ({ tenant }, caller) => checkTenant(caller, tenant, "switch pools of"),
+    handle: actions.switchPool,
+  },
   fenceHost: { does: "fence hosts", rights: OPERATORS, handle: actions.fenceHost },
   removeHost: { does: "remove hosts", rights: OPERATORS, handle: actions.removeHost },
   removeMux: { does: "remove MUXes", rights: OPERATORS, handle: actions.removeMux },

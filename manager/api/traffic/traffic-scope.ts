@@ -6,7 +6,7 @@ import type { Host } from "../../state/hosts-and-muxes.js";
 import type { PoolObject, Stored, VipObject } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
-import { memberStatus } from "../objects/status.js";
+import { memberStatus } from "../objects/pool-status.js";
 
 /** Names; empty: all. */
 export interface TrafficSelection {

@@ -1,5 +1,9 @@
 /** Records the health of members and hosts: results of probes, and hosts that no longer answer. */
-import type { PoolId } from "../../../lib/core/brands.js";
+import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { given } from "../../../lib/core/present.js";
+import { answersProbes } from "../../../lib/dataplane/host-probe.js";
+import { type BadVerdict, NOT_PROBED, VERDICTS } from "../../../lib/dataplane/member-facts.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import type { Host } from "../hosts-and-muxes.js";
@@ -19,6 +23,10 @@ const TRANSITION = field.record({
   healthy: field.flag,
   /** Reason such as "connection refused", at most 200 characters; "" when healthy. */
   reason: field.text,
+  verdict: field.optional(
+    field.scalar<BadVerdict>("a verdict", (stored) => VERDICTS.some((one) => one === stored && one !== "passing")),
+    LEVEL_OF.memberFacts,
+  ),
 });
 
 export type HealthTransition = field.ValueOf<typeof TRANSITION>;
@@ -41,15 +49,17 @@ export const REPORT_HEALTH = defineCommand({
       const message = `host ${host.name} is at incarnation ${host.incarnation}; this report comes from ${command.incarnation}`;
       return refuse(context, "STALE_INCARNATION", message, { host: host.name, incarnation: host.incarnation });
     }
-    for (const { poolId, dipId, healthy, reason } of command.transitions) {
+    for (const { poolId, dipId, healthy, reason, verdict } of command.transitions) {
       const dip = state.dips.get(dipId);
       if (dip === null || dip.hostId !== host.hostId || !dip.pools.has(poolId)) continue;
       if (!hasProbe(state, poolId)) continue;
       const before = state.health.get(poolId, dipId);
       if (healthy) state.health.recover(poolId, dipId, nowMs);
-      else
-        state.health.put({ poolId, dipId, reason, sinceMs: before?.sinceMs ?? nowMs, index: before?.index ?? index });
-      if (healthy === (before !== null)) state.projection.poolChanged(poolId);
+      else {
+        const since = { sinceMs: before?.sinceMs ?? nowMs, index: before?.index ?? index };
+        state.health.put({ poolId, dipId, reason, ...given({ verdict }), ...since });
+      }
+      if (healthy === (before !== null) || verdict !== before?.verdict) state.projection.poolChanged(poolId);
     }
     return nothing(context);
   },
@@ -105,6 +115,17 @@ const present = (state: State, hosts: field.ValueOf<typeof HOSTS>): readonly Hos
 export function hasProbe({ objects }: State, poolId: PoolId): boolean {
   const pool = objects.poolById(poolId);
   return pool !== null && versionsOf(pool).some(({ probe }) => probe !== null);
+}
+
+/**
+ * Keeps a member from being up until its host has probed it. A third-party client that registers DIPs sends no probes,
+ * and its boot id says so.
+ */
+export function awaitProbe(state: State, poolId: PoolId, dipId: DipId, index: LogIndex): void {
+  const { hostId } = state.dips.must(dipId);
+  if (!state.has("memberFacts") || hostId === null || !hasProbe(state, poolId)) return;
+  if (answersProbes(state.hosts.must(hostId).bootId))
+    state.health.put({ poolId, dipId, reason: NOT_PROBED, verdict: "pending", sinceMs: state.time.nowMs, index });
 }
 
 /** Stores the host and recomputes the pools of its DIPs. */

@@ -18,6 +18,7 @@ import { type DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import type { State } from "../state.js";
 import { grantFirstPorts } from "./first-ports.js";
+import { awaitProbe } from "./health.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { orphanAll } from "./orphans.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
@@ -135,6 +136,12 @@ export function placeDips(
   return moving.length + dropped.length > 0;
 }
 
+/** DIPs that are new on their host are not up until it has probed them. */
+export function awaitProbesOf({ state, index }: ApplyContext, dipIds: readonly DipId[]): void {
+  for (const dipId of dipIds)
+    for (const poolId of state.dips.must(dipId).pools) awaitProbe(state, poolId, dipId, index);
+}
+
 function refusalOf(state: State, hostId: HostId, declared: DeclaredDip): string | null {
   const problem = dipProblem(state, hostId, declared);
   if (problem !== null) return problem.message;
@@ -194,6 +201,7 @@ export const CHANGE_DIPS = defineCommand({
     for (const id of removed) orphanAll(context, state.dips.must(id)); // (M2)
     placeDips(state, hostId, [], removed);
     const added: DipId[] = [];
+    const kept = new Set(host.dips.filter((id) => !removed.includes(id)));
     for (const declared of command.dips) {
       if (refusalOf(state, hostId, declared) !== null) continue;
       const placement = placementOf(context, declared);
@@ -207,6 +215,10 @@ export const CHANGE_DIPS = defineCommand({
       ...(revision === stored && removed.length === 0 ? {} : { declared: { revision, index } }),
     });
     grantFirstPorts(context, added.filter(isHere));
+    awaitProbesOf(
+      context,
+      added.filter((id) => !kept.has(id)),
+    );
     return nothing(context);
   },
 });

@@ -36,7 +36,7 @@ import { refuseRemoved } from "../servers/admission.js";
 import type { State } from "../state.js";
 import { RESERVE_MIN } from "../snat/reserves.js";
 import { grantFirstPorts } from "./first-ports.js";
-import { dipProblem, isFresh, placeDips, placementOf, runningRecord } from "./host-dips.js";
+import { awaitProbesOf, dipProblem, isFresh, placeDips, placementOf, runningRecord } from "./host-dips.js";
 import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
@@ -105,6 +105,10 @@ export const REGISTER_HOST = defineCommand({
       registeredIndex: sameProcess ? before.registeredIndex : index,
     });
     state.fences.delete(hostId);
+    awaitProbesOf(
+      context,
+      dips.filter((id) => !hadIds.has(id)),
+    );
     if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
     state.epoch.settle(hostId);
     // An agent that keeps restarting without its record would put one whole reserve after another into quarantine.

@@ -4,6 +4,7 @@
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { ACTIVATE } from "../apply/activate.js";
+import { ADOPT_TERM, END_HANDOVER, SWITCH_POOL } from "../apply/active-members.js";
 import { BOOTSTRAP, RAISE_LEVEL, RECORD_ACTION, START_REPLICA, TICK } from "../apply/cluster.js";
 import { BEGIN_EPOCH } from "../apply/epoch.js";
 import { FENCE_HOST } from "../apply/fence.js";
@@ -41,6 +42,9 @@ export const COMMANDS = commandTable([
   REGISTER_HOST,
   CHANGE_DIPS,
   REPORT_HEALTH,
+  SWITCH_POOL,
+  END_HANDOVER,
+  ADOPT_TERM,
   EXPIRE_HOSTS,
   RENEW_HOSTS,
   DRAIN_HOST,

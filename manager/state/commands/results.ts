@@ -1,5 +1,5 @@
 /** Results of applied commands, and the changes of the projections. */
-import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId } from "../../../lib/core/brands.js";
 import type { ErrorCode, ErrorFacts } from "../../../lib/core/errors.js";
 import type { HostChange } from "../../../lib/dataplane/host-items.js";
 import type { MuxChange } from "../../../lib/dataplane/mux-items.js";
@@ -44,6 +44,14 @@ export type CommandValue =
   /** `changed` is false when the host was already in the requested state. */
   | { readonly kind: "host-drained"; readonly hostId: HostId; readonly changed: boolean }
   | { readonly kind: "host-undrained"; readonly hostId: HostId; readonly changed: boolean }
+  /** `dip` is the active member now, in this epoch. `changed` is false when it was that before. */
+  | {
+      readonly kind: "pool-switched";
+      readonly poolId: PoolId;
+      readonly dip: IpAddress;
+      readonly epoch: number;
+      readonly changed: boolean;
+    }
   | { readonly kind: "mux-joined"; readonly muxId: MuxId; readonly incarnation: number }
   /** `changed`: the command changed the state. `announcing`: number of live MUXes that are not drained. */
   | { readonly kind: "mux-drained" | "mux-undrained"; readonly changed: boolean; readonly announcing: number }

@@ -3,6 +3,7 @@ import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import { FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
 import { forgetDrains, settleDrains } from "../apply/drains.js";
+import { awaitProbe } from "../apply/health.js";
 import { MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
 import { checkPool } from "../apply/pool-checks.js";
 import { assignNatPorts } from "../nat-ports.js";
@@ -72,6 +73,9 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   }
   if (versionsOf(pool).every(({ probe }) => probe === null)) for (const id of now) state.health.remove(poolId, id);
   for (const id of now) state.dips.must(id).pools.add(poolId);
+  // Not while a snapshot is read, which has the health of its members.
+  if (pool.updatedIndex > state.appliedIndex)
+    for (const id of now) if (!left.has(id)) awaitProbe(state, poolId, id, pool.updatedIndex);
   // The rows about a member do not depend on the other members.
   const changed = before === null ? null : changedMembers(before, pool);
   poolChanged(

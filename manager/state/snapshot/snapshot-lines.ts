@@ -3,6 +3,7 @@
  * `snapshot-reader` are checked against these types.
  */
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { BadVerdict } from "../../../lib/dataplane/member-facts.js";
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -49,7 +50,10 @@ export type HostLine = [
   /** From feature level 8 on, for a host that numbers its lists of DIPs. */
   (readonly [revision: number, index: LogIndex])?,
 ];
-export type DownLine = ["down", PoolId, DipId, string, number, LogIndex];
+/** The verdict is there from feature level 9 on. */
+export type DownLine = ["down", PoolId, DipId, string, number, LogIndex, BadVerdict?];
+/** From feature level 9 on. */
+type ActiveLine = ["active", PoolId, epoch: number, DipId, HostId, handover?: readonly [from: HostId, LogIndex]];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */
 export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
 /** The capacity is there from feature level 8 on. Before, it is `maxMembers` of the pool. */
@@ -128,6 +132,7 @@ export type Line =
   | MuxLine
   | NextIdsLine
   | DownLine
+  | ActiveLine
   | RestLine
   | WithdrawnLine
   | BackoffLine

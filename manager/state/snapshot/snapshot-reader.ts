@@ -7,6 +7,7 @@ import { assert } from "../../../lib/core/assert.js";
 import type { Port } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { given } from "../../../lib/core/present.js";
 import { storeObject } from "../configuration.js";
 import { readObject } from "./object-lines.js";
 import {
@@ -169,8 +170,13 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       return;
     }
     case "down": {
-      const [, poolId, dipId, reason, sinceMs, index] = line;
-      state.health.put({ poolId, dipId, reason, sinceMs, index });
+      const [, poolId, dipId, reason, sinceMs, index, verdict] = line;
+      state.health.put({ poolId, dipId, reason, ...given({ verdict }), sinceMs, index });
+      return;
+    }
+    case "active": {
+      const [, poolId, epoch, dipId, hostId, from] = line;
+      state.actives.put({ poolId, epoch, dipId, hostId, ...(from && { handover: { from: from[0], index: from[1] } }) });
       return;
     }
     case "rest":

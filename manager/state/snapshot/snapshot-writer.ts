@@ -9,6 +9,7 @@
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { Reading } from "./before-images.js";
+import type { ActiveRecord } from "../active-table.js";
 import type { DipRecord } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
 import type { DownMember } from "../health-table.js";
@@ -104,6 +105,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     state.generations.all().map(({ tenant, key, text }): Line => ["generation", tenant, key, text]),
     [...regionLines(state.regions)],
     healthLines(state.health.all()),
+    activeLines(state.actives.all()),
     state.addresses.rests.map(({ address, tenant, name, untilMs }): Line => ["rest", address, tenant, name, untilMs]),
     withdrawalLines(state.withdrawals.all()),
     backoffLines(state.backoffs.all()),
@@ -207,7 +209,17 @@ function* regionLines(regions: EndpointHealthTable): Iterable<Line> {
 }
 
 function* healthLines(down: readonly DownMember[]): Iterable<Line> {
-  for (const { poolId, dipId, reason, sinceMs, index } of down) yield ["down", poolId, dipId, reason, sinceMs, index];
+  for (const { poolId, dipId, reason, sinceMs, index, verdict } of down) {
+    const line = ["down", poolId, dipId, reason, sinceMs, index] as const;
+    yield verdict === undefined ? [...line] : [...line, verdict];
+  }
+}
+
+function* activeLines(records: readonly ActiveRecord[]): Iterable<Line> {
+  for (const { poolId, epoch, dipId, hostId, handover } of records) {
+    const line = ["active", poolId, epoch, dipId, hostId] as const;
+    yield handover === undefined ? [...line] : [...line, [handover.from, handover.index]];
+  }
 }
 
 function* withdrawalLines(withdrawals: readonly Withdrawal[]): Iterable<Line> {

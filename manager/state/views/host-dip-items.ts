@@ -1,17 +1,18 @@
 /**
  * Derives the items about a single DIP in its host's view. As in `item-sources.ts`, they come from `spec` and `active`.
  */
-import type { IpAddress, Port, VipId } from "../../../lib/core/brands.js";
-import type { HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
+import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
+import type { HostGateItem, HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../dip-table.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
-import type { VipObject } from "../objects.js";
+import type { PoolObject, VipObject } from "../objects.js";
 import { memberOf } from "../pool-members.js";
 import { endpointsOf } from "./endpoint-counts.js";
 import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
 import { ANY_MEMBER, DipItems, type MemberRow, type MemberRows } from "./member-rows.js";
 import { mirrorItems } from "./mirror-items.js";
+import { activeOf, specInUse } from "./pool-items.js";
 import { probeRows } from "./probe-items.js";
 
 /** Queue time in seconds that the agent uses when an item has none. */
@@ -51,6 +52,9 @@ export function hostDipItems(
     if (drain !== null && drain.leftPort !== null) ports.add(drain.leftPort);
     const probes = probeRows(sources, shared, pool, dip);
     if (probes.length > 0) items.push(probes);
+    const gate = gateItem(sources, pool, dip);
+    if (gate !== null) items.push(gate);
+    const gatedBy = gate === null ? null : poolId;
     for (const vip of objects.usersOf(poolId)) {
       const { vipId } = vip;
       const { rules, nat } = endpointsOf(vip, name);
@@ -58,8 +62,8 @@ export function hostDipItems(
       for (const spec of bothVersions(vip)) {
         for (const port of ports)
           items.push(
-            shared.of(spec, `endpoint/${vipId}/${name}`, isOver ? -1 - port : port, () =>
-              endpointRows({ vip, spec, pool: name, isOver }, port),
+            shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy}`, isOver ? -1 - port : port, () =>
+              endpointRows({ vip, spec, pool: name, isOver, gatedBy }, port),
             ),
           );
         if (!isMember) continue;
@@ -84,6 +88,15 @@ export function hostDipItems(
     ...(fastpathKey === null ? {} : { fastpathKey }),
   };
   return new DipItems(dipId, [own, ...items, ...mirrorItems(sources, dip), ...recalls], endpointCount);
+}
+
+/** Null in a pool whose members share the flows. Inbound NAT leads to one member by name, and passes no gate. */
+function gateItem(sources: ItemSources, pool: PoolObject, dip: DipRecord): HostGateItem | null {
+  const spec = specInUse(pool);
+  const active = activeOf(sources, pool, spec);
+  if (active === undefined) return null;
+  const onlyUp = spec.allDown !== "failOpen" && spec.tcpOnDown === "reset" && memberOf(spec, dip)?.adminState !== "up";
+  return { kind: "gate", poolId: pool.poolId, dipId: dip.dipId, active, ...(onlyUp ? { onlyUp } : {}) };
 }
 
 /** Ranges that the owner is asked to return: a row per VIP and protocol, for VIPs that hosts know. */
@@ -137,11 +150,13 @@ function endpointRows(
     readonly pool: string;
     /** True when the drain of the member has ended, so that its flows end. */
     readonly isOver: boolean;
+    /** Id of the pool if it has one active member. */
+    readonly gatedBy: PoolId | null;
   },
   /** 0: the rule's backend port. */
   memberPort: Port,
 ): readonly MemberRow[] {
-  const { vip, spec, pool, isOver } = of;
+  const { vip, spec, pool, isOver, gatedBy } = of;
   const extras = ofVip(vip, spec);
   const rows: MemberRow[] = [];
   for (const rule of spec.rules) {
@@ -164,6 +179,7 @@ function endpointRows(
         ...(rule.idleReset ? {} : { idleReset: false as const }),
         ...(rule.fastpath ? {} : { fastpath: false as const }),
         ...(isOver ? { ended: true as const } : {}),
+        ...(gatedBy === null ? {} : { poolId: gatedBy }),
         ...extras,
       });
     }

@@ -9,8 +9,8 @@ import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 const NUMBER_BYTES = 9;
 /** Tag and length of a text, a list item or a message. One byte more for lengths above 16,383. */
 const FRAME_BYTES = 5;
-/** Up to four small numbers and the frame: DIP ids need at most four bytes. */
-const POOL_MEMBER_BYTES = 20;
+/** Up to eight small numbers and the frame: DIP ids need at most four bytes. */
+const POOL_MEMBER_BYTES = 28;
 const TABLE_MEMBER_BYTES = 14;
 /** Length of a range: an address as text, at most 39 characters, and numbers. */
 const RANGE_BYTES = 80;
@@ -21,7 +21,7 @@ export function itemBytes(item: MuxItem | HostItem): number {
     case "range":
       return RANGE_BYTES;
     case "pool":
-      return 6 * NUMBER_BYTES + FRAME_BYTES + item.members.length * POOL_MEMBER_BYTES;
+      return 10 * NUMBER_BYTES + 2 * FRAME_BYTES + item.members.length * POOL_MEMBER_BYTES;
     case "table":
       return 4 * NUMBER_BYTES + FRAME_BYTES + item.members.length * TABLE_MEMBER_BYTES;
     default:

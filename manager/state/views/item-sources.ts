@@ -10,29 +10,19 @@ import { given } from "../../../lib/core/present.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { DISTRIBUTION_CLIENT, DISTRIBUTION_CLIENT_PROTOCOL } from "../../../lib/dataplane/flow-hash.js";
 import { type HostItem, regionGroup } from "../../../lib/dataplane/host-items.js";
-import {
-  MEMBER_DOWN,
-  MEMBER_DRAINING,
-  MEMBER_ENDED,
-  MEMBER_UP,
-  type MuxItem,
-  type MuxPoolItem,
-  type MuxPoolMember,
-} from "../../../lib/dataplane/mux-items.js";
-import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import type { ActiveTable } from "../active-table.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
-import { capacityWith } from "../pool-capacity.js";
-import { isMeant, memberOf } from "../pool-members.js";
+import { memberOf } from "../pool-members.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
 import type { HostTable } from "../host-table.js";
-import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { byNumber } from "../order.js";
 import { type SnatProtocol, rangeOfPort } from "../snat/port-ranges.js";
 import type { SnatAllocator } from "../snat/allocator.js";
 import type { MuxPool } from "../mux-pool.js";
 import type { Mux } from "../hosts-and-muxes.js";
-import type { PoolObject, VipObject } from "../objects.js";
+import type { VipObject } from "../objects.js";
 import type { VipMap } from "../vip-map.js";
 import { protocolNumber, protocolsOf } from "../../../lib/objects/vip.js";
 import type { Withdrawals } from "../withdrawals.js";
@@ -44,6 +34,7 @@ export interface ItemSources {
   readonly dips: DipTable;
   readonly hosts: HostTable;
   readonly health: HealthTable;
+  readonly actives: ActiveTable;
   readonly withdrawals: Withdrawals;
   readonly drains: DrainTable;
   readonly snat: SnatAllocator;
@@ -118,78 +109,6 @@ export const DISTRIBUTIONS = {
   clientIpProtocol: DISTRIBUTION_CLIENT_PROTOCOL,
   clientIp: DISTRIBUTION_CLIENT,
 } as const;
-
-/** "in-force": as MUXes use it. "health": members of silent hosts are out, even if they are the last resort. */
-export type PoolView = "in-force" | "health";
-
-/** Row of a pool. */
-export function poolItems(sources: ItemSources, pool: PoolObject, view: PoolView = "in-force"): readonly MuxItem[] {
-  if (pool.active === null) return [];
-  return [view === "health" ? buildPoolItem(sources, pool, pool.active, true) : poolItem(sources, pool, pool.active)];
-}
-
-/**
- * Row for one version of the pool. Members without a host are left out, because no packet could reach them. Former
- * members that drain are included without weight, as backups, so that they do not count as primaries.
- * If silence alone would leave no member for new flows, it is ignored: the hosts may be merely busy.
- */
-export function poolItem(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec): MuxPoolItem {
-  const item = buildPoolItem(sources, pool, spec, true);
-  if (sources.featureLevel < LEVEL_OF.lastResort || servingMembers(item).length > 0) return item;
-  const lastResort = buildPoolItem(sources, pool, spec, false);
-  return servingMembers(lastResort).length > 0 ? lastResort : item;
-}
-
-function buildPoolItem(
-  { dips, hosts, health, drains }: ItemSources,
-  pool: PoolObject,
-  spec: BackendPoolSpec,
-  heedsSilence: boolean,
-): MuxPoolItem {
-  const { poolId, ref } = pool;
-  const members: MuxPoolMember[] = [];
-  const records = dips.mustAll(ref.tenant, spec.members);
-  for (const [at, member] of spec.members.entries()) {
-    const dip = records[at]!; // `records` has one item per member
-    const { dipId, locator, hostId } = dip;
-    if (locator === null || hostId === null || !isMeant(member, dip)) continue;
-    const { isExpired, silentSinceMs, drain: hostDrain } = hosts.must(hostId);
-    const isDown =
-      // With `failOpen`, members that are down get flows when none is up. A silent host must not, so there it counts as
-      // draining.
-      (heedsSilence && silentSinceMs !== undefined && spec.allDown !== "failOpen") ||
-      member.adminState === "down" ||
-      (member.adminState === "none" && spec.probe !== null && health.isDown(poolId, dipId));
-    const drain = member.weight === 0 ? drains.get(poolId, dipId) : null;
-    const mayEnd = (heedsSilence && isExpired) || hostDrain !== undefined || drain !== null;
-    const state = drain?.isOver === true ? MEMBER_ENDED : isDown ? MEMBER_DOWN : mayEnd ? MEMBER_DRAINING : MEMBER_UP;
-    const plain = { dipId, weight: member.weight };
-    if (state === MEMBER_UP && member.role !== "backup") members.push(plain);
-    else
-      members.push({
-        ...plain,
-        ...(state === MEMBER_UP ? {} : { state }),
-        ...(member.role === "backup" ? { backup: true } : {}),
-      });
-  }
-  for (const { dipId, isOver } of drains.leftOf(poolId)) {
-    const dip = dips.must(dipId);
-    if (dip.hostId === null || memberOf(spec, dip) !== undefined) continue;
-    const state = isOver ? MEMBER_ENDED : health.isDown(poolId, dipId) ? MEMBER_DOWN : MEMBER_DRAINING;
-    members.push({ dipId, weight: 0, state, backup: true });
-  }
-  members.sort((a, b) => a.dipId - b.dipId); // a Maglev table is a function of the set of members
-  return {
-    kind: "pool",
-    poolId,
-    maxMembers: capacityWith(pool, spec),
-    members,
-    ...(spec.failoverPercent === 0 ? {} : { failoverPermille: spec.failoverPercent * 10 }),
-    ...(spec.allDown === "failOpen" ? { failOpen: true } : {}),
-    ...(spec.allDown === "reject" ? { rejects: true } : {}),
-    ...(spec.tcpOnDown === "reset" ? { resetOnProbeDown: true } : {}),
-  };
-}
 
 export function dipItems(dip: DipRecord): readonly MuxItem[] {
   const { dipId, hostId, locator, tenant } = dip;

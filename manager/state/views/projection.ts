@@ -14,6 +14,7 @@ import type { BeforeImages } from "../snapshot/before-images.js";
 import type { DipRecord } from "../dip-table.js";
 import { EndpointCounts } from "./endpoint-counts.js";
 import { hostDipItems } from "./host-dip-items.js";
+import { poolItems } from "./pool-items.js";
 import { PoolRows } from "./pool-rows.js";
 import {
   dipItems,
@@ -24,7 +25,6 @@ import {
   type ItemSources,
   muxItems,
   type SiteKeys,
-  poolItems,
   vipItems,
 } from "./item-sources.js";
 import { type DipItems, MemberRows } from "./member-rows.js";
@@ -106,6 +106,12 @@ export class Projection {
 
   poolChanged(id: PoolId): void {
     this.#dirtyPools.add(id);
+  }
+
+  /** Marks all pools and their members, after a change of the feature level. */
+  allChanged(): void {
+    for (const { poolId } of this.#sources.objects.allPools()) this.#dirtyPools.add(poolId);
+    for (const { dipId } of this.#sources.dips.all()) this.#dirtyMembers.add(dipId);
   }
 
   /** Marks the DIP after a change of its pools or of the VIPs that name them. */

@@ -1,12 +1,14 @@
 /** Rows of host views about a pool's current and former Maglev tables: pure functions of stored objects. */
 import type { DipId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { DipRecord } from "../dip-table.js";
-import { DISTRIBUTIONS, type ItemSources, poolItem } from "./item-sources.js";
+import { DISTRIBUTIONS, type ItemSources } from "./item-sources.js";
+import { poolItem, specInUse } from "./pool-items.js";
 import type { MemberTable, TableReadings } from "../table-history.js";
 import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
@@ -26,7 +28,8 @@ export function servingSets(sources: ItemSources, pool: PoolObject): readonly Me
 
 /**
  * Rows for each host that runs an owner, the same for all. Hosts need them to pass on segments of TCP rules. Where
- * members share a locator, they also need them to choose among these, for both protocols. Empty without such a rule.
+ * members share a locator, they also need them to choose among these, for both protocols. Empty without such a rule,
+ * and in a pool with one active member, whose flows never belong to another.
  */
 export function tableItems(
   sources: ItemSources & { readonly tables: TableReadings },
@@ -34,6 +37,7 @@ export function tableItems(
 ): readonly HostItem[] {
   const { objects, dips, tables } = sources;
   const { poolId } = pool;
+  if (specInUse(pool).singleActive !== undefined) return [];
   const isShared = sharesLocator(sources, pool);
   const rules = objects
     .usersOf(poolId)
@@ -42,10 +46,12 @@ export function tableItems(
   const items: HostItem[] = [...rules];
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
-  const down = isShared ? downMembers(sources, pool) : null;
+  // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
+  const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && specInUse(pool).tcpOnDown === "reset" && !isShared;
+  const down = isShared || skipsDown ? downMembers(sources, pool) : null;
   for (const dipId of inOrder(tables.owners(poolId))) {
     const { locator } = dips.must(dipId);
-    if (locator === null) continue;
+    if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
     items.push({ kind: "owner", poolId, dipId, locator, ...(down?.has(dipId) === true ? { down: true } : {}) });
   }
   return items;
@@ -67,7 +73,7 @@ function sharesLocator(
 
 /** Members whose flows of datagrams the MUXes move to others. */
 function downMembers(sources: ItemSources, pool: PoolObject): ReadonlySet<DipId> {
-  const item = poolItem(sources, pool, pool.active ?? pool.spec);
+  const item = poolItem(sources, pool, specInUse(pool));
   const serving = new Set(servingMembers(item));
   return new Set(item.members.flatMap((one) => (one.state === MEMBER_DOWN && !serving.has(one) ? one.dipId : [])));
 }

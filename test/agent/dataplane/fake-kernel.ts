@@ -4,6 +4,7 @@ import {
   type KernelEndpoint,
   type InheritedFlow,
   type KnownFlow,
+  type PortLease,
   RECORD_ACKNOWLEDGED,
   RECORD_BYTES,
   RECORD_PACKETS,
@@ -16,6 +17,7 @@ const text = (words: AddressWords): string => formatWords(words[0], words[1], wo
 
 /** The kernel as the agent sees it. It stays when an agent ends. */
 export class Kernel implements KernelFlows {
+  leases: readonly PortLease[] = [];
   readonly records = new Uint32Array(40 * RECORD_WORDS);
   muxes: readonly string[] = [];
   /** Endpoints whose new flows it translates. */
@@ -47,6 +49,10 @@ export class Kernel implements KernelFlows {
     return this.selected
       .filter(({ protocol }) => protocol === 6)
       .map(({ vip, vipPort, dip, dipPort }) => `${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`);
+  }
+
+  setLeases(leases: readonly PortLease[]): void {
+    this.leases = leases;
   }
 
   setMuxes(muxes: readonly AddressWords[]): void {

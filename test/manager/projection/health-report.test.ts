@@ -12,6 +12,8 @@ import { VirtualClock } from "../../kit/virtual-clock.js";
 const host = { hostId: 1 as HostId, incarnation: 2 };
 /** Member 7 of pool 3 is down. */
 const state = {
+  has: () => true,
+  activeMember: () => null,
   memberHealth: (pool: PoolId, dip: DipId) =>
     pool === 3 && dip === 7 ? { poolId: pool, dipId: dip, reason: "timed out", sinceMs: 0, index: 1 as never } : null,
 };
@@ -44,8 +46,11 @@ test("a member whose host was silent gets the reason for which its probes fail n
   const down = { poolId: 3 as PoolId, dipId: 7 as DipId, reason: silentText(0), sinceMs: 0, index: 1 as never };
   const members = [{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }];
   expect(
-    healthCommand({ memberHealth: () => down }, host, decoded(ananta.v1.HealthReport, { whole: false, members }))
-      ?.transitions,
+    healthCommand(
+      { ...state, memberHealth: () => down },
+      host,
+      decoded(ananta.v1.HealthReport, { whole: false, members }),
+    )?.transitions,
   ).toEqual([{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }]);
 });
 

@@ -17,7 +17,9 @@ function scene() {
     clock,
     state: {
       pendingActivation: () =>
-        changes.length === 0 ? null : { fromIndex: changes[0]!, upToIndex: changes.at(-1)!, hosts },
+        changes.length === 0
+          ? null
+          : { fromIndex: changes[0]!, upToIndex: changes.at(-1)!, probedIndex: changes.at(-1)!, hosts },
     },
     hostIndex: (host) => known.get(host) ?? (0 as LogIndex),
     muxSafeIndex: () => safe,

@@ -86,6 +86,9 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
   "allocate-snat": { kind: "allocate-snat", ...requester, protocol: 17, ports: 100 },
   "release-snat": { kind: "release-snat", ...requester, blocks: [block("198.51.100.1/6:1024-1031")] },
   "change-servers": { kind: "change-servers", change: { kind: "revoke-token", id: "3fa91c" } },
+  "switch-pool": { kind: "switch-pool", tenant: "default", name: "db", dip: null },
+  "end-handover": { kind: "end-handover", poolId: 3 as PoolId, sinceIndex: 12 as LogIndex },
+  "adopt-term": { kind: "adopt-term", hostId: 1 as HostId, poolId: 3 as PoolId, epoch: 4, dipId: 7 as DipId },
   "record-action": {
     kind: "record-action",
     action: "removed",

@@ -169,6 +169,9 @@ export class NaiveSite extends NaiveHosts {
       case "tick":
       case "record-action":
       case "raise-level": // the model stays at level 1
+      case "switch-pool":
+      case "end-handover":
+      case "adopt-term":
       case "reclaim-ranges":
       case "change-dips":
       case "drain-host":

@@ -1,0 +1,124 @@
+/**
+ * Knowledge of this host about its members: their verdicts, and in pools with one active member who that is. A member
+ * of such a pool has a *gate*, and gets packets only while it is open.
+ *
+ *     Managers --gate item--+                      +--> endpoints, open or closed
+ *     MUXes ----term--------+--> gates, verdicts --+--> words for MUXes
+ *     Managers --lease------+          ^           +--> terms for Managers and the disk
+ *                                   probes
+ *
+ * (G1) The later term wins. In a fenced pool only the Managers' term counts.
+ * (G2) In a fenced pool the gate is open only during a lease for this very term.
+ * (G3) With `onlyUp`, it closes when the member's probes fail, before any MUX knows that.
+ */
+import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
+import type { MemberWord } from "../../../lib/dataplane/host-probe.js";
+import { type ActiveTerm, isLaterTerm, type PoolTerm, type ProbeVerdict } from "../../../lib/dataplane/member-facts.js";
+
+interface Member {
+  readonly poolId: PoolId;
+  readonly dipId: DipId;
+}
+
+export interface MemberVerdict extends Member {
+  readonly verdict: ProbeVerdict;
+}
+
+const keyOf = (poolId: number, dipId: number): string => `${poolId}/${dipId}`;
+
+export class MemberGates {
+  /** Incremented with every change of a verdict, gate or term. */
+  version = 0;
+  /** Incremented with every lease. */
+  leaseVersion = 0;
+  readonly #gates = new Map<string, HostGateItem>();
+  #verdicts: ReadonlyMap<string, MemberVerdict> = new Map();
+  /** Terms from MUXes that are later than those of the Managers. */
+  readonly #heard = new Map<number, PoolTerm>();
+  readonly #leases = new Map<number, { readonly epoch: number; readonly untilMs: number }>();
+
+  get size(): number {
+    return this.#gates.size;
+  }
+
+  put(gate: HostGateItem): void {
+    this.#gates.set(keyOf(gate.poolId, gate.dipId), gate);
+    this.version++;
+  }
+
+  remove({ poolId, dipId }: HostGateItem): void {
+    this.#gates.delete(keyOf(poolId, dipId));
+    this.version++;
+  }
+
+  /** Forgets terms and leases that no gate needs. Call it after a change of the gates. */
+  prune(): void {
+    const pools = new Map([...this.#gates.values()].map(({ poolId, active }) => [poolId as number, active]));
+    for (const [poolId, term] of this.#heard) {
+      const active = pools.get(poolId);
+      if (active === undefined || active.fenced || !isLaterTerm(term, active)) this.#heard.delete(poolId);
+    }
+    for (const [poolId, { epoch }] of this.#leases) if (pools.get(poolId)?.epoch !== epoch) this.#leases.delete(poolId);
+  }
+
+  setVerdicts(verdicts: readonly MemberVerdict[]): void {
+    this.#verdicts = new Map(verdicts.map((member) => [keyOf(member.poolId, member.dipId), member]));
+    this.version++;
+  }
+
+  /** Takes a term that a MUX knows, or that an earlier process of this agent has stored (G1). */
+  hear(poolId: number, { epoch, dipId }: ActiveTerm): void {
+    const gate = [...this.#gates.values()].find((one) => one.poolId === poolId);
+    if (gate === undefined || gate.active.fenced || !isLaterTerm({ epoch, dipId }, this.#termOf(gate))) return;
+    this.#heard.set(poolId, { poolId: gate.poolId, epoch, dipId });
+    this.version++;
+  }
+
+  /** Terms that the Managers do not know yet. */
+  get heardTerms(): readonly PoolTerm[] {
+    return [...this.#heard.values()];
+  }
+
+  /** Terms of this host's active members in fenced pools. */
+  wantedLeases(): readonly PoolTerm[] {
+    return [...this.#gates.values()].flatMap(({ poolId, dipId, active }) =>
+      active.fenced && !active.waiting && active.dipId === dipId ? { poolId, dipId, epoch: active.epoch } : [],
+    );
+  }
+
+  grant({ poolId, dipId, epoch }: PoolTerm, untilMs: number): void {
+    const gate = this.#gates.get(keyOf(poolId, dipId));
+    if (gate?.active.epoch !== epoch || (this.#leases.get(poolId)?.untilMs ?? -Infinity) >= untilMs) return;
+    this.#leases.set(poolId, { epoch, untilMs });
+    this.leaseVersion++;
+  }
+
+  isFenced(poolId: number, dipId: number): boolean {
+    return this.#gates.get(keyOf(poolId, dipId))?.active.fenced === true;
+  }
+
+  /** Time in ms until which the gate is open. Infinity: it needs no lease. -Infinity: it is closed. */
+  openUntilMs(poolId: number, dipId: number): number {
+    const key = keyOf(poolId, dipId);
+    const gate = this.#gates.get(key);
+    if (gate === undefined || this.#termOf(gate).dipId !== dipId) return -Infinity;
+    if (gate.onlyUp && (this.#verdicts.get(key)?.verdict ?? "passing") !== "passing") return -Infinity; // (G3)
+    return gate.active.fenced ? (this.#leases.get(poolId)?.untilMs ?? -Infinity) : Infinity; // (G2)
+  }
+
+  /** Words on the members that have a gate, and with `ofAll` on all that have a verdict. */
+  words(ofAll: boolean): readonly MemberWord[] {
+    const gated = [...this.#gates].map(([key, gate]): MemberWord => {
+      const { poolId, dipId, active } = gate;
+      const verdict = this.#verdicts.get(key)?.verdict ?? null;
+      return { poolId, dipId, verdict, term: active.fenced ? null : this.#termOf(gate) };
+    });
+    const others = ofAll ? [...this.#verdicts].filter(([key]) => !this.#gates.has(key)) : [];
+    return [...gated, ...others.map(([, { poolId, dipId, verdict }]) => ({ poolId, dipId, verdict, term: null }))];
+  }
+
+  #termOf({ poolId, active }: HostGateItem): ActiveTerm {
+    return this.#heard.get(poolId) ?? active;
+  }
+}

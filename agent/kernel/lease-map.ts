@@ -1,0 +1,35 @@
+/** Leases of fenced members in the kernel's map (`host-leases.h`). */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import type { PortLease } from "../../lib/dataplane/known-flow.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { readMap } from "./bpf-batch.js";
+import { copyOf, nameOfKey, writeAddress } from "./host-programs.js";
+
+const KEY = HOST_BPF.structs.lease_key;
+
+export class LeaseMap {
+  readonly #map: BpfMap;
+  /** Keys in the map, at first those of a former process. */
+  #keys = new Map<string, DataView>();
+
+  constructor(fd: number) {
+    this.#map = new BpfMap(fd);
+    readMap(fd, HOST_BPF.maps.leases, (key) => this.#keys.set(nameOfKey(key), copyOf(key)));
+  }
+
+  replace(leases: readonly PortLease[]): void {
+    // The kernel's clock is read first. A pause between the two readings then shortens the leases.
+    const originNs = process.hrtime.bigint() - BigInt(Math.ceil(performance.now() * 1e6));
+    const before = this.#keys;
+    this.#keys = new Map();
+    for (const { vip, protocol, port, untilMs } of leases) {
+      const key = new DataView(new ArrayBuffer(KEY.sizeof));
+      writeAddress(key, KEY.vip, vip);
+      key.setUint16(KEY.port, port);
+      key.setUint16(KEY.protocol, protocol, true);
+      this.#map.set(key, BigUint64Array.of(originNs + BigInt(Math.floor(untilMs * 1e6))));
+      this.#keys.set(nameOfKey(key), key);
+    }
+    for (const [name, key] of before) if (!this.#keys.has(name)) this.#map.delete(key);
+  }
+}

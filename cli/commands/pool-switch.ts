@@ -1,0 +1,36 @@
+/** `ananta pool switch`: makes another member the active one of a pool with `singleActive`. */
+import { Command } from "commander";
+import { operator } from "../../lib/client/methods.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import type { Context } from "../context.js";
+import { machinesOf } from "../objects/machines.js";
+import { readStored } from "../objects/updating.js";
+import { poolSpecIn } from "../objects/written.js";
+import { EXIT } from "../terminal/exit-codes.js";
+
+export function switchCommand(context: Context): Command {
+  const command = new Command("switch")
+    .description("make another member the active one; the connections of the former one are reset")
+    .argument("<backendpool>", "name of a pool with singleActive")
+    .argument("[machine]", "name of its server, or its address; default: the next member that is up")
+    .option("-t, --tenant <tenant>", "tenant of the pool", DEFAULT_TENANT);
+  return command.action(context.action(() => switchPool(context, command), { isChange: true }));
+}
+
+async function switchPool(context: Context, command: Command) {
+  const { tenant } = command.opts<{ readonly tenant: string }>();
+  const [name = "", machine] = command.args;
+  const client = context.client(command);
+  let dip = "";
+  if (machine !== undefined) {
+    const pool = await readStored(client, { kind: "BackendPool", tenant, name });
+    const near = poolSpecIn(pool)?.members.map((member) => member.dip) ?? [];
+    [dip = ""] = await machinesOf(client, [machine], { tenant, near });
+  }
+  const { response } = await client.change(operator.switchPool, { tenant, name, dip });
+  const what = response.changed ? `switched to ${response.dip}` : `has ${response.dip} active already`;
+  context.print(`backendpool/${name} ${what}, epoch ${response.epoch}\n`);
+  if (response.inForce) return EXIT.ok;
+  context.notify(`${response.dip} does not serve yet; "ananta pool health ${name}" shows its state`);
+  return EXIT.unhealthy;
+}

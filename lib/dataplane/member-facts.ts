@@ -1,0 +1,59 @@
+/** Facts about the members of a pool, from which `serving-members.ts` decides who gets new flows. */
+import type { DipId, PoolId } from "../core/brands.js";
+
+/**
+ * Results of a member's health probe. Their positions, counted from 1, are their numbers in messages.
+ *
+ *     passing      its probes succeed
+ *     pending      it has not been probed since it joined, or since its host booted or was silent
+ *     failing      its port is open, and the service gives a wrong answer or none
+ *     unanswered   nothing is known about its port: the machine is off, or a firewall drops the probes
+ *     closed       its machine refuses the connection or the datagram
+ */
+export const VERDICTS = ["passing", "pending", "failing", "unanswered", "closed"] as const;
+export type ProbeVerdict = (typeof VERDICTS)[number];
+export type BadVerdict = Exclude<ProbeVerdict, "passing">;
+
+/** Reason for operators while the verdict is "pending". */
+export const NOT_PROBED = "not probed yet";
+
+export const verdictNumber = (verdict: ProbeVerdict | null): number =>
+  verdict === null ? 0 : VERDICTS.indexOf(verdict) + 1;
+
+/** Returns null for 0, and for the number of a verdict that this build does not know. */
+export const verdictOfNumber = (number: number): ProbeVerdict | null => VERDICTS[number - 1] ?? null;
+
+/**
+ * Orders of an operator, numbered like the verdicts: `adminState` up and down, a drain of the member or of its host,
+ * and a drain whose time is over.
+ */
+export const ORDERS = ["up", "down", "drain", "drained"] as const;
+export type MemberOrder = (typeof ORDERS)[number];
+
+export interface MemberFacts {
+  /** Absent: its probes succeed, it has none, or `order` overrides them. */
+  readonly verdict?: BadVerdict;
+  readonly order?: MemberOrder;
+  /** Its host does not answer. */
+  readonly silent?: true;
+  /** Only in a pool with one active member: its place in the order of succession, from 1. */
+  readonly rank?: number;
+}
+
+/** The time in which one member of a pool is the active one. Each change of the member increments the epoch. */
+export interface ActiveTerm {
+  /** 0, with `dipId` 0: no member has been active yet. */
+  readonly epoch: number;
+  readonly dipId: DipId;
+}
+
+export interface PoolTerm extends ActiveTerm {
+  readonly poolId: PoolId;
+}
+
+/** True if `a` replaces `b`. Two sides of a divided network may begin the same epoch; the lower id then wins. */
+export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
+  a.epoch > b.epoch || (a.epoch === b.epoch && a.dipId < b.dipId);
+
+/** Time in ms for which a lease lets the active member of a fenced pool get data, from the host's request for it. */
+export const LEASE_MS = 2_000;

@@ -1,0 +1,127 @@
+/** Status of a BackendPool: the health of each member, who serves by the rule of the MUXes, and what is wrong. */
+import { listed } from "../../../lib/core/listed.js";
+import { type BadVerdict, NOT_PROBED } from "../../../lib/dataplane/member-facts.js";
+import type { MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
+import { failsOpen, servingMembers } from "../../../lib/dataplane/serving-members.js";
+import type { PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { ananta } from "../../../proto/gen/wire.js";
+import { isSilentText, silentText } from "../../stages/host-watch.js";
+import type { Drain } from "../../state/drain-table.js";
+import type { PoolObject } from "../../state/objects.js";
+import { isMeant } from "../../state/pool-members.js";
+import type { PlacedDip, StateMachine } from "../../state/state-machine.js";
+
+type Member = ananta.v1.MemberStatus.$Properties;
+type Health = Pick<Member, "health" | "reason" | "drainSecondsLeft">;
+
+/** The pool as MUXes use it; null: they do not yet. */
+function itemOf({ ref }: PoolObject, state: StateMachine): MuxPoolItem | null {
+  const [item] = state.muxItemsOf(ref);
+  return item?.kind === "pool" ? item : null;
+}
+
+/** The members in their order, then former members that drain. */
+export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
+  const { ref, spec, poolId } = pool;
+  const item = itemOf(pool, state);
+  const serving = new Set(item === null ? [] : servingMembers(item).map(({ dipId }) => dipId));
+  const drains = new Map(state.drainsOf(poolId).map((drain) => [drain.dipId, drain]));
+  const rows = spec.members.map((member): readonly [Member, PlacedDip | null] => {
+    const { dip } = member;
+    const record = state.dipAt(ref.tenant, dip);
+    const host = record === null || record.hostId === null ? null : state.host(record.hostId);
+    const withoutHost = (reason: string) =>
+      [{ dip, host: "", health: "no-host", reason, serving: false }, null] as const;
+    if (record === null || host === null) return withoutHost("no host has registered it");
+    if (!isMeant(member, record)) return withoutHost(`its machine on host ${host.name} has another identity`);
+    const health = healthOf(pool, member, record, drains.get(record.dipId) ?? null, state);
+    const epoch = item?.active?.dipId === record.dipId ? { activeEpoch: item.active.epoch } : {};
+    return [{ dip, host: host.name, ...health, serving: serving.has(record.dipId), ...epoch }, record];
+  });
+  // In front of a database, the probe asks who is the primary. The others run, and answer that they are not.
+  const isForOne = spec.singleActive !== undefined || (spec.allDown !== "failOpen" && spec.tcpOnDown === "reset");
+  const hasPrimary = isForOne && rows.filter(([{ health }]) => health === "up").length === 1;
+  const members = rows.map(([member, dip]) => {
+    const verdict = hasPrimary && member.health === "down" && dip && state.memberHealth(poolId, dip.dipId)?.verdict;
+    return verdict === "failing" ? { ...member, standby: true } : member;
+  });
+  const addresses = new Set<string>(spec.members.map(({ dip }) => dip));
+  const former = [...drains.values()].flatMap((drain): Member[] => {
+    const dip = state.dip(drain.dipId);
+    if (drain.leftPort === null || dip === null || addresses.has(dip.address)) return [];
+    const { hostId } = state.dipAt(dip.tenant, dip.address) ?? { hostId: null };
+    const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
+    const down = state.memberHealth(poolId, drain.dipId);
+    const why = down === null ? "it has left the pool" : `it has left the pool, down (${down.reason})`;
+    return [{ dip: dip.address, host, ...draining(why, drain, state.clusterTimeMs), serving: false }];
+  });
+  return [...members, ...former];
+}
+
+function healthOf(
+  pool: PoolObject,
+  { adminState, weight }: PoolMember,
+  dip: PlacedDip,
+  drain: Drain | null,
+  state: StateMachine,
+): Health {
+  const host = state.host(dip.hostId!)!; // the caller has found it
+  const is = (health: string, reason: string): Health => ({ health, reason });
+  if (adminState === "down") return is("down", "adminState is down");
+  if (weight === 0) return draining("its weight is 0", drain, state.clusterTimeMs);
+  if (host.isExpired) return is("silent", silentText(state.silentSinceMs(host.hostId)));
+  if (host.drain !== undefined) return is("draining", `host ${host.name} is drained: ${host.drain.reason}`);
+  const down = adminState === "none" && pool.spec.probe !== null ? state.memberHealth(pool.poolId, dip.dipId) : null;
+  if (down === null) return is("up", "");
+  if (down.verdict === "pending") return state.isProbed(pool, dip.dipId) ? is("pending", NOT_PROBED) : is("up", "");
+  if (!isSilentText(down.reason)) return is("down", down.reason);
+  return host.registeredIndex > down.index
+    ? is("down", "its host is back; it waits for its first good probe")
+    : is("silent", down.reason);
+}
+
+/** `drain` is null without a timeout, or before the drain has begun. */
+function draining(why: string, drain: Drain | null, nowMs: number): Health {
+  if (drain === null) return { health: "draining", reason: `${why}; its flows end by themselves` };
+  if (drain.isOver) return { health: "drained", reason: `${why}; its flows have ended` };
+  const drainSecondsLeft = Math.ceil((drain.endsMs - nowMs) / 1_000);
+  return { health: "draining", reason: `${why}; ${drainSecondsLeft} s left`, drainSecondsLeft };
+}
+
+export interface PoolFault {
+  /** Word for programs. */
+  readonly reason: string;
+  readonly message: string;
+}
+
+/** Null: the pool serves as it is meant to. Draining members and standbys are as they should be. */
+export function poolFault(pool: PoolObject, members: readonly Member[], state: StateMachine): PoolFault | null {
+  const fault = (reason: string, message: string): PoolFault => ({ reason, message });
+  const wanted = members.filter(({ health, standby }) => health !== "draining" && health !== "drained" && !standby);
+  const up = wanted.filter(({ health }) => health === "up").length;
+  const withoutHost = wanted.filter(({ health }) => health === "no-host").map(({ dip }) => dip ?? "");
+  if (members.length === 0) return fault("NoMembers", "the pool has no members");
+  if (withoutHost.length > 0)
+    return fault("MembersWithoutHost", `no host runs ${listed(withoutHost)}: they get no traffic`);
+  if (wanted.length === 0) return fault("AllDraining", "every member drains: none takes new flows");
+  if (up === 0) return fault("AllDown", `no member is up${failOpenText(pool, state)}`);
+  if (itemOf(pool, state)?.active?.waiting) return fault("Switching", "the active member waits for its predecessor");
+  return up < wanted.length ? fault("MembersDown", `${wanted.length - up} of ${wanted.length} are not up`) : null;
+}
+
+const LIKELY_CAUSES: Readonly<Record<BadVerdict, string>> = {
+  pending: "their first probes are under way",
+  failing: "the service runs, so check what the probe asks and expects",
+  unanswered: "a firewall may drop the probes",
+  closed: "nothing listens on the probed port, or a firewall rejects the probes",
+};
+
+/** End of a sentence on a pool that fails open, with the likely cause; else "". */
+export function failOpenText(pool: PoolObject, state: StateMachine): string {
+  const item = itemOf(pool, state);
+  if (item === null || !failsOpen(item)) return "";
+  const serving = servingMembers(item);
+  const { verdict, silent } = serving[0]!; // `failsOpen` has found one
+  const cause = silent ? ": no host of the pool answers" : verdict ? `: ${LIKELY_CAUSES[verdict]}` : "";
+  return `; it fails open, to ${serving.length} of ${pool.spec.members.length} members${cause}`;
+}

@@ -1,0 +1,50 @@
+/**
+ * Grants the leases of active members in fenced pools. Any replica can: it confirms a term after a linearizable read,
+ * and stores nothing. `stages/handovers.ts` says why that is enough.
+ */
+import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { LEASE_MS, type PoolTerm } from "../../lib/dataplane/member-facts.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { readPoint } from "../api/read-state.js";
+import type { ReplicaView } from "../replica-view.js";
+
+const TERMS_MAX = 4_096;
+/** Maximum number of unanswered requests of a stream. An agent sends five in the time of a lease, and some at once. */
+const OPEN_MAX = 16;
+
+/** Throws INVALID_ARGUMENT. */
+export function poolTerms(terms: readonly ananta.v1.PoolTerm[], name: string): readonly PoolTerm[] {
+  if (terms.length > TERMS_MAX)
+    throw new AnantaError("INVALID_ARGUMENT", `${name}: ${terms.length} given; at most ${TERMS_MAX}`);
+  return terms.map(({ poolId, epoch, dipId }) => ({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }));
+}
+
+/** Answers the requests of one stream. Without a majority there is no answer. */
+export class LeaseGrants {
+  readonly #replica: ReplicaView;
+  readonly #send: (leases: ananta.v1.Leases.$Properties) => void;
+  #open = 0;
+
+  constructor(replica: ReplicaView, send: (leases: ananta.v1.Leases.$Properties) => void) {
+    this.#replica = replica;
+    this.#send = send;
+  }
+
+  /** Throws INVALID_ARGUMENT. */
+  take(hostId: HostId, { id, terms }: ananta.v1.Leases): void {
+    const wanted = poolTerms(terms, "leases.terms");
+    if (this.#open === OPEN_MAX) return;
+    this.#open++;
+    const isInForce = ({ poolId, epoch, dipId }: PoolTerm): boolean => {
+      const active = this.#replica.state.activeMember(poolId);
+      return active?.epoch === epoch && active.dipId === dipId && active.hostId === hostId && !active.handover;
+    };
+    void readPoint(this.#replica, false, LEASE_MS)
+      .then(
+        () => this.#send({ id, terms: wanted.filter(isInForce) }),
+        () => undefined,
+      )
+      .finally(() => this.#open--);
+  }
+}

@@ -1,0 +1,97 @@
+/**
+ * Decides on the leader when the new active member of a pool may serve (`state/active-table.ts`): once the host of its
+ * predecessor has the change in force, and has therefore reset that member's connections. If it does not say so:
+ *
+ * (A1) In an available pool the member serves after `ANSWER_MS`, or at once if that host is silent.
+ * (A2) In a fenced pool it waits until the last lease has ended. A lease counts from the host's request, and is granted
+ *      only after a linearizable read that followed it. Every lease was therefore requested before the change was
+ *      committed, and before any leader saw it.
+ *
+ * (A3) The leader also moves a fenced pool to its next member when the active one has no lease, because its host does
+ *      not reach the Managers.
+ */
+import type { HostId, LogIndex } from "../../lib/core/brands.js";
+import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { bestMembers } from "../../lib/dataplane/serving-members.js";
+import type { Clock } from "../../lib/runtime/env.js";
+import type { CommandOf } from "../state/commands/commands.js";
+import type { StateMachine } from "../state/state-machine.js";
+
+/** Agents acknowledge within a few ms unless they are dead or paused. */
+const ANSWER_MS = 500;
+/** The margin covers clocks whose rates differ by a tenth. */
+const FENCE_MS = LEASE_MS * 1.1;
+/** Time in ms without a request for a lease after which (A3) applies. An agent needs some of it to find a replica. */
+const UNHEARD_MS = LEASE_MS + 1_000;
+/** A longer time in ms between two calls means that this process has stalled, and could not hear anything. */
+const STALL_MS = 400;
+
+export interface HandoversOptions {
+  readonly clock: Clock;
+  readonly state: Pick<StateMachine, "activeMembers" | "host" | "muxItemsOf">;
+  /** Returns the index that the host has in force, or 0 if it is unknown. */
+  readonly hostIndex: (host: HostId) => LogIndex;
+  readonly propose: (command: CommandOf<"end-handover" | "switch-pool">, refused: () => void) => void;
+}
+
+interface Wait {
+  readonly sinceMs: number;
+  isProposed: boolean;
+}
+
+export class Handovers {
+  readonly #options: HandoversOptions;
+  /** Waits for handovers, by pool and first entry, and for requests of leases, by pool and epoch. */
+  #waits = new Map<string, Wait>();
+  readonly #heardAtMs = new Map<HostId, number>();
+  #consideredAtMs = 0;
+  #resumedAtMs = 0;
+  /** True while `consider` has work to do after the acknowledgement of a host. */
+  isWaiting = false;
+
+  constructor(options: HandoversOptions) {
+    this.#options = options;
+  }
+
+  /** Notes that a replica has heard the host, for example its request for a lease. */
+  hostAnswered(host: HostId): void {
+    if (this.#waits.size > 0) this.#heardAtMs.set(host, this.#options.clock.nowMs());
+  }
+
+  /** Call after applied entries, and about every 100 ms. Leader only. */
+  consider(): void {
+    const { clock, state, hostIndex, propose } = this.#options;
+    const nowMs = clock.nowMs();
+    if (nowMs - this.#consideredAtMs > STALL_MS) this.#resumedAtMs = nowMs;
+    this.#consideredAtMs = nowMs;
+    const before = this.#waits;
+    this.#waits = new Map();
+    this.isWaiting = false;
+    for (const { poolId, ref, epoch, dipId, hostId, handover, isFenced } of state.activeMembers()) {
+      if (handover === undefined && !isFenced) continue;
+      const key = handover === undefined ? `${poolId} epoch ${epoch}` : `${poolId} entry ${handover.index}`;
+      const wait = before.get(key) ?? { sinceMs: nowMs, isProposed: false };
+      this.#waits.set(key, wait);
+      if (wait.isProposed) continue;
+      if (handover === undefined) {
+        if (nowMs - Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(hostId) ?? 0) < UNHEARD_MS) continue;
+        const [item] = state.muxItemsOf(ref, "health");
+        if (item?.kind !== "pool" || bestMembers(item).every((member) => member.dipId === dipId)) continue;
+        wait.isProposed = true;
+        propose({ kind: "switch-pool", tenant: ref.tenant, name: ref.name, dip: null }, () => this.#waits.delete(key));
+        continue;
+      }
+      this.isWaiting = true;
+      const patienceMs = isFenced ? FENCE_MS : state.host(handover.from)?.isExpired === false ? ANSWER_MS : 0;
+      if (hostIndex(handover.from) < handover.index && nowMs - wait.sinceMs < patienceMs) continue;
+      wait.isProposed = true;
+      propose({ kind: "end-handover", poolId, sinceIndex: handover.index }, () => (wait.isProposed = false));
+    }
+  }
+
+  stopLeading(): void {
+    this.#waits.clear();
+    this.#heardAtMs.clear();
+    this.isWaiting = false;
+  }
+}

@@ -1,0 +1,46 @@
+/**
+ * The active member of each pool with `singleActive`.
+ *
+ *     X serves --X fails, or a switch--> Y waits --X's host has closed its gate, or its time is over--> Y serves
+ *
+ * The first step increments the epoch (`apply/active-members.ts`). The leader takes the second (`stages/handovers.ts`).
+ */
+import type { HostId, LogIndex, PoolId } from "../../lib/core/brands.js";
+import type { ActiveTerm } from "../../lib/dataplane/member-facts.js";
+
+export interface ActiveRecord extends ActiveTerm {
+  readonly poolId: PoolId;
+  /** Host that ran the member when the epoch began. */
+  readonly hostId: HostId;
+  /** Present while the member waits. */
+  readonly handover?: Handover;
+}
+
+export interface Handover {
+  /** Host of the member that served last. */
+  readonly from: HostId;
+  /** Entry that ended that member's term. */
+  readonly index: LogIndex;
+}
+
+export class ActiveTable {
+  readonly #byPool = new Map<PoolId, ActiveRecord>();
+
+  /** Null: no member of the pool has been active. */
+  get(pool: PoolId): ActiveRecord | null {
+    return this.#byPool.get(pool) ?? null;
+  }
+
+  put(record: ActiveRecord): void {
+    this.#byPool.set(record.poolId, record);
+  }
+
+  remove(pool: PoolId): void {
+    this.#byPool.delete(pool);
+  }
+
+  /** All records in order of pool. */
+  all(): readonly ActiveRecord[] {
+    return [...this.#byPool.values()].sort((a, b) => a.poolId - b.poolId);
+  }
+}

@@ -1,0 +1,122 @@
+/** Chooses the active member of pools with `singleActive`; see `active-table`. */
+import type { DipId, IpAddress, LogIndex, PoolId } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { given } from "../../../lib/core/present.js";
+import { type ActiveTerm, isLaterTerm } from "../../../lib/dataplane/member-facts.js";
+import { bestMembers, successorIn } from "../../../lib/dataplane/serving-members.js";
+import * as field from "../commands/command-fields.js";
+import { defineCommand } from "../commands/command-table.js";
+import { memberIds } from "../kinds/backend-pool.js";
+import type { PoolObject } from "../objects.js";
+import type { State } from "../state.js";
+import { poolItem, specInUse } from "../views/pool-items.js";
+import { nothing, refuse, succeed } from "./outcome.js";
+
+/** Replaces an active member that cannot serve. Call it after the commands of an entry, for each pool that changed. */
+export function settleActive(state: State, poolId: PoolId, index: LogIndex): void {
+  const pool = state.objects.poolById(poolId);
+  if (pool === null || specInUse(pool).singleActive === undefined) {
+    state.actives.remove(poolId);
+    return;
+  }
+  const before = state.actives.get(poolId);
+  // A member that has moved needs a new epoch, too: its former host may still have the lease.
+  const host = before === null ? null : (state.dips.get(before.dipId)?.hostId ?? null);
+  const moved = before !== null && host !== null && host !== before.hostId ? before.dipId : null;
+  const dipId = successorIn(poolItem(state, pool, specInUse(pool))) ?? moved;
+  if (dipId !== null) beginTerm(state, pool, { epoch: (before?.epoch ?? 0) + 1, dipId }, index);
+}
+
+/** A member that never served leaves the handover from its predecessor as it is. `index` null: there is none. */
+function beginTerm(state: State, pool: PoolObject, term: ActiveTerm, index: LogIndex | null): void {
+  const { poolId } = pool;
+  const before = state.actives.get(poolId);
+  const handover = before === null || index === null ? undefined : (before.handover ?? { from: before.hostId, index });
+  const hostId = state.dips.must(term.dipId).hostId!; // only members with a host are chosen
+  state.actives.put({ poolId, epoch: term.epoch, dipId: term.dipId, hostId, ...given({ handover }) });
+  termChanged(state, pool);
+}
+
+function termChanged(state: State, pool: PoolObject): void {
+  state.projection.poolChanged(pool.poolId);
+  for (const dipId of memberIds(state, pool)) state.projection.memberChanged(dipId);
+  for (const { dipId } of state.drains.leftOf(pool.poolId)) state.projection.memberChanged(dipId);
+}
+
+/** An operator names the active member. `dip` null: the next one in the order of succession that can serve. */
+export const SWITCH_POOL = defineCommand({
+  kind: "switch-pool",
+  level: LEVEL_OF.singleActive,
+  fields: { tenant: field.label, name: field.label, dip: field.nullable(field.address) },
+  apply(context, { tenant, name, dip }) {
+    const { state, index } = context;
+    const pool = state.objects.pool(tenant, name);
+    const subject = `BackendPool ${tenant}/${name}`;
+    if (pool === null) return refuse(context, "NOT_FOUND", `${subject} does not exist`);
+    const spec = specInUse(pool);
+    if (spec.singleActive === undefined)
+      return refuse(context, "FAILED_PRECONDITION", `${subject} has no active member; set spec.singleActive`);
+    if (dip !== null && !spec.members.some((member) => member.dip === dip))
+      return refuse(context, "NOT_FOUND", `${dip} is no member of ${subject}`, { dip });
+    const before = state.actives.get(pool.poolId);
+    const addressOf = (dipId: DipId): IpAddress => state.dips.must(dipId).address;
+    const item = poolItem(state, pool, spec);
+    const presentRank = item.members.find(({ dipId }) => dipId === before?.dipId)?.rank ?? 0;
+    const able = bestMembers(item)
+      .filter(({ dipId }) => (dip === null ? dipId !== before?.dipId : addressOf(dipId) === dip))
+      .sort((a, b) => a.rank! - b.rank!); // members of such a pool have a rank
+    const chosen = able.find(({ rank }) => rank! > presentRank) ?? able[0];
+    if (chosen === undefined) {
+      const who = dip === null ? `no other member of ${subject} is up` : `member ${dip} of ${subject} is not up`;
+      return refuse(context, "FAILED_PRECONDITION", `${who}; "ananta pool health" says why`);
+    }
+    const changed = chosen.dipId !== before?.dipId;
+    const epoch = (before?.epoch ?? 0) + Number(changed);
+    if (changed) beginTerm(state, pool, { epoch, dipId: chosen.dipId }, index);
+    return succeed(context, {
+      kind: "pool-switched",
+      poolId: pool.poolId,
+      dip: addressOf(chosen.dipId),
+      epoch,
+      changed,
+    });
+  },
+});
+
+/** Lets the member serve that waits for the handover which began with the entry `sinceIndex`. */
+export const END_HANDOVER = defineCommand({
+  kind: "end-handover",
+  level: LEVEL_OF.singleActive,
+  fields: { poolId: field.poolId, sinceIndex: field.logIndex },
+  apply(context, { poolId, sinceIndex }) {
+    const { state } = context;
+    const record = state.actives.get(poolId);
+    const pool = state.objects.poolById(poolId);
+    if (pool !== null && record?.handover?.index === sinceIndex) beginTerm(state, pool, record, null);
+    return nothing(context);
+  },
+});
+
+/**
+ * Takes over a term that MUXes began without Managers, from a host with a member of the pool. It is ignored if the
+ * state has a later one, and in a fenced pool.
+ */
+export const ADOPT_TERM = defineCommand({
+  kind: "adopt-term",
+  level: LEVEL_OF.singleActive,
+  fields: { hostId: field.hostId, poolId: field.poolId, epoch: field.count, dipId: field.dipId },
+  apply(context, { hostId, poolId, epoch, dipId }) {
+    const { state, index } = context;
+    const pool = state.objects.poolById(poolId);
+    const before = state.actives.get(poolId);
+    if (pool === null || specInUse(pool).singleActive !== "available") return nothing(context);
+    const hosts = new Map([...memberIds(state, pool)].map((id) => [id, state.dips.must(id).hostId]));
+    if (![...hosts.values()].includes(hostId) || (before !== null && !isLaterTerm({ epoch, dipId }, before)))
+      return nothing(context);
+    if (hosts.get(dipId)) beginTerm(state, pool, { epoch, dipId }, null);
+    // The member has left meanwhile. The present one gets an epoch that hosts and MUXes accept.
+    else if (before !== null && hosts.get(before.dipId))
+      beginTerm(state, pool, { epoch: epoch + 1, dipId: before.dipId }, index);
+    return nothing(context);
+  },
+});

@@ -1,0 +1,136 @@
+/** Derives the row of a pool in the MUX view: the facts about its members, from which the rule decides who serves. */
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { given } from "../../../lib/core/present.js";
+import type { BadVerdict, MemberOrder } from "../../../lib/dataplane/member-facts.js";
+import {
+  type ActiveMember,
+  MEMBER_DOWN,
+  MEMBER_DRAINING,
+  MEMBER_ENDED,
+  type MuxItem,
+  type MuxPoolItem,
+  type MuxPoolMember,
+} from "../../../lib/dataplane/mux-items.js";
+import { servingMembers, withStates } from "../../../lib/dataplane/serving-members.js";
+import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
+import type { DipRecord } from "../dip-table.js";
+import type { PoolObject } from "../objects.js";
+import { capacityWith } from "../pool-capacity.js";
+import { isMeant, memberOf } from "../pool-members.js";
+import type { ItemSources } from "./item-sources.js";
+import { isProbed } from "./probe-items.js";
+
+/** The version that MUXes use, or will use first. */
+export const specInUse = ({ active, spec }: PoolObject): BackendPoolSpec => active ?? spec;
+
+/** "in-force": as MUXes use it. "health": members of silent hosts are out, even if they are the last resort. */
+export type PoolView = "in-force" | "health";
+
+/** Row of a pool; none before its first activation. */
+export function poolItems(sources: ItemSources, pool: PoolObject, view: PoolView = "in-force"): readonly MuxItem[] {
+  if (pool.active === null) return [];
+  if (view === "in-force") return [poolItem(sources, pool, pool.active)];
+  const item = factsOf(sources, pool, pool.active);
+  const members = item.members.map((member) => (member.silent ? { ...member, weight: 0 } : member));
+  return [withResult(sources, { ...item, members })];
+}
+
+/** Row for one version of the pool. */
+export const poolItem = (sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec): MuxPoolItem =>
+  withResult(sources, factsOf(sources, pool, spec));
+
+const withResult = (sources: ItemSources, item: MuxPoolItem): MuxPoolItem =>
+  sources.featureLevel >= LEVEL_OF.memberFacts ? withStates(item) : withoutFacts(sources, item);
+
+/** The active member as MUXes and hosts know it; undefined: the version has none. */
+export function activeOf({ actives }: ItemSources, pool: PoolObject, spec: BackendPoolSpec): ActiveMember | undefined {
+  if (spec.singleActive === undefined) return undefined;
+  const { epoch = 0, dipId = 0 as DipId, handover } = actives.get(pool.poolId) ?? {};
+  return { epoch, dipId, ...(handover && { waiting: true }), ...(spec.singleActive === "fenced" && { fenced: true }) };
+}
+
+/** Result of the member's probe, if it is not passing. A member that no probe can reach does not wait for one. */
+export function verdictOn(sources: ItemSources, pool: PoolObject, dip: DipRecord): BadVerdict | undefined {
+  const down = sources.health.get(pool.poolId, dip.dipId);
+  if (down?.verdict !== "pending") return down === null ? undefined : (down.verdict ?? "failing");
+  const isLeaving = pool.deleting || memberOf(pool.spec, dip) === undefined;
+  return isLeaving || isProbed(sources, pool, dip) ? "pending" : undefined;
+}
+
+/**
+ * The row without the states of its members. Members without a host are left out, because no packet could reach them.
+ * Former members that drain are included without weight, as backups, so that they do not count as primaries.
+ */
+function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec): MuxPoolItem {
+  const { dips, hosts, drains } = sources;
+  const { poolId, ref } = pool;
+  const active = activeOf(sources, pool, spec);
+  const members: MuxPoolMember[] = [];
+  const records = dips.mustAll(ref.tenant, spec.members);
+  for (const [at, member] of spec.members.entries()) {
+    const dip = records[at]!; // `records` has one item per member
+    const { dipId, locator, hostId } = dip;
+    if (locator === null || hostId === null || !isMeant(member, dip)) continue;
+    const { weight, role, adminState } = member;
+    const host = hosts.must(hostId);
+    const verdict = adminState === "none" && spec.probe !== null ? verdictOn(sources, pool, dip) : undefined;
+    const order = orderOf(member, weight === 0 ? drains.get(poolId, dipId) : null, host.drain !== undefined);
+    const backup = role === "backup" || undefined;
+    const silent = host.isExpired || undefined;
+    const rank = active && at + 1 + (backup ? spec.members.length : 0);
+    const isPlain = (verdict ?? order ?? backup ?? silent ?? rank) === undefined;
+    members.push(isPlain ? { dipId, weight } : { dipId, weight, ...given({ backup, verdict, order, silent, rank }) });
+  }
+  for (const { dipId, isOver } of drains.leftOf(poolId)) {
+    const dip = dips.must(dipId);
+    if (dip.hostId === null || memberOf(spec, dip) !== undefined) continue;
+    const verdict = verdictOn(sources, pool, dip);
+    members.push({ dipId, weight: 0, backup: true, order: isOver ? "drained" : "drain", ...given({ verdict }) });
+  }
+  members.sort((a, b) => a.dipId - b.dipId); // a Maglev table is a function of the set of members
+  return {
+    kind: "pool",
+    poolId,
+    maxMembers: capacityWith(pool, spec),
+    members,
+    ...(spec.failoverPercent === 0 ? {} : { failoverPermille: spec.failoverPercent * 10 }),
+    ...(spec.allDown === "failOpen" ? { failOpen: true } : {}),
+    ...(spec.allDown === "reject" ? { rejects: true } : {}),
+    ...(spec.tcpOnDown === "reset" ? { resetOnProbeDown: true } : {}),
+    ...given({ active }),
+  };
+}
+
+function orderOf(
+  { adminState }: PoolMember,
+  drain: { readonly isOver: boolean } | null,
+  isHostDrained: boolean,
+): MemberOrder | undefined {
+  if (drain?.isOver === true) return "drained";
+  if (adminState === "down") return "down";
+  if (drain !== null || isHostDrained) return "drain";
+  return adminState === "up" ? "up" : undefined;
+}
+
+/**
+ * The row below `LEVEL_OF.memberFacts`, which has only states. Snapshots contain tables that follow from it, so it
+ * never changes. From `LEVEL_OF.lastResort` on, silence is ignored if it would leave no member for new flows.
+ */
+function withoutFacts({ featureLevel }: ItemSources, item: MuxPoolItem): MuxPoolItem {
+  // With `failOpen`, members that are down get flows when none is up. A silent host must not, so there it drains.
+  const isSilentDown = featureLevel >= LEVEL_OF.silentHosts && item.failOpen === undefined;
+  const rowIf = (heedsSilence: boolean): MuxPoolItem => ({
+    ...item,
+    members: item.members.map(({ verdict, order, silent, ...member }): MuxPoolMember => {
+      const isSilent = heedsSilence && silent === true;
+      if (order === "drained") return { ...member, state: MEMBER_ENDED };
+      if (order === "down" || verdict || (isSilent && isSilentDown)) return { ...member, state: MEMBER_DOWN };
+      return order === "drain" || isSilent ? { ...member, state: MEMBER_DRAINING } : member;
+    }),
+  });
+  const row = rowIf(true);
+  if (featureLevel < LEVEL_OF.lastResort || servingMembers(row).length > 0) return row;
+  const lastResort = rowIf(false);
+  return servingMembers(lastResort).length > 0 ? lastResort : row;
+}

@@ -1,0 +1,131 @@
+/**
+ * Applies the rule of `serving-members.ts` to the facts of the Managers and to this MUX's own news from the hosts
+ * (`mux/hosts/host-news.ts`), because the Managers may be slow or gone. A pool is stored as the Managers would send it
+ * if they knew the same. MUXes with the same news therefore have the same Maglev table, and it does not change again
+ * when the Managers agree.
+ *
+ * (V1) A host's word on its own members replaces the verdicts of the Managers, in both directions.
+ * (V2) While this MUX has Managers, they decide which hosts are silent. Its own suspicion resets no flow, and never
+ *      leaves a pool without a member. Without them its probes decide, unless it hears no host of the pool: the fault
+ *      may then be its own.
+ * (V3) The later term of an active member wins, whoever has begun it. This MUX begins one only without Managers, and
+ *      never in a fenced pool.
+ */
+import { isEqual } from "../../lib/core/equal.js";
+import { given } from "../../lib/core/present.js";
+import type { MemberWord } from "../../lib/dataplane/host-probe.js";
+import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
+import { MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { bestMembers, lacksFacts, successorIn, withStates } from "../../lib/dataplane/serving-members.js";
+
+export interface HostNews {
+  readonly hasManagers: boolean;
+  readonly silentHosts: ReadonlySet<number>;
+  /** Hosts that answer this MUX. Empty while it has Managers. */
+  readonly answeringHosts: ReadonlySet<number>;
+  /** Words by host, so that a host speaks only for its own machines, and by `memberKey`. */
+  readonly words: ReadonlyMap<number, ReadonlyMap<string, MemberWord>>;
+}
+
+export const NO_NEWS: HostNews = {
+  hasManagers: true,
+  silentHosts: new Set(),
+  answeringHosts: new Set(),
+  words: new Map(),
+};
+
+export const memberKey = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
+
+export class JudgedPools {
+  news = NO_NEWS;
+  readonly #hostOf: (dipId: number) => number;
+  /** Pools as the Managers sent them, and as they are stored. */
+  readonly #pools = new Map<number, { readonly sent: MuxPoolItem; readonly stored: MuxPoolItem }>();
+
+  constructor(hostOf: (dipId: number) => number) {
+    this.#hostOf = hostOf;
+  }
+
+  get hasNews(): boolean {
+    return !this.news.hasManagers || this.news.silentHosts.size + this.news.words.size > 0;
+  }
+
+  /** Returns the pool in the form in which it is to be stored. */
+  put(sent: MuxPoolItem): MuxPoolItem {
+    const stored = this.#judged(sent);
+    this.#pools.set(sent.poolId, { sent, stored });
+    return stored;
+  }
+
+  remove(poolId: number): void {
+    this.#pools.delete(poolId);
+  }
+
+  /** Term that hosts must learn if they have an earlier one; null: the pool has none that MUXes pass on. */
+  termOf(poolId: number): ActiveTerm | null {
+    const active = this.#pools.get(poolId)?.stored.active;
+    return active === undefined || active.fenced ? null : active;
+  }
+
+  /** Returns the pools that must be stored again, as the Managers sent them. */
+  outdated(): readonly MuxPoolItem[] {
+    return [...this.#pools.values()].flatMap(({ sent, stored }) => (isEqual(this.#judged(sent), stored) ? [] : sent));
+  }
+
+  #judged(sent: MuxPoolItem): MuxPoolItem {
+    if (!this.hasNews && sent.active === undefined) return sent;
+    const { hasManagers, silentHosts } = this.news;
+    const isProbed = sent.members.some((member) => member.verdict ?? this.#wordOn(sent, member)?.verdict);
+    const withFacts = (heedsSilence: boolean): MuxPoolItem => {
+      const members = sent.members.map((member) => this.#member(sent, member, heedsSilence, isProbed));
+      return members.every((member, at) => member === sent.members[at]) ? sent : { ...sent, members };
+    };
+    let pool = withFacts(sent.members.some(({ dipId }) => !silentHosts.has(this.#hostOf(dipId)))); // (V2)
+    if (hasManagers && !bestMembers(pool).some((member) => !member.silent)) pool = withFacts(false); // (V2)
+    pool = this.#withTerm(pool);
+    return pool === sent ? sent : withStates(pool);
+  }
+
+  #member(pool: MuxPoolItem, sent: MuxPoolMember, heedsSilence: boolean, isProbed: boolean): MuxPoolMember {
+    const { hasManagers, silentHosts, answeringHosts } = this.news;
+    const hostId = this.#hostOf(sent.dipId);
+    const isSuspect = heedsSilence && silentHosts.has(hostId);
+    // The Managers, too, let the probed members of a silent host wait for their next probe.
+    const word = this.#wordOn(pool, sent)?.verdict ?? (isSuspect && isProbed && !hasManagers ? "pending" : null);
+    const isBack = sent.silent === true && answeringHosts.has(hostId);
+    if (word === null && !isSuspect && !isBack) return sent;
+    // The Managers may have taken it out for another reason than its probe.
+    if (lacksFacts(sent))
+      return isSuspect && sent.state === MEMBER_DOWN ? { ...sent, verdict: "failing", silent: true } : sent;
+    const { state: _, verdict: stored, order, silent, ...member } = sent;
+    const verdict = word === null || order === "up" || order === "down" ? stored : word; // (V1)
+    const mustNotReset = isSuspect && hasManagers && pool.resetOnProbeDown === true && silent === undefined; // (V2)
+    return {
+      ...member,
+      ...given({
+        verdict: verdict === "passing" ? undefined : verdict,
+        order: mustNotReset && (order ?? "up") === "up" ? "drain" : order,
+        silent: (isSuspect && !mustNotReset) || (silent && !isBack) || undefined,
+      }),
+    };
+  }
+
+  #wordOn({ poolId }: MuxPoolItem, { dipId }: MuxPoolMember): MemberWord | undefined {
+    return this.news.words.get(this.#hostOf(dipId))?.get(memberKey(poolId, dipId));
+  }
+
+  /** (V3) */
+  #withTerm(pool: MuxPoolItem): MuxPoolItem {
+    const { poolId, active, members } = pool;
+    if (active === undefined || active.fenced) return pool;
+    const { hasManagers } = this.news;
+    const heard = members.map((member) => this.#wordOn(pool, member)?.term);
+    let term: ActiveTerm = active;
+    for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
+    if (hasManagers && term === active) return pool;
+    // Nobody would end a wait for the former member.
+    const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
+    const dipId = hasManagers ? null : successorIn(known);
+    return dipId === null ? known : { ...pool, active: { epoch: term.epoch + 1, dipId } };
+  }
+}

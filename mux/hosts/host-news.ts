@@ -1,0 +1,118 @@
+/**
+ * [pure] Collects what this MUX knows about hosts by itself: which of them answer its probes, and their words on their
+ * members. `dataplane/judged-pools.ts` uses it. Normally the Managers know the same first.
+ *
+ * (N1) While this MUX has Managers, a word that its host does not repeat expires. Without them it stays, because it is
+ *      newer than theirs.
+ * (N2) A silent host may have booted. Its members wait for its next word.
+ */
+import { isEqual } from "../../lib/core/equal.js";
+import { hex } from "../../lib/core/hex.js";
+import type { HostProbeMessage, MemberWord, PoolMember } from "../../lib/dataplane/host-probe.js";
+import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
+import { type HostNews, memberKey, NO_NEWS } from "../dataplane/judged-pools.js";
+import type { ProbedHost } from "./probed-host.js";
+
+/** Time in ms from the first lost probe until a host is avoided. The Managers need about 1 s. */
+export const AVOID_MS = 1_200;
+/** The same in a built-in network, whose agents share the cores of one machine. The Managers wait 2 to 3 s there. */
+export const SHARED_MACHINE_AVOID_MS = 4_000;
+/** Time in ms after which a word expires (N1). Hosts repeat theirs every 1 to 2 s. */
+const WORD_MS = 3_500;
+/** Maximum number of words of one host, so that none can fill the memory. The Managers take as many in a report. */
+const WORDS_MAX = 16_384;
+
+export interface NewsOptions {
+  readonly silentAfterMs: number;
+  /** Gets the news when they change. */
+  readonly use: (news: HostNews) => void;
+  /** See `JudgedPools.termOf`. */
+  readonly termOf: (poolId: number) => ActiveTerm | null;
+}
+
+interface Word extends MemberWord {
+  readonly atMs: number;
+  /** Process of the agent, and the version of its knowledge. Null: an agent that names only members that are down. */
+  readonly source: { readonly mark: string; readonly version: number } | null;
+}
+
+export class HostNewsCollector {
+  readonly #options: NewsOptions;
+  readonly #words = new Map<number, Map<string, Word>>();
+  #news = NO_NEWS;
+  #haveWordsChanged = false;
+
+  constructor(options: NewsOptions) {
+    this.#options = options;
+  }
+
+  membersHeard({ hostId, sequence: version, agentMark, members = [] }: HostProbeMessage, nowMs: number): void {
+    const source = { mark: hex(agentMark), version };
+    for (const member of members) this.#put(hostId, { ...member, atMs: nowMs, source });
+  }
+
+  memberIsDown(hostId: number, member: PoolMember, nowMs: number): void {
+    this.#put(hostId, { ...member, verdict: "failing", term: null, atMs: nowMs, source: null });
+  }
+
+  /** Members of the host, each with the term of its pool, where the host knows an earlier one. */
+  termsFor(hostId: number): readonly MemberWord[] {
+    if (this.#news.silentHosts.has(hostId)) return [];
+    return [...(this.#words.get(hostId)?.values() ?? [])].flatMap(({ poolId, dipId, term: known }) => {
+      const term = this.#options.termOf(poolId);
+      const isNews = term !== null && term.epoch > 0 && (known === null || isLaterTerm(term, known));
+      return isNews ? { poolId, dipId, verdict: null, term } : [];
+    });
+  }
+
+  /** Hosts that have sent words. */
+  get speakers(): Iterable<number> {
+    return this.#words.keys();
+  }
+
+  tick(hosts: ReadonlyMap<number, ProbedHost>, hasManagers: boolean, nowMs: number): void {
+    const before = this.#news;
+    const silentHosts = new Set<number>();
+    const answeringHosts = new Set<number>();
+    for (const { hostId, isKnown, verdict, unansweredSinceMs } of hosts.values()) {
+      // An agent that has never answered may be of a build without probes. Only the Managers know that.
+      if (!isKnown && hasManagers) continue;
+      const isSilent = verdict === "silent" && nowMs - unansweredSinceMs >= this.#options.silentAfterMs;
+      if (isSilent || (before.silentHosts.has(hostId) && verdict !== "good")) silentHosts.add(hostId);
+      else if (!hasManagers && isKnown && verdict === "good") answeringHosts.add(hostId);
+    }
+    for (const [hostId, words] of this.#words) {
+      const fellSilent = !hasManagers && silentHosts.has(hostId) && !before.silentHosts.has(hostId);
+      for (const [key, word] of words) {
+        const hasExpired = nowMs - word.atMs >= WORD_MS && (hasManagers || word.source === null); // (N1)
+        if (hasExpired || !hosts.has(hostId)) this.#haveWordsChanged = words.delete(key);
+        else if (fellSilent && word.verdict !== null) this.#put(hostId, { ...word, verdict: "pending" }); // (N2)
+      }
+      if (words.size === 0) this.#words.delete(hostId);
+    }
+    const isSame = isSameSet(silentHosts, before.silentHosts) && isSameSet(answeringHosts, before.answeringHosts);
+    if (isSame && hasManagers === before.hasManagers && !this.#haveWordsChanged) return;
+    this.#haveWordsChanged = false;
+    const words = new Map([...this.#words].map(([hostId, ofHost]) => [hostId, new Map(ofHost)]));
+    this.#news = { hasManagers, silentHosts, answeringHosts, words };
+    this.#options.use(this.#news);
+  }
+
+  /** A restarted agent has no verdict before its first probe. The last one holds until then. */
+  #put(hostId: number, heard: Word): void {
+    const words = this.#words.get(hostId) ?? new Map<string, Word>();
+    this.#words.set(hostId, words);
+    const key = memberKey(heard.poolId, heard.dipId);
+    const before = words.get(key);
+    if (before === undefined && words.size >= WORDS_MAX) return;
+    const { source } = heard;
+    if (source !== null && source.mark === before?.source?.mark && source.version < before.source.version) return;
+    const keeps = heard.verdict === null && before !== undefined && !this.#news.hasManagers;
+    const word = keeps ? { ...heard, verdict: before.verdict } : heard;
+    this.#haveWordsChanged ||= word.verdict !== before?.verdict || !isEqual(word.term, before.term);
+    words.set(key, word);
+  }
+}
+
+const isSameSet = (a: ReadonlySet<number>, b: ReadonlySet<number>): boolean =>
+  a.size === b.size && [...a].every((one) => b.has(one));

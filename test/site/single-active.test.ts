@@ -1,0 +1,224 @@
+/** Pools with one active member (docs/health.md#one-active-member). */
+import { afterEach, describe, expect, it } from "vitest";
+import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, type Session } from "./database-site.js";
+
+/** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
+const AVOIDED_MS = 5_500;
+
+let dbs: DatabaseSite;
+afterEach(() => dbs.stop());
+
+async function start(singleActive: string, pool: Record<string, unknown> = { probe: PORT_PROBE }): Promise<void> {
+  dbs = await DatabaseSite.start(expect.getState().currentTestName ?? "");
+  await dbs.expose({ singleActive, ...pool });
+  await dbs.site.advance(1_500);
+  expect(await dbs.reached()).toEqual(["db1"]);
+}
+
+async function expectAfter(ms: number, ...reached: readonly string[]): Promise<void> {
+  await dbs.site.advance(ms);
+  expect(await dbs.reached()).toEqual(reached);
+}
+
+const expectReset = (sessions: readonly Session[]): void =>
+  expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => "reset"));
+
+const activeLine = async (): Promise<string> => /^.*active.*$/m.exec((await dbs.ananta("pool health db")).out)![0];
+
+describe.each(["available", "fenced"])("a pool that is %s", (promise) => {
+  it("fails over, and traffic does not return by itself", async () => {
+    await start(promise);
+    dbs.db(1).stop();
+    await expectAfter(1_500, "db2");
+    dbs.db(1).start();
+    await expectAfter(10_000, "db2");
+    expect(await activeLine()).toMatch(/10\.0\.2\.1 +host-2 +up +active, epoch 2$/);
+    expect((await dbs.ananta("pool health db")).code).toBe(0);
+  });
+
+  it("resets the idle connections of the former member at both ends before the next one serves", async () => {
+    await start(promise);
+    const sessions = await dbs.sessions();
+    let openAtFirstWrite: number | null = null;
+    dbs.site.add({
+      tick: () => {
+        if (dbs.db(3).writes > 0) openAtFirstWrite ??= dbs.db(1).connections.size;
+      },
+    });
+    const { code, out } = await dbs.ananta("pool switch db host-3");
+    expect({ code, out }).toEqual({ code: 0, out: "backendpool/db switched to 10.0.3.1, epoch 2\n" });
+    expectReset(sessions);
+    await expectAfter(50, "db3");
+    expect(openAtFirstWrite).toBe(0);
+    expect((await dbs.ananta("history")).out).toMatch(/switched .*db/);
+  });
+
+  it("resets the clients of a dead host at their next segment", async () => {
+    await start(promise);
+    const sessions = await dbs.sessions();
+    dbs.site.killHost(1);
+    await expectAfter(4_000, "db2");
+    for (const session of sessions) session.write();
+    await dbs.site.advance(100);
+    expectReset(sessions);
+    await dbs.site.bootHost(1);
+    await expectAfter(3_000, "db2");
+  });
+
+  it("follows the role of a database", async () => {
+    await start(promise, PRIMARY_ONLY);
+    const sessions = await dbs.sessions();
+    dbs.promote(0);
+    await expectAfter(1_200, "refused");
+    expectReset(sessions);
+    dbs.promote(3);
+    await expectAfter(1_200, "db3");
+  });
+
+  it("leaves a member that is drained, and one that leaves the pool", async () => {
+    await start(promise, {});
+    expect((await dbs.ananta("host drain host-1 --reason reboot")).code).toBe(0);
+    await expectAfter(200, "db2");
+    const sessions = await dbs.sessions();
+    expect((await dbs.ananta("pool remove db host-2")).code).toBe(0);
+    await expectAfter(200, "db3");
+    expectReset(sessions);
+  });
+
+  it("keeps its member over a restart of all Managers and of the member's agent", async () => {
+    await start(promise);
+    await dbs.ananta("pool switch db");
+    dbs.killManagers();
+    await dbs.restartManagers();
+    await dbs.site.restartAgent(2);
+    await expectAfter(5_000, "db2");
+  });
+});
+
+describe("an available pool", () => {
+  it("fails over without Managers, and the higher epoch wins when they return", async () => {
+    await start("available");
+    const sessions = await dbs.sessions();
+    dbs.killManagers();
+    await dbs.site.advance(3_000);
+    dbs.db(1).stop();
+    await expectAfter(1_500, "db2");
+    expectReset(sessions);
+    dbs.db(1).start();
+    await expectAfter(3_000, "db2");
+    await dbs.restartManagers();
+    for (let round = 0; round < 50; round++) await expectAfter(100, "db2");
+    expect(await activeLine()).toMatch(/host-2 +up +active, epoch 2$/);
+  });
+
+  it("keeps an epoch of the MUXes over a restart of every process", async () => {
+    await start("available");
+    dbs.killManagers();
+    dbs.site.killHost(1);
+    await expectAfter(AVOIDED_MS, "db2");
+    for (const mux of [1, 2, 3]) dbs.site.killMux(mux);
+    for (const host of [1, 2, 3]) await dbs.site.bootHost(host);
+    await dbs.restartManagers();
+    for (const mux of [1, 2, 3]) await dbs.site.restartMux(mux);
+    await expectAfter(10_000, "db2");
+  });
+
+  it("switches although the former member's host does not hear the Managers", async () => {
+    await start("available");
+    const sessions = await dbs.sessions();
+    dbs.cutFromManagers("host-1");
+    expect((await dbs.ananta("pool switch db")).code).toBe(0);
+    expectReset(sessions); // the MUXes have told that host
+    await expectAfter(0, "db2");
+  });
+});
+
+describe("a fenced pool", () => {
+  it("keeps its connections over a change of the leader", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    dbs.site.managers.kill(dbs.site.managers.leader()!);
+    await expectAfter(5_000, "db1");
+    expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => null));
+  });
+
+  it("stops without a majority, and goes on with it", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    dbs.killManagers();
+    await expectAfter(LEASE_MS + 100, "refused");
+    expectReset(sessions);
+    await dbs.restartManagers();
+    await expectAfter(5_000, "db1");
+  });
+
+  it("lets the next member wait for the lease of a host that the Managers do not hear", async () => {
+    await start("fenced");
+    dbs.cutFromManagers("host-1");
+    const fromMs = dbs.site.nowMs;
+    expect((await dbs.ananta("pool switch db")).code).toBe(0);
+    expect(dbs.site.nowMs - fromMs).toBeGreaterThan(LEASE_MS);
+    await expectAfter(50, "db2");
+  });
+
+  it("fails over when its member's host gets no lease, although the MUXes reach it", async () => {
+    await start("fenced");
+    dbs.cutFromManagers("host-1");
+    await expectAfter(8_000, "db2");
+  });
+
+  it("gives a paused host none of the data that has waited for it", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    dbs.site.world.pause("host-1");
+    for (const session of sessions) session.write();
+    await expectAfter(5_000, "db2");
+    const { writes } = dbs.db(1);
+    dbs.site.world.resume("host-1");
+    await expectAfter(3_000, "db2");
+    expect(dbs.db(1).writes).toBe(writes);
+  });
+
+  it("needs three voters", async () => {
+    dbs = await DatabaseSite.start("one voter", { managers: 1 });
+    await expect(dbs.expose({ singleActive: "fenced" })).rejects.toThrow("fenced needs 3 voting Managers");
+  });
+});
+
+it("the first active member is the first primary in the list, whichever host reports first", async () => {
+  dbs = await DatabaseSite.start("order");
+  const members = [{ dip: DIPS[0], role: "backup" }, { dip: DIPS[2] }, { dip: DIPS[1] }];
+  await dbs.expose({ singleActive: "available", probe: PORT_PROBE, members });
+  await expectAfter(0, "db3");
+});
+
+it("a pool gets an active member, and loses it, under traffic", async () => {
+  dbs = await DatabaseSite.start("change");
+  await dbs.expose({ probe: PORT_PROBE });
+  const sessions = await dbs.sessions(12);
+  await dbs.expose({ probe: PORT_PROBE, singleActive: "available" });
+  await expectAfter(200, "db1");
+  expect(sessions.map(({ end }) => end)).toEqual(sessions.map(({ answer }) => (answer === "db1" ? null : "reset")));
+  await dbs.ananta("edit pool db", { edit: (text) => text.replace(/ *singleActive.*\n/, ""), isTty: true });
+  await expectAfter(200, "db1", "db2", "db3");
+});
+
+it.each([
+  ["pool switch db host-2", /member 10\.0\.2\.1 of BackendPool default\/db is not up/],
+  ["pool switch db", /no other member of BackendPool default\/db is up/],
+  ["pool switch db 10.9.9.9", /10\.9\.9\.9 is no member of BackendPool default\/db/],
+  ["pool switch other", /BackendPool default\/other does not exist/],
+])("%s is refused, and changes nothing", async (words, message) => {
+  await start("available", PRIMARY_ONLY);
+  const { code, err } = await dbs.ananta(words);
+  expect(err).toMatch(message);
+  expect(code).not.toBe(0);
+  await expectAfter(0, "db1");
+});
+
+it("pool switch is refused for a pool whose members share the load", async () => {
+  dbs = await DatabaseSite.start("shared");
+  await dbs.expose({});
+  expect((await dbs.ananta("pool switch db")).err).toContain("has no active member; set spec.singleActive");
+});
