@@ -48,12 +48,12 @@ spec:
     - dip: 10.1.2.1
       port: 8081
       weight: 50
-    # Serves when fewer than half of the others are up.
+    # Serves when fewer than three quarters of the others are up.
     - dip: 10.1.3.1
       role: backup
       adminState: none
   maxMembers: 50
-  failoverPercent: 50
+  failoverPercent: 75
   allDown: failOpen
   tcpOnDown: persist
   drainTimeoutSeconds: 300

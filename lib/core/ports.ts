@@ -40,3 +40,6 @@ export function parsePorts(text: string): PortSpan | null {
 export function portsIn(text: string): PortSpan {
   return parsePorts(text) ?? { first: 0, last: -1, count: 0 };
 }
+
+/** RFC 4787 REQ-5: a NAT keeps a UDP mapping for at least two minutes. Shorter settings count as this. */
+export const UDP_IDLE_SECONDS_MIN = 120;

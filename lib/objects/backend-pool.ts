@@ -52,46 +52,84 @@ const member = record("a member with a dip", {
   ),
 });
 
-const spec = record("a mapping with members and maxMembers", {
-  members: list("members", member, {
-    max: POOL_MEMBERS_MAX,
-    check: checkDips,
-    default: [],
-    isAlwaysShown: true,
-    description: `The DIPs that share the load; at most ${POOL_MEMBERS_MAX}.`,
-  }),
-  maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
-    default: MAX_MEMBERS_DEFAULT,
-    description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${LEVEL_OF.growingPools} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
-  }),
-  failoverPercent: integer("a share in percent", 0, 100, {
-    default: 0,
-    description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
-  }),
-  allDown: choice("an action", ["failOpen", "drop", "reject"], {
-    levels: { reject: LEVEL_OF.allDownReject },
-    default: "failOpen",
-    description: `When no member is up: new flows go to all members, are dropped, or get a TCP reset or "port unreachable". reject needs feature level ${LEVEL_OF.allDownReject} of the cluster.`,
-  }),
-  tcpOnDown: choice("an action", ["persist", "reset"], {
-    default: "persist",
-    description: "TCP flows of a member that goes down: left alone, or reset. UDP flows move to another member.",
-  }),
-  drainTimeoutSeconds: seconds(0, 3_600, {
-    advice: "use 1 to 3600, or 0 to let flows end by themselves",
-    default: 0,
-    description:
-      "How long a member of weight 0, or one that has left the pool, keeps its flows, 1 to 3600 seconds; then both ends of them are reset. 0: until they end by themselves.",
-  }),
-  probe: nullable(probe),
-  securityGroups: groupNames("guard the DIPs"),
-  singleActive: since(
-    LEVEL_OF.singleActive,
-    choice("a promise", ["available", "fenced"], {
-      description: `Only one member serves, until it fails or "ananta pool switch" names another: traffic does not fail back (nopreempt). available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
+const spec = record(
+  "a mapping with members and maxMembers",
+  {
+    members: list("members", member, {
+      max: POOL_MEMBERS_MAX,
+      check: checkDips,
+      default: [],
+      isAlwaysShown: true,
+      description: `The DIPs that share the load; at most ${POOL_MEMBERS_MAX}.`,
     }),
-  ),
-});
+    maxMembers: integer("a number of members", 1, POOL_MEMBERS_MAX, {
+      default: MAX_MEMBERS_DEFAULT,
+      description: `Number of members that the hash table and the minPorts of Vips are planned for, 1 to ${POOL_MEMBERS_MAX}. The pool may outgrow it. Below feature level ${LEVEL_OF.growingPools} it is a limit of at most ${FIXED_MEMBERS_MAX}, fixed at creation.`,
+    }),
+    failoverPercent: integer("a share in percent", 0, 100, {
+      default: 0,
+      description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
+    }),
+    allDown: choice("an action", ["failOpen", "drop", "reject"], {
+      levels: { reject: LEVEL_OF.allDownReject },
+      default: "failOpen",
+      description: `When no member is up: new flows go to all members, are dropped, or get a TCP reset or "port unreachable". reject needs feature level ${LEVEL_OF.allDownReject} of the cluster.`,
+    }),
+    tcpOnDown: choice("an action", ["persist", "reset"], {
+      default: "persist",
+      description: "TCP flows of a member that goes down: left alone, or reset. UDP flows move to another member.",
+    }),
+    drainTimeoutSeconds: seconds(0, 3_600, {
+      advice: "use 1 to 3600, or 0 to let flows end by themselves",
+      default: 0,
+      description:
+        "How long a member of weight 0, or one that has left the pool, keeps its flows, 1 to 3600 seconds; then both ends of them are reset. 0: until they end by themselves.",
+    }),
+    probe: nullable(probe),
+    securityGroups: groupNames("guard the DIPs"),
+    singleActive: since(
+      LEVEL_OF.singleActive,
+      choice("a promise", ["available", "fenced"], {
+        description: `Only one member serves, until it fails or "ananta pool switch" names another: traffic does not fail back (nopreempt). available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
+      }),
+    ),
+  },
+  {
+    needs: [
+      {
+        field: "members.weight",
+        what: "a pool without singleActive; there only 0 counts, and drains the member",
+        isMet: ({ singleActive }, { value }) => singleActive === undefined || value === 0,
+      },
+      {
+        field: "members.adminState",
+        what: "a probe to override; without one, only down counts",
+        isMet: ({ probe }, { value }) => probe !== null || value !== "up",
+      },
+      {
+        field: "failoverPercent",
+        what: "a pool without singleActive",
+        isMet: ({ singleActive }) => singleActive === undefined,
+      },
+      { field: "failoverPercent", what: "a member with role backup", isMet: ({ members }) => members.some(isBackup) },
+      {
+        field: "failoverPercent",
+        what: "to be more than the share of one primary; backups serve anyway when none is up",
+        isMet: ({ members, failoverPercent }) => members.filter((one) => !isBackup(one)).length * failoverPercent > 100,
+      },
+      {
+        field: "tcpOnDown",
+        what: "a probe, or another way for a member to go down",
+        // Below that level, a member of a silent host only drains in a pool that fails open.
+        isMet: ({ probe, allDown, members }, { level }) =>
+          level >= LEVEL_OF.memberFacts ||
+          probe !== null ||
+          allDown !== "failOpen" ||
+          members.some(({ adminState }) => adminState === "down"),
+      },
+    ],
+  },
+);
 
 export type PoolMember = ValueOf<typeof member>;
 export type BackendPoolSpec = ValueOf<typeof spec>;
@@ -110,6 +148,8 @@ export const BACKEND_POOL: Definition<BackendPoolSpec> = {
   },
   wideColumns: { DIPS: ({ members }) => members.map(({ dip, port }) => (port === 0 ? dip : `${dip}:${port}`)) },
 };
+
+const isBackup = ({ role }: PoolMember): boolean => role === "backup";
 
 /** Number of members that plans must allow for. */
 export function plannedMembers({ members, maxMembers }: BackendPoolSpec): number {

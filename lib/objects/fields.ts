@@ -5,6 +5,7 @@
  *   validation of documents, messages   lib/documents/field-schemas.ts, and from it JSON Schema, `explain` and the docs
  *   protobuf messages                   lib/documents/wire.ts
  *   bytes in the log and in snapshots   manager/state/spec-readers.ts
+ *   warnings that it has no effect      needs.ts
  *
  * The log checks only the shape of a spec: names and order of its fields, their types, words and levels. Replicas of
  * different builds must agree on those. Bounds, defaults and `check` apply before the log, and may change at any time.
@@ -74,11 +75,23 @@ export interface ListForm {
   readonly isAlwaysShown?: true;
 }
 
-export interface RecordForm {
+/** Condition without which a value other than the default has no effect. The Managers accept such a value, and warn. */
+export interface Need<Value = unknown, Name extends string = string> {
+  /** A field of the record, or one further inside it, such as "members.weight" for the weight of each member. */
+  readonly field: Name | `${Name}.${string}`;
+  /** Words after "it needs", such as "protocol http or https". */
+  readonly what: string;
+  /** `value` is that of the field, and `level` the feature level of the cluster. */
+  isMet(record: Value, context: { readonly value: unknown; readonly level: number }): boolean;
+}
+
+export interface RecordForm<Value = unknown, Name extends string = string> {
   /** Such as "a mapping with protocol and port". */
   readonly noun: string;
   /** Names of the fields that are stored first. The others follow in their order. */
   readonly storedFirst?: readonly string[];
+  /** If a field has several that are not met, the first one is reported. */
+  readonly needs?: readonly Need<Value, Name>[];
 }
 
 export type Fields = Readonly<Record<string, Field>>;
@@ -195,7 +208,8 @@ export function list<Item extends Field>(
 export function record<Of extends Fields>(
   noun: string,
   fields: Of,
-  options: Options<Readonly<Record<string, never>>> & Omit<RecordForm, "noun"> = {},
+  options: Options<Readonly<Record<string, never>>> &
+    Omit<RecordForm<NoInfer<ValuesOf<Of>>, NoInfer<keyof Of & string>>, "noun"> = {},
 ): Field<ValuesOf<Of>> & { readonly fields: Of } {
   return { type: "record", noun, fields, ...options };
 }

@@ -12,21 +12,32 @@ import { fieldOf, findTwins, isMapping } from "./unchecked.js";
 const ENDPOINTS_MAX = 16;
 const CHECKS_MAX = 4;
 
-const check = record("a mapping with protocol and port", {
-  protocol: choice("a protocol of a check", ["tcp", "http", "https"], {
-    description:
-      "Kind of check: a connection, or a GET request. Redirects are not followed; certificates are not verified.",
-  }),
-  address: host({
-    mayBeLocal: true, // the Managers' settings decide about those
-    absent: "",
-    description: "IP address or host name that is checked, such as that of a database. Left out: that of the endpoint.",
-  }),
-  port: integer("a port", 1, 65_535, { description: "Port that is checked, 1 to 65535." }),
-  path: requestPath,
-  host: hostHeader("http, https: the Host header, and the server name of TLS. Left out: the checked address."),
-  expectedStatus,
-});
+const check = record(
+  "a mapping with protocol and port",
+  {
+    protocol: choice("a protocol of a check", ["tcp", "http", "https"], {
+      description:
+        "Kind of check: a connection, or a GET request. Redirects are not followed; certificates are not verified.",
+    }),
+    address: host({
+      mayBeLocal: true, // the Managers' settings decide about those
+      absent: "",
+      description:
+        "IP address or host name that is checked, such as that of a database. Left out: that of the endpoint.",
+    }),
+    port: integer("a port", 1, 65_535, { description: "Port that is checked, 1 to 65535." }),
+    path: requestPath,
+    host: hostHeader("http, https: the Host header, and the server name of TLS. Left out: the checked address."),
+    expectedStatus,
+  },
+  {
+    needs: (["path", "host", "expectedStatus"] as const).map((field) => ({
+      field,
+      what: "protocol http or https",
+      isMet: ({ protocol }) => protocol !== "tcp",
+    })),
+  },
+);
 
 const checks = (description: string) =>
   list("checks", check, { max: CHECKS_MAX, default: [], description: `${description}; at most ${CHECKS_MAX}.` });
@@ -91,7 +102,18 @@ const spec = record(
       description: `The service in each region; at most ${ENDPOINTS_MAX}.`,
     }),
   },
-  { check: checkAliases },
+  {
+    check: checkAliases,
+    needs: [
+      { field: "endpoints.priority", what: "routing priority", isMet: ({ routing }) => routing === "priority" },
+      { field: "endpoints.weight", what: "routing weight", isMet: ({ routing }) => routing === "weight" },
+      {
+        field: "timeoutSeconds",
+        what: "checks",
+        isMet: (all) => [all, ...all.endpoints].some(({ checks }) => checks.length > 0),
+      },
+    ],
+  },
 );
 
 export type EndpointCheck = ValueOf<typeof check>;

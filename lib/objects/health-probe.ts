@@ -1,9 +1,22 @@
 /** The health probe of a BackendPool. */
 import { LEVEL_OF } from "../core/feature-level.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../core/probe-protocols.js";
-import { choice, type Field, flag, integer, name, port, record, seconds, since, text, type ValueOf } from "./fields.js";
+import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS, type ProbeProtocol, usedSettings } from "../core/probe-protocols.js";
+import {
+  choice,
+  type Field,
+  flag,
+  integer,
+  name,
+  type Need,
+  port,
+  record,
+  seconds,
+  since,
+  text,
+  type ValueOf,
+} from "./fields.js";
 import { expectedStatus, hostHeader, requestPath } from "./http-request.js";
-import type { Complain } from "./problems.js";
+import { alternatives, type Complain } from "./problems.js";
 import { isMapping } from "./unchecked.js";
 
 const payload = (description: string) =>
@@ -32,6 +45,21 @@ const later = <Of extends Field>(field: Of) =>
   });
 
 const QUERY_TYPES = ["A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"] as const;
+
+/** Needs of the fields that only some protocols use. */
+const PROTOCOL_NEEDS = [...new Set(PROBE_PROTOCOL_NAMES.flatMap((name) => PROBE_PROTOCOLS[name].uses))].flatMap(
+  (field): Need<{ readonly protocol: ProbeProtocol }, typeof field>[] => {
+    const users = PROBE_PROTOCOL_NAMES.filter((name) => PROBE_PROTOCOLS[name].uses.includes(field));
+    return [
+      { field, what: `protocol ${alternatives(users)}`, isMet: ({ protocol }) => users.includes(protocol) },
+      {
+        field,
+        what: `feature level ${LEVEL_OF.serviceProbes} of the cluster with this protocol`,
+        isMet: ({ protocol }, { level }) => usedSettings(protocol, level).includes(field),
+      },
+    ];
+  },
+);
 
 export const probe = record(
   "a mapping with protocol",
@@ -103,7 +131,11 @@ export const probe = record(
       }),
     ),
   },
-  { check: checkProbe, description: "Health probe that hosts send to their DIPs. Left out: a DIP is up." },
+  {
+    check: checkProbe,
+    needs: [...PROTOCOL_NEEDS, { field: "queryType", what: "a query", isMet: ({ query }) => query !== undefined }],
+    description: "Health probe that hosts send to their DIPs. Left out: a DIP is up.",
+  },
 );
 
 export type HealthProbe = ValueOf<typeof probe>;

@@ -38,7 +38,21 @@ const rule = record(
       description: "The lowest number that matches decides, 1 to 4096; unique per direction. No match: denied.",
     }),
   },
-  { check: checkPorts },
+  {
+    check: checkPorts,
+    needs: [
+      {
+        field: "peer",
+        what: "direction in; only a prefix matches flows from the DIP",
+        isMet: ({ peer, direction }) => direction === "in" || isPrefix(peer),
+      },
+      {
+        field: "peer",
+        what: "protocol tcp, udp or all, because probes use no ICMP",
+        isMet: ({ peer, protocol }) => peer !== "probe" || protocol !== "icmp",
+      },
+    ],
+  },
 );
 
 const spec = record("a mapping with rules", {

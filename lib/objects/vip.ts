@@ -2,7 +2,7 @@
 import type { IpAddress } from "../core/brands.js";
 import { DESTINATIONS_MAX, EXCEPTIONS_MAX, PRIORITY_MAX } from "../core/destinations.js";
 import { LEVEL_OF } from "../core/feature-level.js";
-import { PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol } from "../core/ports.js";
+import { PORTS_PER_RANGE, PORTS_PER_SPACE, type SnatProtocol, UDP_IDLE_SECONDS_MIN } from "../core/ports.js";
 import type { Definition } from "./definition.js";
 import {
   address,
@@ -97,7 +97,14 @@ const rule = record(
       description: "Flows between VIPs of the site may leave the MUX after the handshake.",
     }),
   },
-  { check: checkPorts },
+  {
+    check: checkPorts,
+    needs: (["idleReset", "fastpath"] as const).map((field) => ({
+      field,
+      what: "a protocol other than udp",
+      isMet: ({ protocol }) => protocol !== "udp",
+    })),
+  },
 );
 
 const inboundNat = record("a mapping with name, protocol, ports, pool and backendPort", {
@@ -181,6 +188,13 @@ const outbound = record(
   },
   {
     storedFirst: ["pools", "minPorts"],
+    needs: [
+      {
+        field: "udpIdleSeconds",
+        what: `at least ${UDP_IDLE_SECONDS_MIN}, the data path's own time (RFC 4787)`,
+        isMet: ({ udpIdleSeconds }) => udpIdleSeconds >= UDP_IDLE_SECONDS_MIN,
+      },
+    ],
     description: "Source NAT for flows that members of these pools open. Left out: none.",
   },
 );
@@ -241,31 +255,41 @@ const reach = choice("a reach", ["global", "region"], {
     "region: only clients in regionNetworks of the Tenant may use the Vip. Needs feature level 4 of the cluster.",
 });
 
-const spec = record("a mapping with address, rules and outbound", {
-  address: address("203.0.113.10", {
-    absent: "",
-    absentSince: LEVEL_OF.addressPools,
-    description: `IPv4 or IPv6 address, unique in the site. Fixed at creation. Left out: one of an AddressPool, which needs feature level ${LEVEL_OF.addressPools} of the cluster.`,
-  }),
-  ...VIP_FIELDS,
-  reach: since(LEVEL_OF.regions, reach) as Field<"region" | undefined>, // the default is not stored
-  securityGroups: groupNames("judge flows through the Vip"),
-  overload,
-  rules: list("rules", rule, {
-    max: RULES_MAX,
-    check: checkRules,
-    default: [],
-    isAlwaysShown: true,
-    description: `Services of the address; at most ${RULES_MAX} rules.`,
-  }),
-  inboundNat: list("inbound NAT rules", inboundNat, {
-    shortNoun: "rules",
-    max: RULES_MAX,
-    default: [],
-    description: "Ports of the Vip that lead to one member each, whatever its health.",
-  }),
-  outbound: nullable(outbound),
-});
+const spec = record(
+  "a mapping with address, rules and outbound",
+  {
+    address: address("203.0.113.10", {
+      absent: "",
+      absentSince: LEVEL_OF.addressPools,
+      description: `IPv4 or IPv6 address, unique in the site. Fixed at creation. Left out: one of an AddressPool, which needs feature level ${LEVEL_OF.addressPools} of the cluster.`,
+    }),
+    ...VIP_FIELDS,
+    reach: since(LEVEL_OF.regions, reach) as Field<"region" | undefined>, // the default is not stored
+    securityGroups: groupNames("judge flows through the Vip"),
+    overload,
+    rules: list("rules", rule, {
+      max: RULES_MAX,
+      check: checkRules,
+      default: [],
+      isAlwaysShown: true,
+      description: `Services of the address; at most ${RULES_MAX} rules.`,
+    }),
+    inboundNat: list("inbound NAT rules", inboundNat, {
+      shortNoun: "rules",
+      max: RULES_MAX,
+      default: [],
+      description: "Ports of the Vip that lead to one member each, whatever its health.",
+    }),
+    outbound: nullable(outbound),
+  },
+  {
+    needs: (["hairpin", "reach", "securityGroups"] as const).map((field) => ({
+      field,
+      what: "rules or inboundNat, because it concerns only flows to the Vip",
+      isMet: (vip: Record<"rules" | "inboundNat", readonly unknown[]>) => vip.rules.length + vip.inboundNat.length > 0,
+    })),
+  },
+);
 
 export type VipRule = ValueOf<typeof rule>;
 export type InboundNatRule = ValueOf<typeof inboundNat>;

@@ -1,6 +1,10 @@
 /** Controllers between an API server in memory and a whole site on virtual time. Each host is a node. */
 import { Controller, type ControllerOptions } from "../../kubernetes/controller.js";
 import { type RawService, readService, type Service } from "../../kubernetes/translate/resources.js";
+import { expect } from "vitest";
+import { operator } from "../../lib/client/methods.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import type { HandlerFilter } from "../site/virtual-managers.js";
 import { type EditableObject, ObjectClient, type ObjectKind } from "../../lib/client/object-client.js";
 import { type MachinePlan, poolObject, WholeSite } from "../site/whole-site.js";
 import { FakeApi } from "./fake-api.js";
@@ -16,6 +20,19 @@ export function newCluster(uid: string): FakeApi {
   return api;
 }
 
+/** Adds the warnings about fields without effect to `found`, for all objects that the Managers accept. */
+const noting =
+  (found: string[]): HandlerFilter =>
+  (handler) => {
+    if (handler.kind !== "unary" || handler.method.path !== operator.apply.path) return handler;
+    const handle: typeof handler.handle = async (request, call) => {
+      const answer = await handler.handle(request, call);
+      found.push(...(answer as ananta.v1.ApplyResponse).warnings.filter((text) => text.includes("has no effect")));
+      return answer;
+    };
+    return { ...handler, handle };
+  };
+
 export class Scene {
   readonly api = newCluster("one");
   readonly site: WholeSite;
@@ -24,7 +41,10 @@ export class Scene {
   /** Client of a person who operates the site. */
   readonly operator: ObjectClient;
 
-  private constructor(site: WholeSite) {
+  readonly #fieldsWithoutEffect: readonly string[];
+
+  private constructor(site: WholeSite, fieldsWithoutEffect: readonly string[]) {
+    this.#fieldsWithoutEffect = fieldsWithoutEffect;
     this.site = site;
     this.operator = this.#connect("person");
   }
@@ -39,7 +59,9 @@ export class Scene {
     pods: readonly (readonly MachinePlan[])[] = [],
   ): Promise<Scene> {
     const hosts = NODE_ADDRESSES.map((address, at) => [address, ...(pods[at] ?? [])]);
-    const scene = new Scene(await WholeSite.start({ name, hosts, muxes: 1, managers: 1 }, poolObject("foreign", [])));
+    const found: string[] = [];
+    const options = { name, hosts, muxes: 1, managers: 1, filter: noting(found) };
+    const scene = new Scene(await WholeSite.start(options, poolObject("foreign", [])), found);
     await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses } }]));
     return scene;
   }
@@ -49,6 +71,7 @@ export class Scene {
     for (const client of this.#clients) client.close();
     await this.site.advance(100);
     await this.site.stop();
+    expect(this.#fieldsWithoutEffect, "the controller writes no field without effect").toEqual([]);
   }
 
   async startController(name = "controller", options: Partial<ControllerOptions> = {}, api = this.api) {

@@ -4,6 +4,7 @@
  */
 import type { VipId } from "../../../lib/core/brands.js";
 import { groupKey, groupsOf } from "../../../lib/core/destinations.js";
+import { UDP_IDLE_SECONDS_MIN } from "../../../lib/core/ports.js";
 import type { HostOutboundItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 import { DestinationFilter, NO_MATCH } from "./destination-filter.js";
@@ -26,9 +27,6 @@ export interface OutboundVip {
   /** The machine gets an error for a first packet that got no port in time. */
   readonly answersExhaustion: boolean;
 }
-
-/** RFC 4787 REQ-5: a NAT keeps a UDP mapping for at least two minutes. Shorter settings count as this. */
-const UDP_IDLE_MIN_MS = 120_000;
 
 const NO_VIPS: readonly OutboundVip[] = [];
 const NO_GROUPS: readonly (readonly OutboundVip[])[] = [];
@@ -113,7 +111,7 @@ function optionsOf(item: HostOutboundItem): Omit<OutboundVip, "vip" | "groupKey"
     vipId,
     isPaired: selection === "paired",
     tcpIdleMs: tcp === undefined ? undefined : tcp * 1_000,
-    udpIdleMs: udp === undefined ? undefined : Math.max(UDP_IDLE_MIN_MS, udp * 1_000),
+    udpIdleMs: udp === undefined ? undefined : Math.max(UDP_IDLE_SECONDS_MIN, udp) * 1_000,
     resetsWhenIdle: idleReset !== false,
     mapsEndpointIndependently: udpMapping === "endpointIndependent",
     holdSeconds: queueSeconds,

@@ -1,6 +1,8 @@
 /** Warnings about the objects of a change that the Managers accept. */
 import { listed } from "../../../lib/core/listed.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { unmetNeeds } from "../../../lib/objects/needs.js";
+import { displayName } from "../../state/apply/object-request.js";
 import { isForMuxes } from "../../state/kinds/index.js";
 import { isMeant } from "../../state/pool-members.js";
 import type { StateMachine } from "../../state/state-machine.js";
@@ -12,12 +14,14 @@ const WARNINGS_MAX = 20;
 /** Warnings about objects that are valid: sentences, at most `WARNINGS_MAX`. */
 export function warningsOf(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
   let unlisted = 0;
-  const warnings = objects.flatMap(({ ref, object }) => {
+  const ofFields = objects.flatMap(({ ref, object }) =>
+    unmetNeeds(object, state.featureLevel).map((text) => `${displayName(ref)}: ${text}`),
+  );
+  const ofSite = objects.flatMap(({ ref, object }) => {
     if (object.kind === "Vip") {
       const { first, count } = state.lentPorts(object.spec, WARNINGS_MAX);
-      const name = `VIP ${ref.tenant}/${ref.name}`;
       unlisted += count - first.length;
-      return first.map((port) => `${name}: ${waitingText(object.spec.address, port, state.clusterTimeMs)}`);
+      return first.map((port) => `${displayName(ref)}: ${waitingText(object.spec.address, port, state.clusterTimeMs)}`);
     }
     if (object.kind !== "BackendPool") return [];
     const withoutHost = object.spec.members.filter((member) => {
@@ -26,8 +30,9 @@ export function warningsOf(objects: readonly ApplyObject[], state: StateMachine)
     });
     if (withoutHost.length === 0) return [];
     const dips = listed(withoutHost.map(({ dip }) => dip));
-    return [`BackendPool ${ref.tenant}/${ref.name}: no host runs ${dips}: no traffic until one registers with it`];
+    return [`${displayName(ref)}: no host runs ${dips}: no traffic until one registers with it`];
   });
+  const warnings = [...ofFields, ...ofSite];
   const concernsMuxes = objects.length === 0 || objects.some(({ object }) => isForMuxes(object.kind));
   if (concernsMuxes && !state.muxes().some((mux) => mux.state === "live"))
     warnings.push("no MUX is live: nothing is in force until one joins");
