@@ -68,6 +68,7 @@ export const SLOW: readonly string[] = [
   "site/edits/edits-under-traffic",
   "site/edits/pool-switch",
   "site/everyday",
+  "site/everyday-probes",
   "site/everyday-races",
   "site/fastpath",
   "site/guarded",

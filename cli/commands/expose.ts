@@ -3,7 +3,7 @@ import { Command, Option } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -169,14 +169,19 @@ function watchServices(context: Context, command: Command, { exposure, done, add
   const poolObject = done.changes[0]!.wanted; // see `planOf`
   const isChanged = done.changes.some(({ change }) => change !== "unchanged");
   const isNew = done.changes[1]?.change === "created";
-  const probedAtMs =
-    client.clock.nowMs() +
-    Math.max(isChanged && exposure.ports.length > 0 ? verdictMs(poolObject) : 0, isNew ? REPORT_MS : 0);
+  const isProbeChanged = done.changes[0]!.fields.some(({ path }) => path.startsWith("spec.probe"));
+  const startMs = client.clock.nowMs();
   return poll(context, { withinMs, everyMs: LOOK_MS }, async () => {
-    const isDue = client.clock.nowMs() >= probedAtMs;
+    const passedMs = client.clock.nowMs() - startMs;
     const [vip, pool] = await Promise.all([readStored(client, exposure.vip), readStored(client, poolObject.ref)]);
     const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
-    const isProbed = isDue && !isInDoubt(address, view);
+    // From that level on a new member is pending. Only the verdicts of a former probe still look like new ones.
+    const mayBeOutdated = (view.featureLevel ?? 0) >= LEVEL_OF.memberFacts ? isProbeChanged : isChanged;
+    const dueMs = Math.max(
+      mayBeOutdated && exposure.ports.length > 0 ? verdictMs(poolObject) : 0,
+      isNew ? REPORT_MS : 0,
+    );
+    const isProbed = passedMs >= dueMs && !isInDoubt(address, view);
     const { traffic } = survivalOf(view);
     const common = {
       unreachable: unreachable(vip, view) ?? (traffic === null ? "no MUX announces it" : null),

@@ -1,4 +1,4 @@
-/** Finds out which machines serve an exposed port. A member is "up" before its first probe, so its host is asked. */
+/** Finds out which machines serve an exposed port. The Managers say who gets new flows, and hosts try the port. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { familyOf } from "../../lib/core/address.js";
@@ -23,10 +23,10 @@ export interface Machine {
   /**
    *   serving      it gets new flows, and its service was seen to take them
    *   unchecked    it gets new flows, and nothing shows whether its service runs
-   *   standby      it gets no new flows while another one serves, and its port is open
+   *   standby      it is meant to get no new flows until it takes over: a backup, a replica, or not the active member
    *   draining     an operator keeps new flows from it
    *   out          it gets no new flows, and cannot serve
-   *   unsettled    MUXes and host disagree, such as before the probe has noticed that the service is down
+   *   unsettled    its first probe is under way, or MUXes and host disagree, as before a probe has noticed a failure
    */
   readonly state: "serving" | "unchecked" | "standby" | "draining" | "out" | "unsettled";
   /** Empty if it gets new flows. */
@@ -44,31 +44,28 @@ export async function machinesAt(
   target: { readonly address: IpAddress; readonly port: ExposedPort | null },
 ): Promise<readonly Machine[]> {
   const { address, port } = target;
-  const findings = port === null ? null : await askHosts(client, pool.ref.tenant, address, port);
+  const findings = port === null ? null : await askHosts(client, pool, address, port);
   const spec = poolSpecIn(pool);
   const members = new Set<string>(spec?.members.map(({ dip }) => dip));
   const setDown = new Set<string>(
     spec?.members.filter(({ adminState }) => adminState === "down").map(({ dip }) => dip),
   );
-  const hasRoles =
-    spec !== null &&
-    (spec.singleActive !== undefined || spec.allDown !== "failOpen") &&
-    pool.status.members.some(({ health }) => health === "up");
   const hosts = new Map(view.hosts.map(({ host }) => [host.name, host]));
   return pool.status.members
     .filter(({ dip }) => members.has(dip))
-    .map(({ dip, host, health, reason }): Machine => {
+    .map(({ dip, host, health, reason, serving, standby }): Machine => {
       const is = (state: Machine["state"], why = ""): Machine => ({ dip, host, state, reason: why });
       if (health === "no-host" || health === "silent") return is("out", reason);
       const trouble = troubleOf(hosts.get(host), port === null ? dip : null);
       if (trouble !== "") return is("unsettled", trouble);
       if (findings === null) return is("serving");
       if (health === "draining" || health === "drained" || setDown.has(dip)) return is("draining", reason);
+      if (health === "pending") return is("unsettled", reason);
       const finding = findings.get(dip) ?? "unchecked";
-      if (health === "down" && finding === "serving" && hasRoles) return is("standby", reason);
-      if (health !== "up") return is(finding === "serving" ? "unsettled" : "out", reason);
-      if (typeof finding !== "object") return is(finding);
-      return is(spec?.probe ? "unsettled" : "out", finding.fault);
+      if (health !== "up" && !standby) return is(finding === "serving" ? "unsettled" : "out", reason);
+      if (typeof finding === "object") return is(spec?.probe && !standby ? "unsettled" : "out", finding.fault);
+      // Managers of older builds do not say who serves.
+      return serving === false ? is("standby", reason === "" ? "stands by" : `stands by (${reason})`) : is(finding);
     });
 }
 
@@ -80,17 +77,19 @@ function troubleOf(host: ananta.v1.HostStatus | undefined, dip: string | null): 
 /** Findings by DIP, for the first 64 members: the Managers check no more. */
 async function askHosts(
   client: Client,
-  tenant: string,
+  { ref: { tenant }, status }: Stored,
   destination: IpAddress,
   { protocol, port }: ExposedPort,
 ): Promise<ReadonlyMap<string, Finding>> {
   const source = { source: CLIENTS[familyOf(destination)], sourcePort: 40_000 };
   const flow = { protocol: protocolNumber(protocol), ...source, destination, destinationPort: port };
   const { response } = await client.read(operator.checkMembers, { flow }, CHECK_LIMITS);
+  const serving = new Set(status.members.flatMap((member) => (member.serving ? member.dip : [])));
   const findingOf = async (member: ananta.v1.MemberCheck): Promise<Finding> => {
     if (!member.answered) return { fault: "its host does not answer" };
+    const isExpected = member.drop === "not_active" && !serving.has(member.dip);
     // Security groups and `reach` may well refuse the imagined client, and let the real ones in.
-    if (!["", "security_group", "outside_region"].includes(member.drop))
+    if (!isExpected && !["", "security_group", "outside_region"].includes(member.drop))
       return { fault: `its host drops new flows: ${member.drop}` };
     return protocol === "tcp" ? tcpFinding(member) : udpFinding(client, tenant, member);
   };

@@ -18,24 +18,30 @@ export interface Service {
 
 const works = ({ state }: Machine): boolean => state === "serving" || state === "unchecked";
 
+const standsBy = ({ state }: Machine): boolean => state === "standby";
+
 /** True if it works on every machine that should get new flows. */
 export const isWhole = ({ unreachable, machines }: Service): boolean =>
   unreachable === null &&
   machines.some(works) &&
-  machines.every((one) => works(one) || one.state === "draining" || one.state === "standby");
+  machines.every((one) => works(one) || standsBy(one) || one.state === "draining");
 
-/** True if waiting will not change the report. */
+/** True if waiting will not change the report. If machines only stand by, one of them is about to take over. */
 export const isSettled = ({ unreachable, machines }: Service): boolean =>
-  unreachable === null && machines.every(({ state }) => state !== "unsettled");
+  unreachable === null &&
+  machines.every(({ state }) => state !== "unsettled") &&
+  (machines.some(works) || !machines.some(standsBy));
+
+const nameOf = ({ dip, host }: Machine): string => (host === "" ? dip : `${dip} on ${host}`);
 
 export function serviceLines(service: Service): readonly string[] {
   const { url, unreachable, machines } = service;
   if (unreachable !== null) return [`${url} is not reachable: ${unreachable}`];
   const others = machines.filter((one) => !works(one));
-  const details = others.slice(0, MACHINES_NAMED_MAX).map(({ dip, host, reason }) => {
-    return `${dip}${host === "" ? "" : ` on ${host}`}: ${reason}`;
-  });
+  const details = others.slice(0, MACHINES_NAMED_MAX).map((one) => `${nameOf(one)}: ${one.reason}`);
   if (others.length > details.length) details.push(`and ${others.length - details.length} more`);
+  const [first, second] = machines.filter(works);
+  if (first && !second && machines.some(standsBy)) details.unshift(`${nameOf(first)}: serves`);
   const unchecked = machines.filter(({ state }) => state === "unchecked").map(({ dip }) => dip);
   if (unchecked.length > 0) details.push(`not checked whether the service runs: ${listed(unchecked)}`);
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";
@@ -44,8 +50,10 @@ export function serviceLines(service: Service): readonly string[] {
 }
 
 function survivalText({ machines, onlyMuxes }: Service): string {
-  const hosts = [...new Set(machines.filter(works).map(({ host }) => host))];
-  if (hosts.length === 0) return "";
+  const hostsOf = (some: readonly Machine[]): readonly string[] => [...new Set(some.map(({ host }) => host))];
+  const serving = hostsOf(machines.filter(works));
+  if (serving.length === 0) return "";
+  const hosts = hostsOf(machines.filter((one) => works(one) || standsBy(one)));
   const onlyHosts = hosts.length === 1 ? hosts : [];
   const weak = [...new Set([...onlyHosts, ...onlyMuxes])].map((server) => {
     const has = [
@@ -54,6 +62,7 @@ function survivalText({ machines, onlyMuxes }: Service): string {
     ];
     return `${server}, which has ${has.join(" and ")}`;
   });
-  if (weak.length === 0) return ", and survives the loss of any one server";
+  if (weak.length === 0)
+    return `, and survives the loss of any one server${serving.length === 1 ? " if a standby takes over" : ""}`;
   return `, but does not survive the loss of ${weak.join(", or of ")}`;
 }
