@@ -1,4 +1,4 @@
-# Health probes for common services (docs/probes.md).
+# Health probes for common services (docs/probes.md). They need feature level 9.
 #
 # Only the primary of Redis is up.
 apiVersion: ananta/v1
@@ -13,7 +13,7 @@ spec:
   probe:
     protocol: tcp
     port: 6379
-    sendText: "INFO replication\r\n"
+    sendText: "INFO replication\r\nQUIT\r\n"
     expectText: "role:master"
 ---
 # The gRPC health protocol. The other ports of the pool's rules must be open, too.

@@ -28,6 +28,7 @@ export const SLOW: readonly string[] = [
   "linux/new-interfaces",
   "linux/paths",
   "linux/places",
+  "linux/probes",
   "linux/routed",
   "linux/unit-capabilities",
   "linux/xdp-io",

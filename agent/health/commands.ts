@@ -1,6 +1,6 @@
 /**
  * Runs the commands of probes. Only the host's settings define them: an object names one, and adds nothing to its
- * arguments. A command has no shell, none of the agent's capabilities and variables, and a process group of its own,
+ * arguments. A command has no shell, none of the agent's capabilities, variables and files, and a process group of its own,
  * which ends with it.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
@@ -12,8 +12,11 @@ const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Number of characters that are kept of each stream of output. */
 const OUTPUT_MAX = 1_024;
 
-/** `commands` returns those that the settings have at this moment. */
-export function commandStarter(commands: () => Readonly<Record<string, ProbeCommand>>): StartCommand {
+/** `commands` returns those that the settings have at this moment. `hideFiles` keeps open files from children. */
+export function commandStarter(
+  commands: () => Readonly<Record<string, ProbeCommand>>,
+  hideFiles?: () => void,
+): StartCommand {
   const groups = new Map<string, string>();
   return ({ command: name = "", port }, address, finished) => {
     const output = { stdout: "", stderr: "" };
@@ -37,6 +40,7 @@ export function commandStarter(commands: () => Readonly<Record<string, ProbeComm
       if (!Object.hasOwn(all, name)) throw new Error("probeCommands in the settings of this host lack it");
       const [program = "", ...words] = commandLine(all[name]!, groups); // checked above
       const env = { PATH, ANANTA_MEMBER_ADDRESS: address, ANANTA_MEMBER_PORT: `${port}` };
+      hideFiles?.();
       const started = spawn(program, words, { cwd: "/", env, detached: true, stdio: ["ignore", "pipe", "pipe"] });
       child = started;
       started.on("error", (error) => fail(`command ${name}: ${error.message}`));

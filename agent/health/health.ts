@@ -14,7 +14,7 @@ import type { ProbedHost } from "../dataplane/probed-host.js";
 import { commandStarter } from "./commands.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
 import { ProbeRunner, type StartCommand } from "./probe-runner.js";
-import { Prober, type ProberOptions } from "./prober.js";
+import { Prober, type ProberOptions, REJECTED_SYN } from "./prober.js";
 import { openTls } from "./tls-session.js";
 
 export interface HealthOptions {
@@ -177,7 +177,7 @@ export class Health {
       });
     });
     if (outcome.ok) return "open";
-    return outcome.port === "closed" ? "refused" : "silent";
+    return outcome.port === "closed" && outcome !== REJECTED_SYN ? "refused" : "silent";
   }
 
   /** Newest changes of the machine's health, oldest first. */

@@ -93,6 +93,9 @@ const SILENCE_MS = 200;
 
 export const CLOSED_WITHOUT_ANSWER = "closed without an answer";
 
+/** "Port unreachable" for TCP comes from a firewall. The port is closed, although a service may listen there. */
+export const REJECTED_SYN: ProbeOutcome = { ok: false, reason: "a firewall refuses the connection", port: "closed" };
+
 /** Codes of "destination unreachable" that firewalls send, by family (RFC 1812 §5.2.7.1, RFC 4443 §3.1). */
 const PROHIBITED = { 4: [9, 10, 13], 6: [1, 5, 6] };
 const FRAGMENTATION_NEEDED = 4;
@@ -101,7 +104,7 @@ const FRAGMENTATION_NEEDED = 4;
 function outcomeOfError(header: PacketHeader, isTcp: boolean): ProbeOutcome | null {
   const { family, icmpType, icmpCode } = header;
   if (isPortUnreachable(header))
-    return { ok: false, reason: isTcp ? "connection refused" : "port unreachable", port: "closed" };
+    return isTcp ? REJECTED_SYN : { ok: false, reason: "port unreachable", port: "closed" };
   if (family === 6 ? icmpType !== 1 : icmpType !== 3 || icmpCode === FRAGMENTATION_NEEDED) return null;
   const isProhibited = PROHIBITED[family === 6 ? 6 : 4].includes(icmpCode);
   return { ok: false, reason: isProhibited ? "a firewall rejects the probe" : "the machine is unreachable" };

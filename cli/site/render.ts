@@ -75,7 +75,7 @@ function processFiles(server: Server, role: Role, settings: Settings): readonly 
   const name = role === "manager" ? `${server.nodeId ?? ""} on ${server.name}` : server.name;
   const hasLowPort = role === "manager" && (settings["dns"] ?? null) !== null;
   const commands = settings["probeCommands"];
-  const switchesUser = isMapping(commands) && Object.values(commands).some((one) => fieldOf(one, "user") !== undefined);
+  const switchesUser = isMapping(commands) && Object.values(commands).some((one) => fieldOf(one, "user") !== null);
   return [
     { path: `etc/ananta/${program}.json`, text: `${JSON.stringify(settings, null, 2)}\n` },
     {

@@ -20,6 +20,13 @@ const SOCK_CLOEXEC = 0x8_0000;
 export const socket = (domain: number, type: number, protocol: number): number =>
   openSocket(domain, type | SOCK_CLOEXEC, protocol);
 export const close = self.func("int close(int)") as (fd: number) => number;
+const SYS_CLOSE_RANGE = 436; // on all architectures; musl and glibc before 2.34 have no function for it
+const CLOSE_RANGE_CLOEXEC = 4;
+const closeRange = self.func("long syscall(long, long, long, long)") as (...words: readonly number[]) => number;
+/** Keeps all open files but the standard streams from child processes. LevelDB opens its files without O_CLOEXEC. */
+export function closeAllOnExec(): void {
+  if (closeRange(SYS_CLOSE_RANGE, 3, 0x7fff_ffff, CLOSE_RANGE_CLOEXEC) < 0) throw new SystemError("close_range");
+}
 export const schedSetScheduler = self.func("int sched_setscheduler(int, int, void*)") as (
   thread: number,
   policy: number,

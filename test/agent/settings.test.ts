@@ -25,6 +25,14 @@ describe("settings of a Host Agent", () => {
     });
   });
 
+  it("define the commands of probes by full paths and plain names of users", () => {
+    const commands = (check: object) => config({ io: { kind: "linux", interface: "eth0" }, probeCommands: { check } });
+    const check = { argv: ["/usr/bin/pg_isready", "-q"], user: "postgres" };
+    expect(commands(check).probeCommands).toEqual({ check });
+    for (const argv of [[], ["pg_isready"]]) expect(() => commands({ argv })).toThrow("the full path of a program");
+    expect(() => commands({ ...check, user: "--help" })).toThrow("is not the name of a user");
+  });
+
   it("identify machines by their interfaces", () => {
     const dips = [{ address: "10.1.0.2", nic: "veth7", locator: "10.0.0.5" }];
     expect(config({ io: { kind: "linux", interface: "eth0" }, dips }).dips).toEqual([

@@ -61,6 +61,17 @@ const HOST_ITEMS: readonly HostItem[] = [
     path: "/",
     host: "",
     expectedStatus: ["200-299"],
+    sendText: "a",
+    expectText: "b",
+    service: "c",
+    query: "d",
+    queryType: "A",
+    command: "e",
+    allPorts: true,
+    served: [
+      { protocol: 6, port: 80 },
+      { protocol: 17, port: 0, vip },
+    ],
   },
   {
     kind: "group",

@@ -14,24 +14,7 @@ import { Endpoint, type TcpApplication, type TcpHandle } from "../../../sandbox/
 import { AgentBench, HOST, upsert } from "../dataplane/agent-kit.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { batchOf, SEED } from "../../packet/packet-kit.js";
-import { probeItem } from "./probe-kit.js";
-
-const KEY = `-----BEGIN PRIVATE KEY-----
-MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgrv881lrfcCmI9Jas
-seIHP6pUXVmh/Y/J2sEhVZ9KqAGhRANCAASBGGth2/WIBcxIu9w4b9BzRvwfmQV2
-UjOfHLF+vUyg5CfoGJfvuH+O3+kRACWfij0j8przlEknl09LzD/M7SIc
------END PRIVATE KEY-----`;
-const CERTIFICATE = `-----BEGIN CERTIFICATE-----
-MIIBgjCCASegAwIBAgIUeb3DULRxxEbR/+uapnuiwmBFvtwwCgYIKoZIzj0EAwIw
-FTETMBEGA1UEAwwKcHJvYmUudGVzdDAgFw0yNjExMjEwNzI0MjNaGA8yMTI2MTAy
-ODA3MjQyM1owFTETMBEGA1UEAwwKcHJvYmUudGVzdDBZMBMGByqGSM49AgEGCCqG
-SM49AwEHA0IABIEYa2Hb9YgFzEi73Dhv0HNG/B+ZBXZSM58csX69TKDkJ+gYl++4
-f47f6REAJZ+KPSPymvOUSSeXT0vMP8ztIhyjUzBRMB0GA1UdDgQWBBSXXOxPw+dp
-2U7lRFxRV3oJzNLbvDAfBgNVHSMEGDAWgBSXXOxPw+dp2U7lRFxRV3oJzNLbvDAP
-BgNVHRMBAf8EBTADAQH/MAoGCCqGSM49BAMCA0kAMEYCIQD0l7fmzFR/Cwm9ncUP
-ZQsSCxHYg927WwTyok4afboWCAIhANUi1/gkZ/5mKispwHLunmN0Hg/3II59nknt
-UqTJtAsC
------END CERTIFICATE-----`;
+import { CERTIFICATE, KEY, probeItem } from "./probe-kit.js";
 
 /** One host with one machine, and the packets between them. */
 class ProbedMachine {

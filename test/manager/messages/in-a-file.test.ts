@@ -177,6 +177,12 @@ const provocations: Readonly<Record<string, string>> = {
   'spec.addresses[0]: "10.0.0.50/24" has bits below its length; write 10.0.0.0/24': addresses("10.0.0.50/24"),
   'spec.addresses[0]: "64.0.0.0/2" has addresses of 127.0.0.0/8, which no service can have': addresses("64.0.0.0/2"),
   'spec.probe.send: "xyz" is not a payload; write bytes as pairs of hex digits, at most 256 bytes': probe("send: xyz"),
+  "spec.probe.sendText: send has the data already; use only one of them": probe("send: aa, sendText: a"),
+  "spec.probe.command: missing; name one of probeCommands in the settings of the hosts":
+    pool("probe: {protocol: command}"),
+  'spec.probe.query: "a..b" is not a DNS name; write it like "db.example.com"': probe("query: a..b"),
+  'spec.probe.service: "a b" is not a service name; use at most 256 characters of ASCII, without spaces':
+    probe("service: a b"),
   'spec.addressSpaces[0]: "10.1.0.0/8" has bits below its length; write 10.0.0.0/8': `${head("Tenant")} {addressSpaces: [10.1.0.0/8]}}`,
   'spec.rules[0].peer: "web" is not a peer; use a prefix as in 203.0.113.0/24, "sg:NAME" or "probe"': group(
     "protocol: tcp, priority: 1, peer: web",

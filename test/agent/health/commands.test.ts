@@ -1,0 +1,91 @@
+// The commands of probes, as real processes.
+import { closeSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, expect, it, onTestFinished } from "vitest";
+import type { ProbeCommand } from "../../../agent/config.js";
+import { commandStarter } from "../../../agent/health/commands.js";
+import type { ProbeOutcome } from "../../../agent/health/monitor.js";
+import { serverFiles } from "../../../cli/site/render.js";
+import { siteSchema } from "../../../cli/site/site-schema.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { until } from "../../kit/until.js";
+import { probeItem } from "./probe-kit.js";
+
+function start(check: ProbeCommand, command = "check", hideFiles?: () => void) {
+  let finished: (outcome: ProbeOutcome) => void = () => undefined;
+  const result = new Promise<string>(
+    (resolve) => (finished = (outcome) => resolve(outcome.ok ? "up" : outcome.reason)),
+  );
+  const probe = probeItem({ protocol: "command", command });
+  return { result, ...commandStarter(() => ({ check }), hideFiles)(probe, "10.0.0.1" as IpAddress, finished) };
+}
+const script = (text: string): ProbeCommand => ({ argv: ["/bin/sh", "-c", text] });
+
+describe.runIf(process.platform === "linux")("a command", () => {
+  it.each([
+    ["echo fine", "up"],
+    ["printf '\\n a \\033replica\\nmore'; echo noise >&2; exit 1", "a  replica"],
+    ["echo no socket >&2; exit 2", "no socket"],
+    ["exit 3", "command check ended with status 3"],
+    ["kill -9 $$", "command check ended with SIGKILL"],
+    ['echo "$ANANTA_MEMBER_ADDRESS $ANANTA_MEMBER_PORT ${VITEST-none}"; false', "10.0.0.1 8080 none"],
+    ["head -c 5000000 /dev/zero", "up"],
+    ["sleep 1000 &", "up"],
+  ])("%j gives %j", async (text, reason) => {
+    expect(await start(script(text)).result).toBe(reason);
+  });
+
+  it("gets its arguments without a shell", async () => {
+    expect(await start({ argv: ["/bin/sh", "-c", 'echo "$0"; false', "$(id); *"] }).result).toBe("$(id); *");
+  });
+
+  it("fails if its name, its program or its user is unknown", async () => {
+    expect(await start(script(""), "constructor").result).toBe(
+      "command constructor: probeCommands in the settings of this host lack it",
+    );
+    expect(await start({ argv: ["/no/such"] }).result).toContain("/no/such: No such file");
+    expect(await start({ ...script(""), user: "no-such" }).result).toBe("command check: this host has no user no-such");
+  });
+
+  it("inherits no file that a library has opened without O_CLOEXEC", async () => {
+    const { default: koffi } = await import("koffi");
+    const { closeAllOnExec } = await import("../../../lib/linux/system.js");
+    const fd = (koffi.load(null).func("int dup(int)") as (fd: number) => number)(0);
+    onTestFinished(() => closeSync(fd));
+    const check = script(`test ! -e /proc/$$/fd/${fd}`);
+    expect(await start(check).result).toBe("command check ended with status 1");
+    expect(await start(check, "check", closeAllOnExec).result).toBe("up");
+  });
+
+  it("ends with its children at the timeout", async () => {
+    const folder = mkdtempSync(join(tmpdir(), "ananta-command-"));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = join(folder, "pid");
+    const running = start(script(`sleep 1000 & echo $! >${file}.new; mv ${file}.new ${file}; wait`));
+    await until(() => existsSync(file));
+    const program = `/proc/${readFileSync(file, "utf8").trim()}/exe`;
+    expect(existsSync(program)).toBe(true);
+    running.expire();
+    expect(await running.result).toBe("command check timed out");
+    await until(() => !existsSync(program));
+  });
+
+  it.runIf(process.getuid?.() === 0)("runs as its user, without capabilities", async () => {
+    const check = { ...script("echo $(id -un) $(grep CapEff /proc/self/status); false"), user: "nobody" };
+    expect(await start(check).result).toBe("nobody CapEff: 0000000000000000");
+  });
+});
+
+it.each([
+  [undefined, false],
+  ["postgres", true],
+])("the unit of an agent may change the user only for a command that names one: %s", (user, may) => {
+  const servers = [{ name: "a", address: "10.0.0.1", roles: ["host"] }];
+  const site = siteSchema.parse({ clusterId: "0".repeat(32), interface: "eth0", servers });
+  const files = serverFiles(site, site.servers[0]!, () => ({ probeCommands: { check: { ...script(""), user } } }));
+  const unit = files.find(({ path }) => path.endsWith("ananta-agent.service"))?.text;
+  expect(
+    /^AmbientCapabilities=CAP_NET_ADMIN.*$/m.exec(unit ?? "")?.[0].endsWith("CAP_SETUID CAP_SETGID CAP_KILL"),
+  ).toBe(may);
+});
