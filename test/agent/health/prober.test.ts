@@ -275,7 +275,9 @@ describe("reports", () => {
     machine.vm.listen(8_080 as Port, answering(""));
     machine.run(3);
     const changes = machine.reports.filter(({ whole, members }) => !whole && members.length > 0);
-    expect(changes).toEqual([{ members: [{ poolId: 1, dipId: 1, healthy: true, reason: "" }], whole: false }]);
+    expect(changes).toEqual([
+      { members: [{ poolId: 1, dipId: 1, healthy: true, reason: "", verdict: "passing" }], whole: false },
+    ]);
     machine.run(20);
     expect(machine.reports.filter(({ whole }) => whole).length).toBeGreaterThanOrEqual(4);
     const before = machine.reports.length;
