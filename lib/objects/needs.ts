@@ -5,11 +5,12 @@ import { definitionOf, type ObjectSpec } from "./kinds.js";
 import { formatPath, type PathKey } from "./problems.js";
 import { isMapping } from "./unchecked.js";
 
-/** A value within a spec. */
+/** A value within a spec. Its path is built only for a warning, because a pool has thousands of values. */
 interface Place {
   readonly field: Field;
   readonly value: unknown;
-  readonly path: readonly PathKey[];
+  readonly key: PathKey;
+  readonly parent: Place | null;
 }
 
 /**
@@ -20,39 +21,49 @@ export function unmetNeeds({ kind, spec }: ObjectSpec, level: number): readonly 
   const unmet = new Map<string, { readonly first: Place; readonly need: Need; count: number }>();
   const visit = (record: Place): void => {
     if (record.field.type !== "record") return;
-    for (const need of record.field.needs ?? []) {
-      for (const place of placesAt(record, need.field.split("."))) {
-        if (!isStated(place) || need.isMet(record.value, { value: place.value, level })) continue;
-        const key = place.path.filter((part) => typeof part === "string").join();
-        const known = unmet.get(key) ?? { first: place, need, count: 0 };
+    for (const need of record.field.needs ?? [])
+      follow(record, need.field.split("."), (place) => {
+        if (!isStated(place) || need.isMet(record.value, { value: place.value, level })) return;
+        const name = String(pathOf(place).filter((key) => typeof key === "string"));
+        const known = unmet.get(name) ?? { first: place, need, count: 0 };
         if (known.need === need) known.count++;
-        unmet.set(key, known);
-      }
-    }
-    for (const [name, { type }] of Object.entries(record.field.fields))
-      if (type === "record" || type === "list") for (const inner of inside(record, name).flatMap(items)) visit(inner);
+        unmet.set(name, known);
+      });
+    for (const [name, inner] of Object.entries(record.field.fields))
+      if (hasNeeds(inner)) follow(record, [name], (place) => eachRecord(place, visit));
   };
-  visit({ field: definitionOf(kind).spec, value: spec, path: ["spec"] });
+  visit({ field: definitionOf(kind).spec, value: spec, key: "spec", parent: null });
   return [...unmet.values()].map(({ first, need, count }) => {
     const more = count > 1 ? ` (and ${count - 1} more)` : "";
-    return `${formatPath(first.path)}${more} has no effect; it needs ${need.what}`;
+    return `${formatPath(pathOf(first))}${more} has no effect; it needs ${need.what}`;
   });
 }
+
+const pathOf = ({ key, parent }: Place): readonly PathKey[] => (parent === null ? [key] : [...pathOf(parent), key]);
 
 const isStated = ({ field, value }: Place): boolean =>
   value !== undefined && !isEqual(value, field.default ?? field.absent);
 
-/** Follows the names through records, and through all items of lists. */
-const placesAt = (record: Place, names: readonly string[]): readonly Place[] =>
-  names.reduce((places, name) => places.flatMap(items).flatMap((place) => inside(place, name)), [record]);
-
-function inside({ field, value, path }: Place, name: string): Place[] {
-  const inner = field.type === "record" ? field.fields[name] : undefined;
-  return inner !== undefined && isMapping(value) ? [{ field: inner, value: value[name], path: [...path, name] }] : [];
+function hasNeeds(field: Field): boolean {
+  if (field.type === "list") return hasNeeds(field.item);
+  return field.type === "record" && (field.needs !== undefined || Object.values(field.fields).some(hasNeeds));
 }
 
-function items(place: Place): Place[] {
-  const { field, value, path } = place;
-  if (field.type !== "list" || !Array.isArray(value)) return [place];
-  return value.map((item: unknown, at) => ({ field: field.item, value: item, path: [...path, at] }));
+/** Calls `action` for each value at the end of these names. Lists on the way count with all their items. */
+function follow(start: Place, names: readonly string[], action: (place: Place) => void): void {
+  const [key, ...rest] = names;
+  if (key === undefined) action(start);
+  else
+    eachRecord(start, (parent) => {
+      const field = parent.field.type === "record" ? parent.field.fields[key] : undefined;
+      if (field && isMapping(parent.value)) follow({ field, value: parent.value[key], key, parent }, rest, action);
+    });
+}
+
+/** Calls `action` for a record that is not left out, or for each one of a list. */
+function eachRecord(place: Place, action: (record: Place) => void): void {
+  const { field, value } = place;
+  if (field.type === "list" && Array.isArray(value))
+    value.forEach((item: unknown, key) => action({ field: field.item, value: item, key, parent: place }));
+  else if (isMapping(value)) action(place);
 }

@@ -23,6 +23,15 @@ const stored = async (name: string) => (await http(`GET ${POOLS}/${name}`)).json
 const statusOf = async (...given: Parameters<typeof http>) => (await http(...given)).status;
 
 describe("an object", () => {
+  test("with a field that has no effect is accepted, with a warning", async () => {
+    const body = { spec: { failoverPercent: 50 } };
+    const { status, headers } = await http(`PUT ${POOLS}/idle?dryRun=true`, { body });
+    expect(status).toBeLessThan(300);
+    expect(headers["warning"]).toContain(
+      '299 - "BackendPool default/idle: spec.failoverPercent has no effect; it needs a member with role backup"',
+    );
+  });
+
   test("is created, read, replaced and deleted", async () => {
     const body = { spec: { members: [{ dip: "10.0.0.1" }] } };
     const created = await http(`PUT ${POOLS}/life`, { body });
