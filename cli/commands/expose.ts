@@ -53,7 +53,7 @@ Examples:
 
 Probes; without a port they take the first exposed one:
   tcp://:6379?send=INFO%0D%0A&expect=role:master    also tls, udp
-  udp://:123?sendHex=1b00&expectHex=1c              also tcp, tls
+  udp://:9000?sendHex=01ff&expectHex=02             also tcp, tls
   https://NAME:8443/path?status=200-399&expect=ok   also http
   grpc://:50051/SERVICE                             also grpcs
   dns://:53/example.com?type=AAAA
@@ -101,15 +101,18 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const output = new ChangeOutput(context, command);
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed } = await watchServices(context, command, { exposure, done, address, withinMs }).catch(
-    afterChange(context),
-  );
+  const { services, isProbed, featureLevel } = await watchServices(context, command, {
+    exposure,
+    done,
+    address,
+    withinMs,
+  }).catch(afterChange(context));
   if (!isProbed) {
     context.notify(`${address} is in force, but its checks take longer than ${options.within}; repeat the command`);
     return EXIT.unhealthy;
   }
   for (const line of services.flatMap(serviceLines)) output.say(line);
-  const objects = { pool: done.changes[0]!.wanted, vip: done.changes[1]!.wanted };
+  const objects = { pool: done.changes[0]!.wanted, vip: done.changes[1]!.wanted, featureLevel };
   const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
   if (warning !== null) context.notify(`${context.paintError("warning:")} ${warning}`);
   if (services.every(isWhole)) return EXIT.ok;
@@ -175,8 +178,9 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     const passedMs = client.clock.nowMs() - startMs;
     const [vip, pool] = await Promise.all([readStored(client, exposure.vip), readStored(client, poolObject.ref)]);
     const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
+    const featureLevel = view.featureLevel ?? FEATURE_LEVEL_FIRST;
     // From that level on a new member is pending. Only the verdicts of a former probe still look like new ones.
-    const mayBeOutdated = (view.featureLevel ?? 0) >= LEVEL_OF.memberFacts ? isProbeChanged : isChanged;
+    const mayBeOutdated = featureLevel >= LEVEL_OF.memberFacts ? isProbeChanged : isChanged;
     const dueMs = Math.max(
       mayBeOutdated && exposure.ports.length > 0 ? verdictMs(poolObject) : 0,
       isNew ? REPORT_MS : 0,
@@ -193,7 +197,7 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       services.push({ ...common, url: port ? urlOf(address, port) : address, isOutbound: port === null, machines });
     }
     const isOver = isProbed && services.every(isSettled);
-    return { services, isProbed, awaited: isOver ? null : "checking the address and the machines" };
+    return { services, isProbed, featureLevel, awaited: isOver ? null : "checking the address and the machines" };
   });
 }
 

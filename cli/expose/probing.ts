@@ -1,16 +1,24 @@
 /** Finds exposed TCP ports whose failure no probe would notice. Without `allPorts` a probe watches one port. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 
-/** Returns a warning with its remedy, or null. `pool` and `vip` are the objects after the change. */
+/** The objects after the change, and the level of their cluster. */
+interface Exposed {
+  readonly pool: ApplyObject;
+  readonly vip: ApplyObject;
+  readonly featureLevel: number;
+}
+
+/** Returns a warning with its remedy, or null. */
 export async function probeWarning(
   client: Client,
   exposure: Exposure,
-  { pool, vip }: { readonly pool: ApplyObject; readonly vip: ApplyObject },
+  { pool, vip, featureLevel }: Exposed,
 ): Promise<string | null> {
   const spec = poolSpecIn(pool);
   const rules = exposure.ports
@@ -26,9 +34,13 @@ export async function probeWarning(
   const others = rules.filter(({ backendPort }) => probed.some((port) => port !== backendPort));
   if (others.length === 0) return null;
   const ports = others.map(({ port }) => port).join(", ");
+  const remedy =
+    featureLevel >= LEVEL_OF.serviceProbes
+      ? `to watch all ports, set probe.allPorts with ananta edit pool ${name}`
+      : "for a probe of its own, expose a port with --pool NAME --to MACHINES";
   return (
     `pool ${name} probes only port ${probed.join(" or ")} of its machines, so a failure of ${ports} alone goes ` +
-    "unnoticed; for a probe of its own, expose a port with --pool NAME --to MACHINES"
+    `unnoticed; ${remedy}`
   );
 }
 

@@ -97,6 +97,14 @@ test("a machine gets no new connections when another port of its address closes"
   expect(await answerers()).toEqual(["10.0.0.11"]);
 });
 
+test("a stored probe that watches one port stays, with a warning about the next port", async () => {
+  const { ok, run } = await begin("one port");
+  expect((await run("expose web --port 80,443:8080 --to host-1 --probe tcp?allPorts=false")).err).toBe("");
+  expect((await run("expose web --port 443")).err).toMatch(/only port 80 .* set probe.allPorts with ananta edit pool/);
+  await ok("expose web --port 443 --probe tcp");
+  expect((await run("expose web --port 443")).err).toBe("");
+});
+
 test.each([8, 9])("a new UDP pool is probed from level 9 on: level %i", async (featureLevel) => {
   const { site, ok } = await begin("UDP", { featureLevel });
   site.machine(1).listenUdp(53 as Port, identityEcho);
