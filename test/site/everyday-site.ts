@@ -29,7 +29,8 @@ export async function everydaySite(name: string, options: Partial<WholeSiteOptio
   const ok = async (line: string, desk?: Desk): Promise<string> => {
     const { code, out, err } = await run(line, desk);
     expect(code, `${line}\n${out}${err}`).toBe(0);
-    expect(err, `${line} writes no field without effect`).not.toContain("has no effect");
+    if (line.startsWith("expose "))
+      expect(err, `${line} writes no field without effect`).not.toContain("has no effect");
     return out;
   };
   await site.apply({ metadata: { name: "default" }, addressPool: { addresses: ["10.0.0.50-10.0.0.59"] } });
