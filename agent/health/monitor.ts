@@ -4,8 +4,8 @@
  *     no verdict --first result--> healthy --unhealthyThreshold failures in a row--> unhealthy
  *                                          <--healthyThreshold successes in a row--
  *
- * (M1) The first probe of a member starts at once. Later ones start exactly `intervalSeconds` apart, spread over a
- *      second, and never overlap.
+ * (M1) The first probe of a member starts at once. The second comes up to a second early, which spreads the members.
+ *      Later ones start exactly `intervalSeconds` apart. Probes never overlap.
  * (M2) Only consecutive results count: a success ends a series of failures, and a failure ends a series of successes.
  * (M3) Late results do not count: the attempt has timed out, or the probe was changed.
  * (M4) The first result of a probe decides, except that a member that may be up needs `unhealthyThreshold` failures:
@@ -158,7 +158,7 @@ export class HealthMonitor {
       member.nextMs += intervalMs; // (M1): counted from when it was due, so that delays do not add up
       // after a pause of the process there is no burst of probes
       if (member.nextMs <= nowMs) member.nextMs = nowMs + intervalMs;
-      if (member.isFirst) member.nextMs += this.#random.below(SECOND_MS);
+      if (member.isFirst) member.nextMs -= this.#random.below(Math.min(SECOND_MS, intervalMs / 2));
       starts.push({ probe, attempt: member.attempt });
     }
     return starts;

@@ -8,7 +8,8 @@ import { SEED } from "../../packet/packet-kit.js";
 import { probeItem } from "./probe-kit.js";
 
 const OK: ProbeOutcome = { ok: true };
-const REFUSED: ProbeOutcome = { ok: false, reason: "connection refused" };
+const REFUSED: ProbeOutcome = { ok: false, reason: "connection refused", port: "closed" };
+const UP = { poolId: 1, dipId: 1, healthy: true, verdict: "passing", reason: "" };
 
 /** Lets `seconds` pass in steps of 50 ms. Every attempt ends at once with `outcome`, or never when it is null. */
 function run(monitor: HealthMonitor, fromMs: number, seconds: number, outcome: ProbeOutcome | null): number[] {
@@ -22,6 +23,14 @@ function run(monitor: HealthMonitor, fromMs: number, seconds: number, outcome: P
   return startedMs;
 }
 
+let laterMs = 0;
+/** Ends one probe of the only member with each outcome, and returns its verdict after each. */
+const verdictsAfter = (monitor: HealthMonitor, ...outcomes: readonly ProbeOutcome[]) =>
+  outcomes.map((outcome) => {
+    for (const { probe, attempt } of monitor.due((laterMs += 60_000))) monitor.finished(probe, attempt, outcome);
+    return monitor.states()[0]?.verdict ?? null;
+  });
+
 const newMonitor = (...probes: readonly HostProbeItem[]): HealthMonitor => {
   const monitor = new HealthMonitor(createRandom(SEED));
   monitor.setProbes(probes, 0);
@@ -29,33 +38,50 @@ const newMonitor = (...probes: readonly HostProbeItem[]): HealthMonitor => {
 };
 
 describe("the health monitor", () => {
-  it("starts probes exactly one interval apart, the first within a second", () => {
-    const started = run(newMonitor(probeItem()), 0, 60, OK);
-    expect(started[0]).toBeLessThanOrEqual(1_000);
-    expect(started).toHaveLength(12);
-    for (let i = 1; i < started.length; i++) expect(started[i]! - started[i - 1]!).toBeCloseTo(5_000, -2);
+  it("starts the first probe at once, the second up to a second early, and later ones an interval apart", () => {
+    const [first, ...later] = run(newMonitor(probeItem()), 0, 59, OK);
+    expect(first).toBe(0);
+    expect(later[0]).toBeGreaterThanOrEqual(4_000);
+    expect(later[0]).toBeLessThanOrEqual(5_000);
+    for (let i = 1; i < later.length; i++) expect(later[i]! - later[i - 1]!).toBe(5_000);
   });
 
-  it("reports nothing before the first threshold is reached, then healthy once", () => {
+  it("starts the first probes of many members in several turns", () => {
+    const monitor = newMonitor(...Array.from({ length: 100 }, (_, at) => probeItem({ dipId: (at + 1) as DipId })));
+    expect([0, 20, 40].map((nowMs) => monitor.due(nowMs).length)).toEqual([64, 36, 0]);
+  });
+
+  it("reports the first success at once, and no later one", () => {
     const monitor = newMonitor(probeItem());
-    run(monitor, 0, 5, OK);
-    expect(monitor.changes()).toEqual([]);
-    run(monitor, 5_000, 5, OK);
-    expect(monitor.changes()).toEqual([{ poolId: 1, dipId: 1, healthy: true, reason: "" }]);
-    run(monitor, 10_000, 60, OK);
+    run(monitor, 0, 1, OK);
+    expect(monitor.changes()).toEqual([UP]);
+    run(monitor, 1_000, 60, OK);
     expect(monitor.changes()).toEqual([]);
   });
 
-  it("reports unhealthy with a reason within threshold x interval, and healthy again after its threshold", () => {
+  it("reports unhealthy with a reason after its threshold, and healthy again after the other one", () => {
     const monitor = newMonitor(probeItem());
-    run(monitor, 0, 10, OK);
-    monitor.changes();
-    run(monitor, 10_000, 10, REFUSED);
-    expect(monitor.changes(), "two failures of three").toEqual([]);
-    run(monitor, 20_000, 5, REFUSED);
-    expect(monitor.changes()).toEqual([{ poolId: 1, dipId: 1, healthy: false, reason: "connection refused" }]);
-    run(monitor, 25_000, 10, OK);
-    expect(monitor.changes()).toEqual([{ poolId: 1, dipId: 1, healthy: true, reason: "" }]);
+    expect(verdictsAfter(monitor, OK, REFUSED, REFUSED)).toEqual(["passing", "passing", "passing"]);
+    expect(verdictsAfter(monitor, REFUSED)).toEqual(["closed"]);
+    expect(monitor.states()).toEqual([{ ...UP, healthy: false, verdict: "closed", reason: "connection refused" }]);
+    expect(verdictsAfter(monitor, OK, OK)).toEqual(["closed", "passing"]);
+  });
+
+  it.each([
+    ["new", null, ["closed", "closed", "closed"]],
+    ["booted", "pending", ["closed", "closed", "closed"]],
+    ["inherited", null, [null, null, "closed"]],
+  ] as const)("judges the first failures of a member that is %s", (origin, before, after) => {
+    const monitor = new HealthMonitor(createRandom(SEED));
+    monitor.setProbes([probeItem()], 0, origin);
+    expect(monitor.states()[0]?.verdict ?? null).toBe(before);
+    expect(verdictsAfter(monitor, REFUSED, REFUSED, REFUSED)).toEqual(after);
+  });
+
+  it("changes what it knows about a port only after as many equal results as take a member out", () => {
+    const wrong: ProbeOutcome = { ok: false, reason: "status 503", port: "open" };
+    const verdicts = verdictsAfter(newMonitor(probeItem()), wrong, REFUSED, wrong, REFUSED, REFUSED, REFUSED);
+    expect(verdicts).toEqual(["failing", "failing", "failing", "failing", "failing", "closed"]);
   });
 
   // A known mistake of other systems: failures counted over a lifetime finally mark a healthy member as down.
@@ -77,7 +103,7 @@ describe("the health monitor", () => {
     const [{ probe, attempt }] = monitor.due(1_000) as [{ probe: HostProbeItem; attempt: number }];
     monitor.due(3_000);
     monitor.finished(probe, attempt, OK);
-    expect(monitor.changes()).toEqual([{ poolId: 1, dipId: 1, healthy: false, reason: "timed out" }]);
+    expect(monitor.changes()).toEqual([{ ...UP, healthy: false, verdict: "unanswered", reason: "timed out" }]);
   });
 
   it("does not repeat missed probes after a pause of the process", () => {
@@ -92,7 +118,7 @@ describe("the health monitor", () => {
     expect(monitor.changes()).toHaveLength(2);
     const changed = probeItem({ port: 9_000, unhealthyThreshold: 1 });
     monitor.setProbes([changed], 10_000);
-    expect(monitor.states()).toEqual([{ poolId: 1, dipId: 1, healthy: true, reason: "" }]);
+    expect(monitor.states()).toEqual([UP]);
     expect(monitor.due(10_000).map(({ probe }) => probe.port)).toEqual([9_000]);
   });
 });

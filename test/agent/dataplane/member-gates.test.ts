@@ -1,0 +1,86 @@
+// A member of a pool with one active member gets packets only while its gate is open.
+import { expect, it } from "vitest";
+import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import type { HostEndpointItem, HostGateItem } from "../../../lib/dataplane/host-items.js";
+import { read, tcp } from "../../packet/packet-kit.js";
+import { AgentBench, DIP, dipItem, endpointItem, muxItem, remove, upsert, VIP } from "./agent-kit.js";
+import { Kernel } from "./fake-kernel.js";
+
+const CLIENT = "198.51.100.7:40000";
+const TERM = { poolId: 1 as PoolId, epoch: 1, dipId: 1 as DipId };
+const KNOWN_AFTER_MS = 300;
+
+const gate = (active: Partial<HostGateItem["active"]> = {}): HostGateItem => ({
+  kind: "gate",
+  poolId: TERM.poolId,
+  dipId: TERM.dipId,
+  active: { epoch: 1, dipId: TERM.dipId, ...active },
+});
+
+function benchOf(item: HostGateItem, port = 80) {
+  const kernel = new Kernel();
+  const endpoint = { ...(endpointItem(port, port) as HostEndpointItem), poolId: TERM.poolId };
+  const bench = new AgentBench([dipItem(1), muxItem(), endpoint, item], { kernel });
+  bench.elapse(20);
+  return { bench, kernel, gates: bench.agent.gates };
+}
+
+function connect(bench: AgentBench): void {
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 })).toMachine).toHaveLength(1);
+  bench.fromMachine(tcp(`${DIP}:80`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
+  bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
+  bench.elapse(KNOWN_AFTER_MS);
+}
+
+it.each(["S", "A"])("a standby gets no segment (%s), and its client a reset", (flags) => {
+  const { bench } = benchOf(gate({ dipId: 2 as DipId }));
+  const { toMachine, toWire } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, flags));
+  expect(toMachine).toEqual([]);
+  expect(toWire.map((packet) => read(packet).flags)).toEqual([flags === "S" ? "RA" : "R"]);
+  expect(bench.drops()).toEqual({ not_active: 1 });
+});
+
+it.each([
+  ["another member becomes active", upsert(gate({ epoch: 2, dipId: 2 as DipId }))],
+  ["the member leaves the pool", remove("endpoint/1/6/80/1")],
+])("when %s, the kernel forgets the flows at once, and both ends are reset", (_, change) => {
+  const { bench, kernel } = benchOf(gate());
+  connect(bench);
+  expect(kernel.flows).toHaveLength(1);
+  bench.change(change);
+  expect(kernel.flows).toEqual([]);
+  const { toMachine, toWire } = bench.elapse(20);
+  for (const packets of [toMachine, toWire]) expect(packets.map((packet) => read(packet).flags).join()).toContain("R");
+});
+
+it("an earlier term from a MUX does not open a gate, and no term from a MUX opens a fenced one", () => {
+  const { gates } = benchOf(gate({ epoch: 3, dipId: 2 as DipId }));
+  gates.hear(1, { epoch: 2, dipId: TERM.dipId });
+  expect(gates.openUntilMs(1, 1)).toBe(-Infinity);
+  gates.hear(1, { epoch: 4, dipId: TERM.dipId });
+  expect(gates.openUntilMs(1, 1)).toBe(Infinity);
+  const fenced = benchOf(gate({ dipId: 2 as DipId, fenced: true })).gates;
+  fenced.hear(1, { epoch: 4, dipId: TERM.dipId });
+  expect(fenced.words(false)).toEqual([{ poolId: 1, dipId: 1, verdict: null, term: null }]);
+});
+
+it("the kernel gets the lease of a fenced member before its flows, and begins no connection itself", () => {
+  const { bench, kernel, gates } = benchOf(gate({ fenced: true }));
+  const untilMs = bench.nowMs + 2_000;
+  gates.grant({ ...TERM, epoch: 2 }, untilMs);
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toMachine, "a lease of another epoch").toEqual([]);
+  gates.grant(TERM, untilMs);
+  connect(bench);
+  expect(kernel.leases).toMatchObject([{ protocol: 6, port: 80, untilMs }]);
+  expect(kernel.flows).toHaveLength(1);
+  expect(kernel.endpoints).toEqual([]);
+  bench.elapse(2_000);
+  expect({ flows: kernel.flows, leases: kernel.leases }).toEqual({ flows: [], leases: [] });
+});
+
+it("the flows of a fenced member for all ports stay with the pipeline", () => {
+  const { bench, kernel, gates } = benchOf(gate({ fenced: true }), 0);
+  gates.grant(TERM, bench.nowMs + 2_000);
+  connect(bench);
+  expect(kernel.flows).toEqual([]);
+});
