@@ -51,35 +51,27 @@ test("without an answer of any replica, nothing is said about MUXes", async () =
 });
 
 describe("shares of new connections", () => {
-  const sharesOf = (
-    members: readonly { readonly health: string; readonly weight?: number; readonly role?: string }[],
-    spec = {},
-  ) => {
+  const sharesOf = (members: readonly { health: string; weight?: number; serving?: boolean }[]) => {
     const dip = (at: number): string => `10.0.0.${at + 1}`;
     const pool = decoded(ananta.v1.Object, {
-      backendPool: {
-        ...spec,
-        members: members.map(({ health: _health, ...member }, at) => ({ ...member, dip: dip(at) })),
-      },
-      status: { members: members.map(({ health }, at) => ({ dip: dip(at), health })) },
+      backendPool: { members: members.map(({ weight = null }, at) => ({ weight, dip: dip(at) })) },
+      status: { members: members.map(({ health, serving = null }, at) => ({ dip: dip(at), health, serving })) },
     });
     return memberShares(pool).map(({ share }) => share);
   };
+  const serves = { health: "up", serving: true };
 
   test.each([
-    ["by weight", [{ health: "up", weight: 300 }, { health: "up" }], {}, [75, 25]],
-    ["none for a member that is down", [{ health: "down" }, { health: "up" }], {}, [0, 100]],
-    ["none for a backup while a primary serves", [{ health: "up" }, { health: "up", role: "backup" }], {}, [100, 0]],
-    ["all to the backup otherwise", [{ health: "down" }, { health: "up", role: "backup" }], {}, [0, 100]],
-    ["to all when none is up", [{ health: "down" }, { health: "down" }], {}, [50, 50]],
-    ["to none when none is up and `allDown` is drop", [{ health: "down" }], { allDown: "drop" }, [0]],
+    ["by weight", [{ ...serves, weight: 300 }, serves], [75, 25]],
     [
-      "none for a machine without host",
-      [{ health: "no-host" }, { health: "draining" }, { health: "up" }],
-      {},
-      [0, 0, 100],
+      "none for a member that is up and does not serve, such as a backup",
+      [serves, { ...serves, serving: false }],
+      [100, 0],
     ],
-  ])("%s", (_what, members, spec, shares) => {
-    expect(sharesOf(members, spec)).toEqual(shares);
+    ["to members that are down and serve, because the pool fails open", [{ ...serves, health: "down" }], [100]],
+    ["to none when none serves", [{ health: "down", serving: false }], [0]],
+    ["to those that are up, if older Managers do not say who serves", [{ health: "down" }, { health: "up" }], [0, 100]],
+  ])("%s", (_what, members, shares) => {
+    expect(sharesOf(members)).toEqual(shares);
   });
 });

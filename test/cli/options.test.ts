@@ -25,7 +25,7 @@ const LINES: readonly string[] = [
   ...["snat list", "snat who 203.0.113.10:1024", "snat usage", "snat forecast"],
   ...["host drain host-1", "host fence host-1 --reason gone", "mux drain mux-1"],
   ...["vip show", "vip withdraw web --reason test", "vip restore web"],
-  ...["pool health", "dip list", "dip sockets 10.1.0.4", "dns zone"],
+  ...["pool health", "pool switch web", "dip list", "dip sockets 10.1.0.4", "dns zone"],
   ...["flow explain tcp 198.51.100.7:40000 203.0.113.10:80", "flow reset --vip web"],
   ...["flow list --vip web", "flow why tcp 198.51.100.7:40000 203.0.113.10:80"],
   ...["scope tcp web 80", "scope tcp web 80 --from 198.51.100.7", "scope outbound 10.1.0.4"],

@@ -92,7 +92,7 @@ describe("pool health", () => {
       out: "POOL   DIP        HOST     HEALTH   REASON\nweb    10.1.0.4   host-1   up       <none>\nweb    10.1.0.5   host-2   up       <none>\n",
       err: "",
     });
-    report({ health: "down", reason: "connection refused" });
+    report({ health: "down", reason: "connection refused", serving: false });
     const down = await site.run("pool health");
     expect(down.code).toBe(3);
     expect(down.out).toContain("web    10.1.0.5   host-2   down     connection refused\n");

@@ -83,7 +83,8 @@ describe("scope", () => {
   });
 
   it("says why a pool serves although all its members are down", async () => {
-    await site.apply(web({ members: DIPS.map((dip) => ({ dip, adminState: "down" })) }));
+    await site.apply(web({ probe: { protocol: "tcp", port: 81 } }));
+    await site.advance(11_000);
     const { code, out } = await scope();
     expect(out).toContain("No member is up, so all of them get connections (allDown: failOpen)");
     expect(code).toBe(0);

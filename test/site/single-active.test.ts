@@ -1,13 +1,18 @@
 /** Pools with one active member (docs/health.md#one-active-member). */
 import { afterEach, describe, expect, it } from "vitest";
 import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { provokeAll } from "../manager/messages/document.js";
 import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, type Session } from "./database-site.js";
+import { poolObject } from "./whole-site.js";
 
 /** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
 const AVOIDED_MS = 5_500;
 
 let dbs: DatabaseSite;
-afterEach(() => dbs.stop());
+let stopped: DatabaseSite | undefined;
+afterEach(async () => {
+  if (stopped !== dbs) await (stopped = dbs).stop();
+});
 
 async function start(singleActive: string, pool: Record<string, unknown> = { probe: PORT_PROBE }): Promise<void> {
   dbs = await DatabaseSite.start(expect.getState().currentTestName ?? "");
@@ -179,11 +184,6 @@ describe("a fenced pool", () => {
     await expectAfter(3_000, "db2");
     expect(dbs.db(1).writes).toBe(writes);
   });
-
-  it("needs three voters", async () => {
-    dbs = await DatabaseSite.start("one voter", { managers: 1 });
-    await expect(dbs.expose({ singleActive: "fenced" })).rejects.toThrow("fenced needs 3 voting Managers");
-  });
 });
 
 it("the first active member is the first primary in the list, whichever host reports first", async () => {
@@ -204,21 +204,23 @@ it("a pool gets an active member, and loses it, under traffic", async () => {
   await expectAfter(200, "db1", "db2", "db3");
 });
 
-it.each([
-  ["pool switch db host-2", /member 10\.0\.2\.1 of BackendPool default\/db is not up/],
-  ["pool switch db", /no other member of BackendPool default\/db is up/],
-  ["pool switch db 10.9.9.9", /10\.9\.9\.9 is no member of BackendPool default\/db/],
-  ["pool switch other", /BackendPool default\/other does not exist/],
-])("%s is refused, and changes nothing", async (words, message) => {
-  await start("available", PRIMARY_ONLY);
-  const { code, err } = await dbs.ananta(words);
-  expect(err).toMatch(message);
-  expect(code).not.toBe(0);
-  await expectAfter(0, "db1");
-});
-
-it("pool switch is refused for a pool whose members share the load", async () => {
-  dbs = await DatabaseSite.start("shared");
-  await dbs.expose({});
-  expect((await dbs.ananta("pool switch db")).err).toContain("has no active member; set spec.singleActive");
-});
+provokeAll(
+  "One active member",
+  {
+    "BackendPool default/shared has no active member; set spec.singleActive": "pool switch shared",
+    "10.9.9.9 is no member of BackendPool default/db": "pool switch db 10.9.9.9",
+    'member 10.0.2.1 of BackendPool default/db is not up; "ananta pool health" says why': "pool switch db host-2",
+    'no other member of BackendPool default/db is up; "ananta pool health" says why': "pool switch db",
+    "fenced needs 3 voting Managers, and this site has 1; use available": "apply -f fenced.yaml",
+  },
+  async (words) => {
+    dbs = await DatabaseSite.start(words, { managers: 1 });
+    await dbs.site.apply(poolObject("shared", DIPS));
+    await dbs.expose({ singleActive: "available", ...PRIMARY_ONLY });
+    const fenced = "{apiVersion: ananta/v1, kind: BackendPool, metadata: {name: db}, spec: {singleActive: fenced}}";
+    const { code, err } = await dbs.ananta(words, { files: { "fenced.yaml": fenced } });
+    expect(code).toBe(1);
+    await expectAfter(100, "db1");
+    return err.split("\n").map((one) => one.replace(/^(error|.*singleActive): /, "").replace(/ \([A-Z_]+\)$/, ""));
+  },
+);

@@ -65,8 +65,10 @@ const manyRules = (): ReturnType<typeof wireApplyObject>[] =>
   });
 
 const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
-  "feature_level: this build supports levels 1 to 8, not 9": ({ members }) =>
-    members.raiseFeatureLevel({ featureLevel: 9 }, CALL),
+  "feature_level: this build supports levels 1 to 9, not 10": ({ members }) =>
+    members.raiseFeatureLevel({ featureLevel: 10 }, CALL),
+  "dip: name the address of a member, as in 10.1.0.4": ({ service, next }) =>
+    service.switchPool({ origin: next(), name: "web", dip: "db1" }, CALL),
   "objects: 1001 given; use 1 to 1000": ({ service, next }) =>
     service.apply({ origin: next(), objects: Array.from({ length: 1_001 }, () => web) }, CALL),
   "one request stores at most 2 MB, and this one has 2.4 MB; make several requests": ({ service, next }) =>

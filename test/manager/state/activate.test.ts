@@ -16,7 +16,12 @@ test("a new VIP is known to its hosts when it is prepared, and to MUXes when it 
   expect(site.last?.muxChanges).toEqual([]);
   expect(site.hostKeys("host-1", "endpoint")).toContain("endpoint/2/6/443/1");
   expect(site.hostKeys("host-1", "outbound")).toContain("outbound/1/2");
-  expect(site.machine.pendingActivation()).toEqual({ fromIndex: prepared, upToIndex: prepared, hosts: [1] });
+  expect(site.machine.pendingActivation()).toEqual({
+    fromIndex: prepared,
+    upToIndex: prepared,
+    probedIndex: prepared,
+    hosts: [1],
+  });
   expect(site.machine.object(vipRef("api"))).toMatchObject({ active: null, updatedIndex: prepared, activeIndex: 0 });
 
   site.activate(prepared);
@@ -48,7 +53,12 @@ test("hosts of old and new members must know a change first", () => {
   site.register("host-2", ["10.0.0.3"]);
   site.register("host-3", ["10.0.0.4"]);
   site.applyObjects(pool("web", ["10.0.0.3"]));
-  expect(site.machine.pendingActivation()).toEqual({ fromIndex: site.index, upToIndex: site.index, hosts: [1, 2] });
+  expect(site.machine.pendingActivation()).toEqual({
+    fromIndex: site.index,
+    upToIndex: site.index,
+    probedIndex: site.index,
+    hosts: [1, 2],
+  });
 });
 
 test("a changed backend port is used by the host from the activation on", () => {

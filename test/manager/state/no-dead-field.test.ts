@@ -110,6 +110,7 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "BackendPool.failoverPercent": 50,
   "BackendPool.allDown": "drop",
   "BackendPool.tcpOnDown": "reset",
+  "BackendPool.singleActive": "available",
   "BackendPool.probe.protocol": "https",
   "BackendPool.probe.port": 9000,
   "BackendPool.probe.intervalSeconds": 10,

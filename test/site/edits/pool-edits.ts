@@ -10,6 +10,7 @@ export const POOL_BASE: Spec = {
 };
 
 const HTTP: Spec = { "probe.protocol": "http" };
+const DNS: Spec = { "probe.protocol": "dns", "probe.query": "example.com" };
 const UDP: Spec = { "probe.protocol": "udp", "probe.send": "01" };
 
 export const POOL_EDITS: readonly Edit[] = [
@@ -60,6 +61,14 @@ export const POOL_EDITS: readonly Edit[] = [
   { field: "probe.expectedStatus", from: HTTP, to: { "probe.expectedStatus": ["404"] } },
   { field: "probe.send", from: UDP, to: { "probe.send": "02" } },
   { field: "probe.expect", from: UDP, to: { "probe.expect": "62793d" } }, // "by="
+  { field: "probe.sendText", to: { "probe.sendText": "hello\n" } },
+  { field: "probe.expectText", from: UDP, to: { "probe.expectText": "by=" } },
+  { field: "probe.service", from: { "probe.protocol": "grpc" }, to: { "probe.service": "shop" } },
+  { field: "probe.query", from: DNS, to: { "probe.query": "shop.example" } },
+  { field: "probe.queryType", from: DNS, to: { "probe.queryType": "AAAA" } },
+  { field: "probe.command", from: { "probe.protocol": "command", "probe.command": "a" }, to: { "probe.command": "b" } },
+  { field: "probe.allPorts", to: { "probe.allPorts": true } },
+  { field: "singleActive", from: { singleActive: "available" }, to: { singleActive: undefined }, movesSlots: true },
   {
     field: "securityGroups",
     // a security group applies to the member in all pools, so this row has its own
