@@ -105,7 +105,7 @@ describe("a TCP probe", () => {
       received: () => undefined,
       ended: () => undefined,
     });
-    machine.run(60);
+    machine.run(58);
     expect(ports.size).toBe(12);
     expect([...machine.sources]).toEqual(["169.254.100.1"]);
     expect(machine.vm.connectionCount).toBe(0);
