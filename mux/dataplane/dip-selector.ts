@@ -169,8 +169,8 @@ export class DipSelector {
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
       const { item } = rules.pool(rule);
-      if (item?.rejects === true) this.#encapsulator.reject(batch, header, now, out);
-      else if (isTcp && !isFirst && item?.active !== undefined) this.#encapsulator.reset(batch, header, now, out);
+      if (isTcp && !isFirst && item?.active !== undefined) this.#encapsulator.reset(batch, header, now, out);
+      else if (item?.rejects === true) this.#encapsulator.reject(batch, header, now, out);
       return ~DROP.no_dip;
     }
     const dipSlot = members.dipSlot[member]!;

@@ -71,6 +71,17 @@ describe.each(["available", "fenced"])("a pool that is %s", (promise) => {
     await expectAfter(3_000, "db2");
   });
 
+  it("resets them also while no other member is up, whether or not their MUX knows the flow", async () => {
+    await start(promise, PRIMARY_ONLY);
+    const sessions = await dbs.sessions(24);
+    dbs.site.killHost(1);
+    dbs.site.killMux(1);
+    await expectAfter(10_000, "refused");
+    for (const session of sessions) session.write();
+    await dbs.site.advance(100);
+    expectReset(sessions);
+  });
+
   it("follows the role of a database", async () => {
     await start(promise, PRIMARY_ONLY);
     const sessions = await dbs.sessions();
