@@ -1,7 +1,7 @@
 /**
  * Runs the commands of probes. Only the host's settings define them: an object names one, and adds nothing to its
- * arguments. A command has no shell, none of the agent's capabilities, variables and files, and a process group of its own,
- * which ends with it.
+ * arguments. A command has no shell, none of the agent's capabilities, variables and files, and a process group of
+ * its own, which ends with it.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import type { ProbeCommand } from "../config.js";

@@ -1,5 +1,5 @@
 /**
- * [pure] What the probes of each protocol send, and how they judge the answer. A reason quotes nothing that varies
+ * What the probes of each protocol send, and how they judge the answer. A reason quotes nothing that varies
  * between answers, because each new reason is a line in the log.
  */
 import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";

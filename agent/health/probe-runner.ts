@@ -35,13 +35,13 @@ export interface ProbeRunnerOptions {
 const REFUSAL_PAUSE_MS = 1_050;
 /** Maximum number of commands that run at a time, so that tenants cannot fill the server with processes. */
 const COMMANDS_MAX = 32;
-/** Time in ms after which the memory of an unused check is dropped: twice the longest interval. */
-const MEMORY_MS = 600_000;
+/** Interval in ms of dropping the memories of checks that have missed three of their own intervals. */
+const FORGET_MS = 5_000;
 
 interface Memory extends PathMemory {
-  /** Time in ms at which the check last had a result, and at which it was last wanted. */
+  /** Time in ms at which the check last had a result, and until which this memory is kept. */
   finishedMs: number;
-  wantedMs: number;
+  keptUntilMs: number;
 }
 
 interface Check {
@@ -99,9 +99,9 @@ export class ProbeRunner {
   expire(): void {
     const { nowMs } = this;
     for (const attempt of this.#attempts) if (nowMs >= attempt.deadlineMs) this.#expire(attempt);
-    if (nowMs - this.#forgottenMs < MEMORY_MS) return;
+    if (nowMs - this.#forgottenMs < FORGET_MS) return;
     this.#forgottenMs = nowMs;
-    for (const [key, { wantedMs }] of this.#memories) if (nowMs - wantedMs > MEMORY_MS) this.#memories.delete(key);
+    for (const [key, { keptUntilMs }] of this.#memories) if (nowMs > keptUntilMs) this.#memories.delete(key);
   }
 
   /** Goes on with the attempts. Call it with every tick, after the due ones have started. */
@@ -117,9 +117,9 @@ export class ProbeRunner {
 
   #checkOf(probe: HostProbeItem): Check {
     const key = JSON.stringify(probe);
-    const memory = this.#memories.get(key) ?? { proven: null, last: null, finishedMs: -1, wantedMs: 0 };
+    const memory = this.#memories.get(key) ?? { proven: null, last: null, finishedMs: -1, keptUntilMs: 0 };
     this.#memories.set(key, memory);
-    memory.wantedMs = this.nowMs;
+    memory.keptUntilMs = this.nowMs + 3_000 * probe.intervalSeconds;
     const { protocol } = probe;
     const wasRefused = PROBE_PROTOCOLS[protocol].transport === "udp" && isRefusal(memory.last);
     const needsTurn = protocol === "command" || protocol === "udpPort" || wasRefused;

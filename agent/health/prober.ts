@@ -88,7 +88,7 @@ interface Attempt {
 
 const PORT_FIRST = 1_024;
 const PORTS = 65_536 - PORT_FIRST;
-/** Time in ms without "port unreachable" after which a UDP port counts as open. The machine's kernel sends it at once. */
+/** Time in ms without "port unreachable" after which a UDP port counts as open. A kernel sends it at once. */
 const SILENCE_MS = 200;
 
 export const CLOSED_WITHOUT_ANSWER = "closed without an answer";
