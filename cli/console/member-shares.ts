@@ -1,4 +1,4 @@
-/** Part of the new connections that each member of a pool gets. The Managers say who serves, by the rule of the MUXes. */
+/** Part of the new connections that each member of a pool gets. The Managers say who serves. */
 import type { ananta } from "../../proto/gen/wire.js";
 
 export interface MemberShare {

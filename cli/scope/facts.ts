@@ -13,9 +13,11 @@ import { metadataOf, poolSpecOf, statusOf, vipSpecOf } from "../../lib/client/me
 export interface MemberFacts {
   readonly dip: string;
   readonly host: string;
-  /** "up", "down", "silent", "draining", "drained" or "no-host". */
+  /** "up", "down", "pending", "silent", "draining", "drained" or "no-host". */
   readonly health: string;
   readonly reason: string;
+  /** Another member is the primary or the active one, as the pool is meant to be. Absent: no. */
+  readonly isStandby?: true;
   /** An operator has set its `adminState` to down. */
   readonly isSetDown: boolean;
   /** False: the host did not answer the question, and the fields below are empty. */
@@ -49,7 +51,7 @@ export interface ServiceFacts {
   readonly rule: string;
   readonly pool: string;
   readonly members: readonly MemberFacts[];
-  /** A rule balances the port, and all members of its pool are down. Ports of inbound NAT ignore health. */
+  /** A rule balances the port, and its pool fails open. Ports of inbound NAT ignore health. */
   readonly isAllDown: boolean;
   /** Number of members that were not checked. */
   readonly leftOut: number;
@@ -132,6 +134,7 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   const status = statusOf(stored).members;
   const announced = vip.status?.conditions?.find(({ type }) => type === "Announced");
   const isBalanced = vipSpecOf(vip).rules.some(({ name }) => name === rule);
+  const isNoneUp = status.every(({ health }) => health === "down"); // older Managers do not say who serves
   return {
     vip: { tenant: metadataOf(vip).tenant, name: metadataOf(vip).name },
     notAnnounced: announced === undefined || announced.status ? "" : announced.message,
@@ -139,7 +142,7 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
     rule,
     pool,
     leftOut: response.leftOut,
-    isAllDown: isBalanced && status.length > 0 && status.every(({ health }) => health === "down"),
+    isAllDown: isBalanced && status.some(({ health, serving }) => health === "down" && (serving ?? isNoneUp)),
     members: withoutNeedlessPorts(response.members.map((member) => memberFacts(member, stored))),
   };
 }
@@ -187,9 +190,11 @@ async function readPool(
 
 function memberFacts(member: ananta.v1.MemberCheck, pool: DecodedObject): MemberFacts {
   const known = statusOf(pool).members.find(({ dip }) => dip === member.dip);
+  const waits = known?.health === "up" && known.serving === false && member.drop === "not_active";
   return {
     dip: member.dip,
     host: member.host,
+    ...(known?.standby === true || waits ? { isStandby: true } : {}),
     health: known?.health ?? "",
     reason: known?.reason ?? "",
     isSetDown: poolSpecOf(pool).members.some(({ dip, adminState }) => dip === member.dip && adminState === "down"),

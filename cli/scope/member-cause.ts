@@ -20,7 +20,10 @@ export function memberCause(member: MemberFacts): MemberFinding | null {
   if (drop === "security_group") return found("security-group", "a security group does not allow this client");
   if (drop === "outside_region")
     return found("security-group", "the VIP is bound to its region, and the client is in another one");
-  if (drop !== "") return found("out-of-service", `its host drops new connections (${drop})`);
+  if (member.isStandby) return null;
+  // A member that is not up is not active either. The reason for the first follows below.
+  if (drop !== "" && (drop !== "not_active" || health === "up"))
+    return found("out-of-service", `its host drops new connections (${drop})`);
   const [service, ...others] = member.ports;
   if (service?.result === "refused") {
     const open = others.filter(({ result }) => result === "open").map((one) => one.port);

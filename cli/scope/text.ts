@@ -35,7 +35,9 @@ export function scopeText(result: ScopeResult, paint: Paint): string {
 
 /** Explains a service that works although all its members are down. */
 export const failOpenText = ({ isAllDown }: ServiceFacts, { cause }: Verdict): string =>
-  cause === null && isAllDown ? "\nNo member is up, so all of them get connections (allDown: failOpen).\n" : "";
+  cause === null && isAllDown
+    ? "\nNo member is up, so members that are down get connections (allDown: failOpen).\n"
+    : "";
 
 /** `tested`: what was tested, and how it went. */
 export function verdictText(

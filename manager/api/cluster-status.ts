@@ -112,7 +112,7 @@ export async function clusterStatus(
   if (options.pipeline.isLeading)
     await inSlices(
       options.replica.env.clock,
-      idleVips(options.replica.state, tenant),
+      idleVips(options.replica.state, tenant, options.pipeline.handovers.withoutLease),
       (text) => text !== null && idle.push(text),
     );
   return { ...status, hosts, idleVips: idle.slice(0, VIPS_NAMED_MAX), digest: await digest };

@@ -1,12 +1,20 @@
-/** Finds VIPs with a pool whose members are all down, for `ananta status`. */
+/** Finds VIPs with a pool whose members are all down, or whose active member has no lease, for `ananta status`. */
+import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { PoolObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isPool, isVip } from "../state/vip-map.js";
 import { failOpenText, memberStatus } from "./objects/pool-status.js";
 
 /** Yields once for each VIP: a sentence, or null if it has no such pool. */
-export function* idleVips(state: StateMachine, tenant: string | null): Generator<string | null, void> {
+export function* idleVips(
+  state: StateMachine,
+  tenant: string | null,
+  withoutLease: readonly ObjectRef[],
+): Generator<string | null, void> {
   const faults = new Map<PoolObject, string | null>();
+  for (const pool of withoutLease.map((ref) => state.object(ref)))
+    if (pool !== null && isPool(pool))
+      faults.set(pool, `pool ${pool.ref.name} is fenced, and the host of its active member reaches no Manager`);
   for (const vip of state.objects("Vip", tenant)) {
     const isOn = isVip(vip) && !vip.deleting && vip.spec.adminState !== "down";
     const texts = (isOn ? (vip.active?.rules ?? []) : []).flatMap(({ pool: name }) => {

@@ -13,6 +13,7 @@
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
 import { bestMembers } from "../../lib/dataplane/serving-members.js";
+import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
@@ -48,6 +49,8 @@ export class Handovers {
   #resumedAtMs = 0;
   /** True while `consider` has work to do after the acknowledgement of a host. */
   isWaiting = false;
+  /** Fenced pools whose active member has no lease. */
+  withoutLease: ObjectRef[] = [];
 
   constructor(options: HandoversOptions) {
     this.#options = options;
@@ -67,6 +70,7 @@ export class Handovers {
     const before = this.#waits;
     this.#waits = new Map();
     this.isWaiting = false;
+    this.withoutLease = [];
     for (const { poolId, ref, epoch, dipId, hostId, handover, isFenced } of state.activeMembers()) {
       if (handover === undefined && !isFenced) continue;
       const key = handover === undefined ? `${poolId} epoch ${epoch}` : `${poolId} entry ${handover.index}`;
@@ -75,6 +79,7 @@ export class Handovers {
       if (wait.isProposed) continue;
       if (handover === undefined) {
         if (nowMs - Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(hostId) ?? 0) < UNHEARD_MS) continue;
+        this.withoutLease.push(ref);
         const [item] = state.muxItemsOf(ref, "health");
         if (item?.kind !== "pool" || bestMembers(item).every((member) => member.dipId === dipId)) continue;
         wait.isProposed = true;

@@ -86,7 +86,7 @@ describe("scope", () => {
     await site.apply(web({ probe: { protocol: "tcp", port: 81 } }));
     await site.advance(11_000);
     const { code, out } = await scope();
-    expect(out).toContain("No member is up, so all of them get connections (allDown: failOpen)");
+    expect(out).toContain("No member is up, so members that are down get connections (allDown: failOpen)");
     expect(code).toBe(0);
     expect((await scope("tcp web 80 --from 198.51.100.77")).out).toContain("203.0.113.10:80 may fail");
     const direct = { name: "direct", protocol: "tcp", ports: "50000-50001", pool: "web", backendPort: BACKEND_PORT };

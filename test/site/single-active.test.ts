@@ -184,6 +184,17 @@ describe("a fenced pool", () => {
     await expectAfter(8_000, "db2");
   });
 
+  it("is a fault in status while its only member that is up gets no lease", async () => {
+    await start("fenced", PRIMARY_ONLY);
+    dbs.cutFromManagers("host-1");
+    await expectAfter(4_000, "refused");
+    const { code, out } = await dbs.ananta("status");
+    expect(out.replace(/\s+/g, " ")).toContain(
+      "pool db is fenced, and the host of its active member reaches no Manager",
+    );
+    expect(code).toBe(3);
+  });
+
   it("gives a paused host none of the data that has waited for it", async () => {
     await start("fenced");
     const sessions = await dbs.sessions();
@@ -195,6 +206,13 @@ describe("a fenced pool", () => {
     await expectAfter(3_000, "db2");
     expect(dbs.db(1).writes).toBe(writes);
   });
+});
+
+it.each([[{ probe: PORT_PROBE }], [PRIMARY_ONLY]])("scope finds no fault in standbys (%j)", async (pool) => {
+  await start("available", pool);
+  const { code, out } = await dbs.ananta("scope tcp db 5432");
+  expect(out).not.toContain("Also noticed");
+  expect(code).toBe(0);
 });
 
 it("the first active member is the first primary in the list, whichever host reports first", async () => {

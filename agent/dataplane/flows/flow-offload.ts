@@ -12,7 +12,7 @@
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
- * (M5) The kernel knows the lease of each fenced endpoint, and drops its packets after that, whatever this process does.
+ * (M5) The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
  *      A lease names one port, so the flows of a fenced endpoint for all ports pass through the pipeline.
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";

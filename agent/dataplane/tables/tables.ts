@@ -23,15 +23,16 @@ import {
 import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { ProjectionStore, type PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import { type Addresses, isIpv6Number, NO_ADDRESS } from "./addresses.js";
+import { type Addresses, isIpv6Number } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { LocatorTable } from "./locator-table.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
 import { MemberGates } from "./member-gates.js";
 import { MuxTable } from "./mux-table.js";
 import { type OutboundVip, OutboundVips } from "./outbound-vips.js";
-import { parsePrefix, PrefixList } from "./prefix-list.js";
+import { PrefixList } from "./prefix-list.js";
 import { SecurityGroups } from "./security-groups.js";
+import { isSupported } from "./supported-items.js";
 import { SlotOwners } from "./slot-owners.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 
@@ -254,7 +255,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
 
   apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
     const steps = this.#store.plan(delta);
-    if (!steps.every((step) => step.after === null || this.#isSupported(step.after))) return "unsupported";
+    if (!steps.every((step) => step.after === null || isSupported(step.after, this.addresses))) return "unsupported";
     if (!this.#fits(steps)) return "full";
     this.beforeChange();
     this.#announceGone(steps);
@@ -401,7 +402,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     switch (item.kind) {
       case "dip": {
         const slot = this.#dips.upsert(item.dipId);
-        this.locators.put(slot, this.addresses.take(item.locator)); // `#isSupported` has checked all addresses
+        this.locators.put(slot, this.addresses.take(item.locator)); // `isSupported` has checked all addresses
         this.address[slot] = this.addresses.take(item.address);
         this.#dipItems[slot] = item;
         return;
@@ -476,46 +477,6 @@ export class HostTables implements Tables<HostItem, HostChange> {
 
   count(kind: HostItem["kind"]): number {
     return this.#store.countAfter(kind, []);
-  }
-
-  /**
-   * True if this version knows the item and its addresses are valid. Both families are allowed, but VIP and DIP of a
-   * flow need the same one.
-   */
-  #isSupported(item: HostItem): boolean {
-    switch (item.kind) {
-      case "dip":
-        return this.#isAddress(item.address) && this.#isAddress(item.locator);
-      case "endpoint":
-      case "outbound":
-      case "range":
-      case "recall":
-      case "rule":
-        return this.#isAddress(item.vip);
-      case "owner":
-        return this.#isAddress(item.locator);
-      case "mux":
-        return this.#isAddress(item.address) && (item.addressIpv6 === undefined || this.#isAddress(item.addressIpv6));
-      case "internal":
-        return parsePrefix(item.prefix) !== null;
-      case "site":
-        return item.hashKey.length === 8;
-      case "probe":
-      case "gate":
-      case "group":
-      case "table":
-      case "mirror":
-      case "mirror-source":
-        return true;
-      default:
-        return false; // an item of a newer version of the control plane
-    }
-  }
-
-  #isAddress(text: string): boolean {
-    const number = this.addresses.take(text);
-    if (number !== NO_ADDRESS) this.addresses.release(number);
-    return number !== NO_ADDRESS;
   }
 }
 

@@ -62,7 +62,7 @@ export function hostDipItems(
       for (const spec of bothVersions(vip)) {
         for (const port of ports)
           items.push(
-            shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy}`, isOver ? -1 - port : port, () =>
+            shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy ?? 0}`, isOver ? -1 - port : port, () =>
               endpointRows({ vip, spec, pool: name, isOver, gatedBy }, port),
             ),
           );
