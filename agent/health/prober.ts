@@ -115,7 +115,10 @@ export class Prober {
   readonly #attempts = new Map<number, Attempt>();
   readonly #header = createPacketHeader();
   readonly #quoted = createPacketHeader();
+  /** Connections of probes that have their result, and that their services have not closed yet, by port. */
+  readonly #closing = new Map<number, { readonly dipId: number; readonly tcp: TcpAttempt }>();
   #nextPort: number;
+  #nowMs = 0;
 
   constructor(options: ProberOptions) {
     this.#options = options;
@@ -127,7 +130,7 @@ export class Prober {
     const { random, transmit, openTls } = this.#options;
     const { probe, address, isSynOnly } = options;
     const { protocol } = probe;
-    if (protocol === "command" || this.#attempts.size >= PORTS) {
+    if (protocol === "command" || this.#attempts.size + this.#closing.size >= PORTS) {
       const expire = (): void => finished({ ok: false, reason: "this host has too many probes under way" });
       return { isConnected: () => false, expire, cancel: () => undefined };
     }
@@ -186,11 +189,14 @@ export class Prober {
   /** Handles a packet that the machine of `dipId` sent to a source address of probes. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     const header = this.#header;
+    this.#nowMs = nowMs;
     if (parseIpPacket(batch.view, batch.offsets[index]!, batch.lengths[index]!, header) !== NO_FAULT) return;
     if (isIcmp(header)) {
       this.#receiveError(batch, dipId);
       return;
     }
+    const closing = this.#closing.get(header.destinationPort);
+    if (closing?.dipId === dipId && header.protocol === PROTOCOL_TCP) closing.tcp.receive(batch.view, header, nowMs);
     const current = this.#attempts.get(header.destinationPort);
     if (current?.probe.dipId !== dipId || current.probe.port !== header.sourcePort) return;
     if (header.protocol === PROTOCOL_TCP && current.tcp !== null) {
@@ -204,6 +210,11 @@ export class Prober {
   }
 
   tick(nowMs: number): void {
+    this.#nowMs = nowMs;
+    for (const [port, { tcp }] of this.#closing) {
+      tcp.tick(nowMs);
+      if (tcp.state !== "closing") this.#closing.delete(port);
+    }
     for (const current of this.#attempts.values()) {
       if (current.probe.protocol === "udpPort" && nowMs - current.startMs >= SILENCE_MS)
         this.#end(current, { ok: true });
@@ -249,7 +260,9 @@ export class Prober {
     if (this.#attempts.get(current.port) !== current) return;
     this.#attempts.delete(current.port);
     current.tls?.end();
-    current.tcp?.end();
+    const { tcp, probe, port } = current;
+    tcp?.close(this.#nowMs);
+    if (tcp?.state === "closing") this.#closing.set(port, { dipId: probe.dipId, tcp });
     if (outcome !== null) current.finished(outcome);
   }
 
@@ -257,7 +270,7 @@ export class Prober {
     for (;;) {
       this.#nextPort = (this.#nextPort + 1) % PORTS;
       const port = PORT_FIRST + this.#nextPort;
-      if (!this.#attempts.has(port)) return port;
+      if (!this.#attempts.has(port) && !this.#closing.has(port)) return port;
     }
   }
 }

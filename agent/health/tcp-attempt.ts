@@ -1,6 +1,7 @@
 /**
  * [pure] TCP connection of one probe: the part of a TCP client that a health check needs. It sends little, and keeps
- * received bytes in order up to a limit. It always ends with a reset, so that the machine keeps no state of it.
+ * received bytes in order up to a limit. Its last segment is a reset, so that the machine keeps no state of it. The
+ * service gets a FIN and time to close first, because many log an error for each connection that is reset under them.
  *
  *     SYN --> SYN-ACK --> open: `send` transmits, `received` grows --> FIN or RST of the machine --> ended
  *
@@ -20,6 +21,8 @@ import {
 } from "../../lib/packet/tcp.js";
 
 const RETRY_MS = 1_000;
+/** Time in ms that the service has to close its side. */
+const LINGER_MS = 500;
 /** Maximum number of received bytes that wait to be read. The status line and headers of an answer are shorter. */
 export const RECEIVED_MAX = 16_384;
 const SEGMENT_BYTES = 1_200;
@@ -42,7 +45,7 @@ export interface TcpAttemptOptions {
 }
 
 export class TcpAttempt {
-  state: "opening" | "open" | "refused" | "closed" = "opening";
+  state: "opening" | "open" | "closing" | "refused" | "closed" = "opening";
   /** Bytes from the machine, in order. */
   received = new Uint8Array(0);
   readonly #path: TcpPath;
@@ -112,15 +115,29 @@ export class TcpAttempt {
   }
 
   tick(nowMs: number): void {
+    if (this.state === "closing" && nowMs - this.#sentMs >= LINGER_MS) this.end();
     if (nowMs - this.#sentMs < RETRY_MS) return;
     this.#sentMs = nowMs;
     if (this.state === "opening") this.#put(TCP_SYN, this.#sendNext, 0);
     else if (this.state === "open") this.#flush(nowMs);
   }
 
+  /** Ends the connection in order if the service has it. It is over when its state is no longer "closing". */
+  close(nowMs: number): void {
+    if (this.state !== "open" || this.#isSynOnly || this.#unsent.length > 0) {
+      this.end();
+      return;
+    }
+    this.#put(TCP_FIN | TCP_ACK, this.#sendNext, this.#receiveNext);
+    this.#sendNext = (this.#sendNext + 1) >>> 0;
+    this.#sentMs = nowMs;
+    this.state = "closing";
+  }
+
   /** Ends the connection with a reset, so that neither the machine nor its NAT state keeps it. */
   end(): void {
-    if (this.state === "open") this.#put(TCP_RST | TCP_ACK, this.#sendNext, this.#receiveNext);
+    if (this.state === "open" || this.state === "closing")
+      this.#put(TCP_RST | TCP_ACK, this.#sendNext, this.#receiveNext);
     else if (this.state === "opening") this.#put(TCP_RST, (this.#sendNext + 1) >>> 0, 0);
     this.state = "closed";
   }

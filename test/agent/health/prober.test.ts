@@ -97,6 +97,22 @@ describe("a TCP probe", () => {
     expect(machine.state).toBe("timed out: no answer to SYN");
   });
 
+  it.each([true, false])("sends a FIN before its reset (the service closes, too: %s)", (closes) => {
+    const machine = new ProbedMachine(probeItem());
+    const events: string[] = [];
+    machine.vm.listen(8_080 as Port, {
+      received: () => undefined,
+      peerClosed: (connection) => {
+        events.push("end of data");
+        if (closes) connection.close();
+      },
+      ended: () => events.push("ended"),
+    });
+    machine.run(2);
+    expect(events).toEqual(["end of data", "ended"]);
+    expect(machine.vm.connectionCount).toBe(0);
+  });
+
   it("comes from a fixed address, from a new port each time, and leaves no connection open", () => {
     const machine = new ProbedMachine(probeItem());
     const ports = new Set<number>();
