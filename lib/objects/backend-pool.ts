@@ -90,7 +90,7 @@ const spec = record(
     singleActive: since(
       LEVEL_OF.singleActive,
       choice("a promise", ["available", "fenced"], {
-        description: `Only one member serves, until it fails or "ananta pool switch" names another: traffic does not fail back (nopreempt). available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
+        description: `Only one member serves, and traffic does not fail back (nopreempt). The member stays active until it fails, or until "ananta pool switch" names another. available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
       }),
     ),
   },
@@ -135,7 +135,8 @@ export type PoolMember = ValueOf<typeof member>;
 export type BackendPoolSpec = ValueOf<typeof spec>;
 
 export const BACKEND_POOL: Definition<BackendPoolSpec> = {
-  description: "The machines (DIPs) that share the load of a rule.",
+  description:
+    "The machines (DIPs) that share the load of a rule. With spec.singleActive one serves, and traffic does not fail back.",
   level: 1,
   aliases: ["pools", "pool"],
   spec,
