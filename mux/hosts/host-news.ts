@@ -82,7 +82,9 @@ export class HostNewsCollector {
       else if (!hasManagers && isKnown && verdict === "good") answeringHosts.add(hostId);
     }
     for (const [hostId, words] of this.#words) {
-      const fellSilent = !hasManagers && silentHosts.has(hostId) && !before.silentHosts.has(hostId);
+      // If the host takes the Managers with it, it falls silent first: the lease of this MUX lasts longer.
+      const wasJudged = !before.hasManagers && before.silentHosts.has(hostId);
+      const fellSilent = !hasManagers && silentHosts.has(hostId) && !wasJudged;
       for (const [key, word] of words) {
         const hasExpired = nowMs - word.atMs >= WORD_MS && (hasManagers || word.source === null); // (N1)
         if (hasExpired || !hosts.has(hostId)) this.#haveWordsChanged = words.delete(key);

@@ -1,0 +1,26 @@
+/** A server that has a pool's active member and the only voting Manager dies. The MUX notices both, in either order. */
+import { expect, test } from "vitest";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
+import type { HostProbeMessage } from "../../lib/dataplane/host-probe.js";
+import { memberKey, NO_NEWS } from "../../mux/dataplane/judged-pools.js";
+import { AVOID_MS, HostNewsCollector } from "../../mux/hosts/host-news.js";
+import type { ProbedHost } from "../../mux/hosts/probed-host.js";
+
+test.each([
+  ["after", AVOID_MS + 800],
+  ["together with", AVOID_MS],
+  ["before", AVOID_MS - 800],
+])("the members of a dead host wait for its next word if the Managers are lost %s it", (_, lostMs) => {
+  let news = NO_NEWS;
+  const collector = new HostNewsCollector({
+    silentAfterMs: AVOID_MS,
+    use: (used) => (news = used),
+    termOf: () => null,
+  });
+  const word = { poolId: 1 as PoolId, dipId: 1 as DipId, verdict: "passing", term: null } as const;
+  const message: Partial<HostProbeMessage> = { hostId: 1, sequence: 1, agentMark: new Uint8Array(8), members: [word] };
+  collector.membersHeard(message as HostProbeMessage, 0);
+  const host = { hostId: 1, isKnown: true, verdict: "silent", unansweredSinceMs: 0 } as ProbedHost;
+  for (let nowMs = 0; nowMs <= 3_000; nowMs += 100) collector.tick(new Map([[1, host]]), nowMs < lostMs, nowMs);
+  expect(news.words.get(1)?.get(memberKey(1, 1))?.verdict).toBe("pending");
+});
