@@ -60,7 +60,24 @@ export const SLOW_KINDS = [
   "cloned host",
 ] as const;
 export type SlowKind = (typeof SLOW_KINDS)[number];
-export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind;
+
+/** Further kinds of worlds with pools (pool-faults.ts). */
+export const POOL_KINDS = [
+  "service stops",
+  "role moves",
+  "pool switch",
+  "all Managers off",
+  "active host cut off",
+  "host cut from Managers",
+  "MUX cut from Managers",
+  "MUXes cut from hosts",
+  "agent pause",
+  "host boot",
+] as const;
+export type PoolKind = (typeof POOL_KINDS)[number];
+export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind | PoolKind;
+
+export const isPoolKind = (kind: FaultKind): kind is PoolKind => POOL_KINDS.some((one) => one === kind);
 
 export interface Fault {
   readonly atMs: number;
@@ -123,4 +140,59 @@ export function drawSlowScript(random: Random, faultMs: number): readonly Fault[
     faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: 1 });
   }
   return faults;
+}
+
+/** Faults of a round happen in its first second. The rest is longer than MUXes may take to follow them. */
+export const ROUND_MS = 4_400;
+const ROUND_START_MS = 1_000;
+const OF_DATA_PLANE: readonly FaultKind[] = [
+  "service stops",
+  "service stops",
+  "role moves",
+  "role moves",
+  "MUXes cut from hosts",
+  "agent pause",
+  "host boot",
+  "agent crash",
+  "MUX pause",
+  "MUX crash",
+  "partition, symmetric",
+  "partition, one-way",
+  "loss",
+  "clogged link",
+  "clock jump",
+];
+const OF_CONTROL_PLANE: readonly FaultKind[] = [
+  "pool switch",
+  "pool switch",
+  "active host cut off",
+  "active host cut off",
+  "host cut from Managers",
+  "MUX cut from Managers",
+  "pause",
+  "pause",
+  "silent crash",
+  "leader kills in a burst",
+  "partition, bridge",
+];
+
+/** Faults of a world with pools, in rounds. In a third of the rounds no Manager runs. */
+export function drawPoolScript(random: Random, rounds: number): readonly Fault[] {
+  const faults: Fault[] = [];
+  for (let fromMs = 0; fromMs < rounds * ROUND_MS; fromMs += ROUND_MS) {
+    const hasManagers = random.below(3) > 0;
+    const add = (kind: FaultKind, isLong: boolean): void => {
+      const atMs = fromMs + random.below(ROUND_START_MS);
+      // A long fault ends at the start of the next round. Without Managers, a short one leaves the rest calm.
+      const longMs = Math.min(fromMs + ROUND_MS + random.below(ROUND_START_MS), rounds * ROUND_MS) - atMs;
+      const forMs = isLong ? longMs : Math.ceil((hasManagers ? longMs : ROUND_START_MS) * random.nextFloat() ** 2);
+      faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: random.nextFloat() });
+    };
+    if (!hasManagers) add("all Managers off", true);
+    for (let left = 2 + random.below(3); left > 0; left--) {
+      const kinds = hasManagers && random.below(2) === 0 ? OF_CONTROL_PLANE : OF_DATA_PLANE;
+      add(kinds[random.below(kinds.length)]!, random.below(3) > 0); // below its length
+    }
+  }
+  return faults.sort((a, b) => a.atMs - b.atMs);
 }

@@ -8,9 +8,11 @@ import type { FakeDisk } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
 import type { CrashOptions } from "../kit/virtual-world.js";
 import type { SnatRequesters } from "./clients.js";
-import type { Fault, FaultKind } from "./fault-script.js";
+import { type Fault, type FaultKind, isPoolKind } from "./fault-script.js";
 import { ClusterChanges } from "./cluster-changes.js";
-import { strikeSlowly } from "./slow-faults.js";
+import { strikePools } from "./pool-faults.js";
+import type { Pools } from "./pools.js";
+import { type Strike, strikeSlowly } from "./slow-faults.js";
 import { WIPED, type ManagerProcess, type Process, type SimSite } from "./site.js";
 
 const POWER_LOSS: CrashOptions = { disk: "power-loss" };
@@ -23,6 +25,7 @@ const CLOCK_JUMP_MAX_MS = 200_000;
 export class Injector {
   readonly counts = new Map<FaultKind, number>();
   readonly changes: ClusterChanges;
+  pools: Pools | null = null;
   readonly #site: SimSite;
   readonly #requesters: SnatRequesters;
   #stopped = false;
@@ -157,13 +160,16 @@ export class Injector {
       case "overload":
         this.#requesters.overload(20 + Math.floor(fault.strength * OVERLOAD_MAX));
         return true;
-      default:
-        return strikeSlowly(kind, fault, {
+      default: {
+        const strike: Strike = {
           site: this.#site,
           random,
           damageable: () => this.#damageable(random),
           later: (delayMs, work) => this.#later(delayMs, work),
-        });
+        };
+        if (!isPoolKind(kind)) return strikeSlowly(kind, fault, strike);
+        return this.pools !== null && strikePools(kind, fault, this.pools, strike);
+      }
     }
   }
 
@@ -283,9 +289,11 @@ export class Injector {
     const one = random.below(2) === 0 ? this.#site.leader() : this.#pick(this.#everybody().filter(runs), random);
     if (one === null) return false;
     const wallMs = (random.below(2) === 0 ? 1 : -1) * 3_600_000 * fault.strength;
+    // A leader whose clock gains seconds in no time would not wait for the end of a lease.
+    const waitsForLeases = this.pools !== null && "retired" in one;
     this.#site.world.jumpClock(one.name, {
       wallMs,
-      monotonicMs: random.below(2) === 0 ? fault.strength * CLOCK_JUMP_MAX_MS : 0,
+      monotonicMs: random.below(2) === 0 && !waitsForLeases ? fault.strength * CLOCK_JUMP_MAX_MS : 0,
     });
     return true;
   }

@@ -1,9 +1,10 @@
 /** Summary of many worlds. */
 import type { BurstCounts } from "./bursts.js";
-import { FAULT_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
+import { FAULT_KINDS, POOL_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
+import { NO_POOL_COUNTS, type PoolCounts } from "./pool-watch.js";
 import type { WorldReport } from "./run-world.js";
 
-export interface Totals extends BurstCounts {
+export interface Totals extends BurstCounts, PoolCounts {
   seeds: number;
   virtualMs: number;
   events: number;
@@ -25,7 +26,7 @@ export function emptyTotals(): Totals {
     seeds: 0,
     virtualMs: 0,
     events: 0,
-    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS].map((kind) => [kind, 0])),
+    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS, ...POOL_KINDS].map((kind) => [kind, 0])),
     checks: 0,
     fullChecks: 0,
     grants: 0,
@@ -37,6 +38,7 @@ export function emptyTotals(): Totals {
     inElections: 0,
     ofNewMachines: 0,
     excused: 0,
+    ...NO_POOL_COUNTS,
     violations: [],
   };
 }
@@ -57,6 +59,9 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "inElections",
     "ofNewMachines",
     "excused",
+    "fencedPackets",
+    "handovers",
+    "looksWithoutManagers",
   ] as const)
     totals[key] += report[key];
   for (const [kind, times] of Object.entries(report.faults) as [FaultKind, number][])
@@ -73,6 +78,9 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
   print(`packets judged  ${totals.packets}`);
   print(
     `bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`,
+  );
+  print(
+    `pools           ${totals.fencedPackets} packets and ${totals.handovers} handovers in fenced ones, ${totals.looksWithoutManagers} looks without Managers`,
   );
   print(`looks           ${totals.checks} after events, ${totals.fullChecks} in full`);
   print("faults");

@@ -11,13 +11,15 @@ import { type BurstCounts, Bursts, NEWCOMERS, SPARE_DIPS } from "./bursts.js";
 import { Operators, OUTBOUND, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
 import type { FaultKind } from "./fault-script.js";
 import { Injector } from "./inject.js";
+import { NO_POOL_COUNTS, type PoolCounts, PoolWatch } from "./pool-watch.js";
+import { Pools } from "./pools.js";
 import { SET_BACK, SimSite } from "./site.js";
 import { hashText } from "./trace-hash.js";
 import { Violation, mustHold } from "./violation.js";
 import { Watch } from "./watch.js";
 import type { WorldPlan } from "./world-plan.js";
 
-export interface WorldReport extends Readonly<BurstCounts> {
+export interface WorldReport extends Readonly<BurstCounts & PoolCounts> {
   readonly seed: number;
   readonly virtualMs: number;
   readonly events: number;
@@ -34,6 +36,8 @@ export interface WorldReport extends Readonly<BurstCounts> {
   readonly violation: { readonly invariant: string; readonly message: string; readonly atMs: number } | null;
 }
 
+/** Time in ms in which agents and MUXes store their first view. Without it they need Managers after a restart. */
+const STORED_MS = 1_300;
 /** Time limit for a new leader, in election timeouts. */
 const ELECTIONS = 10;
 /**
@@ -67,17 +71,23 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
   const injector = new Injector(site, requesters);
   let violation: WorldReport["violation"] = null;
   try {
-    await build(site);
-    requesters.start();
-    operators.start();
+    await site.startNetwork();
+    const pools = plan.pools === undefined ? null : new Pools(site, counters);
+    injector.pools = pools;
+    watch.pools = pools && new PoolWatch(site, pools);
+    await build(site, pools?.objects ?? snatObjects(site));
+    if (pools !== null) await world.advance(STORED_MS);
+    const clients = pools === null ? [requesters, operators] : [pools];
+    for (const client of clients) client.start();
+    watch.pools?.start();
     startFlows(site);
     watch.bursts?.start();
     injector.start();
     await world.advance(plan.faultMs);
     injector.stop();
-    requesters.stop();
-    operators.stop();
-    await comeBack(site, () => requesters.running + operators.running + bursts.running + injector.changes.running);
+    for (const client of clients) client.stop();
+    await comeBack(site, () => [...clients, bursts, injector.changes].reduce((sum, { running }) => sum + running, 0));
+    await watch.pools?.mustAgree();
     watch.fullCheck();
   } catch (caught) {
     const found =
@@ -106,27 +116,30 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     reads: counters.reads,
     packets: watch.packets,
     ...bursts.counts,
+    ...(watch.pools?.counts ?? NO_POOL_COUNTS),
     violation,
   };
 }
 
-async function build(site: SimSite): Promise<void> {
+async function build(site: SimSite, objects: readonly ApiObject[]): Promise<void> {
   const { world } = site;
-  await site.startNetwork();
   for (const one of site.managers) site.startManager(one, "bootstrap");
   await within(site, 10_000, "a first leader", () => site.leading() !== null);
   for (const one of site.muxes) site.startMux(one);
   for (const one of site.agents) site.startAgent(one);
   await within(site, 10_000, "the MUXes join", () => liveMuxes(site) === site.muxes.length);
   const api = new ManagerApi(world.env("operator"), site.apiAddresses);
+  await world.run(api.apply(api.newSession(), objects, { deadlineMs: 20_000, hedgeMs: 3_000 }));
+  api.close();
+}
+
+function snatObjects(site: SimSite): readonly ApiObject[] {
   const pool = {
     metadata: { name: POOL },
     backendPool: { members: requesterDips(site.plan.clients.requesters).map((dip) => ({ dip })) },
   };
   const vip = { metadata: { name: "grants" }, vip: { address: "203.0.113.11", outbound: OUTBOUND } };
-  const limits = { deadlineMs: 20_000, hedgeMs: 3_000 };
-  await world.run(api.apply(api.newSession(), [...demoObjects(site), pool, vip], limits));
-  api.close();
+  return [...demoObjects(site), pool, vip];
 }
 
 /** With bursts, the last machines join the pool later. */

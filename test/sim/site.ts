@@ -8,10 +8,12 @@ import { InvariantError } from "../../lib/core/assert.js";
 import { type IpAddress, nodeId } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { decodeFrame } from "../../lib/dataplane/fabric-frame.js";
 import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
 import type { Fabric } from "../../sandbox/fabric.js";
 import type { ReplicaAddresses } from "../../manager/config.js";
 import type { Manager } from "../../manager/manager.js";
+import { AVOID_MS } from "../../mux/hosts/host-news.js";
 import type { Mux } from "../../mux/mux.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { CrashOptions, VirtualWorld } from "../kit/virtual-world.js";
@@ -25,6 +27,7 @@ export const WIPED = "wiped";
 /** Reason of damage for a replica whose folder was replaced by an older copy. It recovers by itself. */
 export const SET_BACK = "set back";
 export const CLONE_DIP = "10.7.0.1" as IpAddress;
+const IPV4_DESTINATION = 16;
 const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
 /** With the product's 4 s, every burst would make its host request thousands of ranges. */
@@ -84,6 +87,8 @@ export interface SiteObserver {
   touched(name: string): void;
   /** Called when a host sends this datagram to the router. */
   hostSends(host: string, bytes: Uint8Array): void;
+  /** Called when a host sends this datagram to one of its machines. */
+  hostDelivers(bytes: Uint8Array): void;
   /** True if a clone has the name of this host in the log. */
   hasLostItsName(host: string): boolean;
 }
@@ -108,6 +113,10 @@ export class SimSite {
   #clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
   readonly #site: VirtualSite;
   readonly #observer: SiteObserver;
+  /** Number of boots by host. */
+  readonly #boots = new Map<string, number>();
+  /** MUXes and hosts by their IPv4 addresses in tunnels. Only in worlds with pools: see `#isCut`. */
+  readonly #tunnelEnds = new Map<string, string>();
   #nextNode: number;
 
   constructor(world: VirtualWorld, plan: WorldPlan, observer: SiteObserver) {
@@ -127,6 +136,10 @@ export class SimSite {
     this.muxes = this.layout.muxes.map(({ name }) => process(name));
     this.agents = this.layout.hosts.map(({ name }) => process(name));
     for (const [name, clockRate] of plan.clockRates) world.env(name, { clockRate });
+    if (plan.pools === undefined) return;
+    for (const { name, address } of this.layout.muxes) this.#tunnelEnds.set(address, name);
+    for (const { name, machines } of this.layout.hosts)
+      for (const { locator } of machines) this.#tunnelEnds.set(locator, name);
   }
 
   get founders(): readonly ReplicaAddresses[] {
@@ -183,7 +196,9 @@ export class SimSite {
       addressIpv6: null,
       capacity: { rules: 1_000, snatRanges: 20_000 },
     };
-    const mux = this.#site.createMux(this.#watched(one.name), planned, settings, { layout: SMALL_MUX });
+    const env = this.#watched(one.name);
+    const parts = { layout: SMALL_MUX, ...(this.plan.pools && { avoidMs: AVOID_MS }) };
+    const mux = this.#site.createMux({ ...env, datagrams: this.#tapped(one.name, env) }, planned, settings, parts);
     one.unit = mux;
     this.#observer.muxStarted(one, mux);
     this.#follow(one, start, mux.start());
@@ -197,7 +212,11 @@ export class SimSite {
     const agent = this.#site.createAgent(
       { ...env, datagrams: this.#tapped(one.name, env) },
       planned,
-      { failed: (error) => this.#endedByItself(one, start, error), layout: SMALL_HOST },
+      {
+        failed: (error) => this.#endedByItself(one, start, error),
+        layout: SMALL_HOST,
+        ...(this.plan.pools && { serverBootId: `boot ${this.#boots.get(one.name) ?? 0}` }),
+      },
       { timings: { reserveAheadMs: RESERVE_AHEAD_MS } },
     );
     one.unit = agent;
@@ -244,6 +263,12 @@ export class SimSite {
     one.starts++;
     this.world.crash(one.name, options);
     if (backMs !== null) this.restartLater(one, backMs);
+  }
+
+  /** Switches the host off, and lets it boot after `backMs`. */
+  bootHost(one: Process<Agent>, backMs: number): void {
+    this.#boots.set(one.name, (this.#boots.get(one.name) ?? 0) + 1);
+    this.crash(one, { disk: "power-loss", sockets: "silent" }, backMs);
   }
 
   restartLater(one: Process<unknown>, delayMs: number): void {
@@ -319,16 +344,26 @@ export class SimSite {
     return env;
   }
 
-  #tapped(host: string, env: Env): Env["datagrams"] {
-    const { router } = this.layout;
+  /** All packets pass the router, whose links are never cut. This applies a cut between the ends of a tunnel. */
+  #isCut(sender: string, bytes: Uint8Array): boolean {
+    const frame = this.#tunnelEnds.size === 0 ? null : decodeFrame(bytes);
+    if (frame?.kind !== "packet") return false;
+    const receiver = this.#tunnelEnds.get(frame.packet.subarray(IPV4_DESTINATION, IPV4_DESTINATION + 4).join("."));
+    return receiver !== undefined && this.world.links.isCut(sender, receiver);
+  }
+
+  #tapped(name: string, env: Env): Env["datagrams"] {
+    const { router, hosts } = this.layout;
+    const isHost = hosts.some((host) => host.name === name);
     return {
       bind: async (address) => {
         const socket = await env.datagrams.bind(address);
         return {
           address: socket.address,
           send: (bytes, to) => {
-            if (to === router) this.#observer.hostSends(host, bytes);
-            socket.send(bytes, to);
+            if (to !== router) this.#observer.hostDelivers(bytes);
+            else if (isHost) this.#observer.hostSends(name, bytes);
+            if (to !== router || !this.#isCut(name, bytes)) socket.send(bytes, to);
           },
           lost: () => socket.lost(),
           listen: (listener) => socket.listen(listener),

@@ -18,6 +18,7 @@ import type { Mux } from "../../mux/mux.js";
 import { mustBeDurableOnAQuorum } from "./durability.js";
 import { hashText, hashValue } from "./trace-hash.js";
 import { OwnershipLedger, rangeKey } from "./ownership-ledger.js";
+import type { PoolWatch } from "./pool-watch.js";
 import { RouteWatch } from "./route-watch.js";
 import type { Bursts } from "./bursts.js";
 import type { ClientJudge } from "./clients.js";
@@ -69,6 +70,7 @@ export class Watch implements SiteObserver, ClientJudge {
   #newestState: StateMachine | null = null;
   site: SimSite | null = null;
   bursts: Bursts | null = null;
+  pools: PoolWatch | null = null;
   /** Number of checks of each invariant. */
   checks = 0;
   fullChecks = 0;
@@ -134,6 +136,10 @@ export class Watch implements SiteObserver, ClientJudge {
     });
   }
 
+  hostDelivers(bytes: Uint8Array): void {
+    this.#guarded(() => this.pools?.hostDelivers(bytes));
+  }
+
   hasLostItsName(host: string): boolean {
     const state = this.#newestState;
     return state?.hostByName(host)?.dips.some((dip) => state.dip(dip)?.address === CLONE_DIP) === true;
@@ -168,6 +174,7 @@ export class Watch implements SiteObserver, ClientJudge {
     if (this.site === null) return;
     if (this.site.violation !== null) throw this.site.violation;
     this.#routes.look(this.site);
+    this.pools?.look();
     if (this.site.world.nowMs >= this.#nextFullMs) {
       this.#nextFullMs = this.site.world.nowMs + FULL_CHECK_MS;
       this.fullCheck();
@@ -265,6 +272,7 @@ export class Watch implements SiteObserver, ClientJudge {
         this.#vipOf.set(change.item.address, String(change.item.vipId));
     const orphans = this.ledger.entry(batch, applied, state);
     this.bursts?.applied(batch, state, orphans);
+    this.pools?.applied(state);
     for (const { host, key } of orphans)
       if (this.hasLostItsName(host)) this.#takenRanges.set(host, (this.#takenRanges.get(host) ?? new Set()).add(key));
   }

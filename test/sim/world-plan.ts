@@ -8,7 +8,8 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
-import { drawScript, drawSlowScript, type Fault } from "./fault-script.js";
+import { drawPoolScript, drawScript, drawSlowScript, type Fault, ROUND_MS } from "./fault-script.js";
+import type { PoolsPlan } from "./pools.js";
 
 export interface WorldPlan {
   readonly seed: number;
@@ -41,6 +42,8 @@ export interface WorldPlan {
   readonly hasBursts?: boolean;
   /** True gives all machines of a host one locator, which needs the feature level for that. */
   readonly sharesLocators?: boolean;
+  /** Present: the workload is that of `pools.ts`. */
+  readonly pools?: PoolsPlan;
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];
@@ -54,6 +57,8 @@ const BEYOND_ONE_IN = 20;
 const OLDEST_ONE_IN = 4;
 /** One of those others in this number has shared locators. */
 const SHARING_ONE_IN = 3;
+/** Real crystals are wrong by a hundredth of this. */
+const DRIFT = 0.01;
 
 export function drawPlan(seed: number): WorldPlan {
   const random = createRandom(seed);
@@ -87,7 +92,7 @@ export function drawPlan(seed: number): WorldPlan {
       syncMs: one([0.2, 0.6] as const, [0.5, 4] as const, [2, 15] as const),
     },
     link: { delayMs: one([0.1, 0.4] as const, [0.1, 2] as const, [1, 8] as const) },
-    clockRates: drawClockRates(random, managers, muxes, hosts),
+    clockRates: drawClockRates(random, { managers, muxes, hosts }, DRIFT),
     clients: {
       requesters: 2 + random.below(3),
       pauseMs: one(60, 150, 400),
@@ -114,20 +119,44 @@ export function drawSlowPlan(seed: number): WorldPlan {
   return { ...plan, faultMs: SLOW_FAULT_MS, faults, recoveryMs: SLOW_FAULT_MS };
 }
 
+const POOL_ROUNDS = 2;
+/** A lease allows for clocks whose rates differ by a tenth. */
+const POOL_DRIFT = 0.04;
+/** One world in this number of the default mix has pools. They are among those with odd seeds. */
+const POOLS_ONE_IN = 8;
+
+/** The world of this seed with pools instead of its own workload and faults. */
+export function drawPoolsPlan(seed: number): WorldPlan {
+  const { raft, disk, link, muxes } = drawPlan(seed);
+  const random = createRandom(seed).fork();
+  const [managers, hosts] = [3, 3];
+  return {
+    ...{ seed, budget: "within", managers, muxes, hosts, featureLevel: FEATURE_LEVEL_MAX, raft, disk, link },
+    clockRates: drawClockRates(random, { managers, muxes, hosts }, POOL_DRIFT),
+    clients: { requesters: 0, pauseMs: 0, portsMax: 0, objects: 0, operatorPauseMs: 0, flows: 0 },
+    pools: { byRole: (["fenced", "available"] as const).filter(() => random.below(3) === 0) },
+    faultMs: POOL_ROUNDS * ROUND_MS,
+    faults: drawPoolScript(random.fork(), POOL_ROUNDS),
+  };
+}
+
 /** Plans by the name of their mix. */
 export const MIXES: Readonly<Record<string, (seed: number) => WorldPlan>> = {
-  both: (seed) => (seed % 2 === 0 ? drawSlowPlan(seed) : drawPlan(seed)),
+  both: (seed) => (seed % POOLS_ONE_IN === 5 ? drawPoolsPlan : seed % 2 === 0 ? drawSlowPlan : drawPlan)(seed),
   short: drawPlan,
   slow: drawSlowPlan,
+  pools: drawPoolsPlan,
 };
 
-/**
- * In every other world the speed of clocks differs by up to one percent. Real crystals differ by a hundredth of that.
- */
-function drawClockRates(random: Random, managers: number, muxes: number, hosts: number): ReadonlyMap<string, number> {
+/** In every other world the speed of each clock is wrong by up to the share `most`. */
+function drawClockRates(
+  random: Random,
+  { managers, muxes, hosts }: Pick<WorldPlan, "managers" | "muxes" | "hosts">,
+  most: number,
+): ReadonlyMap<string, number> {
   const rates = new Map<string, number>();
   if (random.below(2) === 0) return rates;
-  const drift = (name: string): Map<string, number> => rates.set(name, 0.99 + 0.02 * random.nextFloat());
+  const drift = (name: string): Map<string, number> => rates.set(name, 1 - most + 2 * most * random.nextFloat());
   for (let n = 1; n <= managers; n++) drift(`manager-${n}`);
   for (let n = 1; n <= muxes; n++) drift(`mux-${n}`);
   for (let n = 1; n <= hosts; n++) drift(`host-${n}`);
