@@ -151,6 +151,7 @@ export class HostManagerClient {
         message: (message, stream) => this.#receive(message, stream),
         activated: () => {
           options.activated();
+          this.#leases.activated();
           this.#requests.streamsChanged();
         },
         lost: () => this.#requests.streamsChanged(),
@@ -165,10 +166,15 @@ export class HostManagerClient {
       streams: this.#follower.streams,
       newSession: () => this.#newSession(),
     });
-    this.#leases = new LeaseRequests(options.gates, (leases) => {
-      const { active, standby } = this.#follower.streams;
-      for (const stream of [active, standby]) if (stream?.isBlocked === false) stream.send({ leases });
-    });
+    const { streams } = this.#follower;
+    this.#leases = new LeaseRequests(
+      options.gates,
+      (leases) => {
+        for (const stream of [streams.active, streams.standby])
+          if (stream?.isBlocked === false) stream.send({ leases });
+      },
+      () => void streams.switchOver("the active replica does not answer"),
+    );
     this.#dipLists = new DipLists({
       env,
       machines: options.machines,
@@ -251,7 +257,8 @@ export class HostManagerClient {
 
   #receive(message: FromManager, stream: Stream): void {
     if (message.answers) this.#requests.answered(message.answers, stream);
-    else if (message.leases) this.#leases.granted(message.leases);
+    else if (message.leases)
+      this.#leases.granted(message.leases, stream === this.#follower.streams.active, this.#options.env.clock.nowMs());
     else if (message.dips) this.#dipLists.confirmed(message.dips);
     else if (message.beat) {
       this.#portReports.beat(stream);

@@ -1,6 +1,10 @@
 /**
  * Asks the Managers for the leases of this host's active members in fenced pools, on both streams, so that a replica
  * that hangs does not end them. A lease counts from the sending of its request (`manager/stages/handovers.ts`).
+ *
+ * A host with gates also asks, for no lease, whenever a verdict changes. Its report goes to the active replica alone,
+ * which may have died with the former member, and heartbeats take 7 s to show that. If only the standby answers, it
+ * becomes the active one.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
@@ -9,33 +13,53 @@ import type { MemberGates } from "../dataplane/tables/member-gates.js";
 
 /** Interval of requests in ms. A lease outlasts four lost ones, which is longer than an election takes. */
 const RENEW_MS = 400;
+/** Time in ms for which the active replica may answer later than the standby. */
+const LAG_MS = 300;
 
 export class LeaseRequests {
-  readonly #gates: Pick<MemberGates, "version" | "wantedLeases" | "grant">;
+  readonly #gates: Pick<MemberGates, "size" | "version" | "wantedLeases" | "grant">;
   readonly #send: (leases: ananta.v1.Leases.$Properties) => void;
+  readonly #switchOver: () => void;
   /** Times in ms of the requests whose leases would still run, by id. */
   readonly #sentAtMs = new Map<number, number>();
   #lastId = 0;
   #version = -1;
   #dueMs = 0;
+  /** Newest request that the active replica has answered, and one that only the standby has. */
+  #answeredId = 0;
+  #awaited: { readonly id: number; readonly untilMs: number } | null = null;
 
-  constructor(gates: MemberGates, send: (leases: ananta.v1.Leases.$Properties) => void) {
+  constructor(gates: MemberGates, send: (leases: ananta.v1.Leases.$Properties) => void, switchOver: () => void) {
+    this.#switchOver = switchOver;
     this.#gates = gates;
     this.#send = send;
   }
 
   tick(nowMs: number): void {
+    if (this.#awaited !== null && nowMs >= this.#awaited.untilMs) {
+      this.#awaited = null;
+      this.#switchOver();
+    }
     if (nowMs < this.#dueMs && this.#version === this.#gates.version) return;
     this.#version = this.#gates.version;
     const terms = [...this.#gates.wantedLeases()];
     this.#dueMs = terms.length === 0 ? Infinity : nowMs + RENEW_MS;
     for (const [id, atMs] of this.#sentAtMs) if (nowMs - atMs >= LEASE_MS) this.#sentAtMs.delete(id);
-    if (terms.length === 0) return;
+    if (this.#gates.size === 0) return;
     this.#sentAtMs.set(++this.#lastId, nowMs);
     this.#send({ id: this.#lastId, terms });
   }
 
-  granted({ id, terms }: ananta.v1.Leases): void {
+  /** Call it when another stream has become the active one. Earlier requests may not have been sent on it. */
+  activated(): void {
+    this.#answeredId = this.#lastId;
+    this.#awaited = null;
+  }
+
+  granted({ id, terms }: ananta.v1.Leases, isActive: boolean, nowMs: number): void {
+    if (isActive) this.#answeredId = Math.max(this.#answeredId, id);
+    else this.#awaited ??= { id, untilMs: nowMs + LAG_MS };
+    if (this.#awaited !== null && this.#awaited.id <= this.#answeredId) this.#awaited = null;
     const sentAtMs = this.#sentAtMs.get(id);
     if (sentAtMs === undefined) return;
     for (const { poolId, epoch, dipId } of terms)

@@ -150,6 +150,16 @@ describe("an available pool", () => {
   });
 });
 
+it.each([1, 2, 3])(
+  "follows a new primary at once, although its host has lost replica %i without a word",
+  async (id) => {
+    await start("available", PRIMARY_ONLY);
+    dbs.site.world.cut("host-2", `manager-${id}`);
+    dbs.promote(2);
+    await expectAfter(1_800, "db2");
+  },
+);
+
 describe("a fenced pool", () => {
   it("keeps its connections over a change of the leader", async () => {
     await start("fenced");
