@@ -3,12 +3,16 @@ export interface Check {
   /** A sentence that says what the check shows. */
   readonly title: string;
   /** Reason why the check runs only with `--all`. */
-  readonly onlyWithAll?: "takes minutes" | "needs an idle machine";
+  readonly onlyWithAll?: "takes long" | "needs an idle machine";
   /** True: the check changes its site for good, as an uninstallation does. The next check gets a new one. */
   readonly usesUpSite?: boolean;
   /** Resolves with a short summary of the result. Throws if the title is not true. */
   run(): Promise<string>;
 }
+
+/** Leaves all but the first of several similar checks to `--all`. */
+export const firstAlways = (checks: readonly Check[]): readonly Check[] =>
+  checks.map((check, at) => (at === 0 ? check : { ...check, onlyWithAll: "takes long" }));
 
 /** Throws `seen` if the condition is false. Otherwise returns it, for the check's line. */
 export function expect(condition: boolean, seen: string): string {

@@ -8,7 +8,7 @@ import { pidOf, signal, stopProcess } from "../site/processes.js";
 import { nextHops, untilRouted } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
 import { portOf, ROUTERS, useRouters } from "../site/switched.js";
-import { defer, expect, measured, type Check } from "./check.js";
+import { defer, expect, firstAlways, measured, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { NewConnections, startDownloads, type Downloads } from "./open-connections.js";
 import { results } from "./results.js";
@@ -43,6 +43,7 @@ async function formatsInUse(open: Downloads): Promise<string> {
 }
 
 const tunnelMoves: Check = {
+  onlyWithAll: "takes long",
   title: `The MUXes move from the UDP tunnel to IP-in-IP, to UDP and back: ${DOWNLOADS} open downloads go on`,
   async run() {
     const open = await startDownloads(DOWNLOADS);
@@ -160,5 +161,5 @@ export const failures: readonly Check[] = [
   ...muxEnds("bgp"),
   memberChanges,
   agentRestart,
-  ...muxEnds("kernel"),
+  ...firstAlways(muxEnds("kernel")),
 ];

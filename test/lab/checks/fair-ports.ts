@@ -32,6 +32,7 @@ async function portsOf({ ipv4 }: Machine): Promise<number> {
 }
 
 export const fairPorts: Check = {
+  onlyWithAll: "takes long",
   title: "A greedy machine has all SNAT ports that it can get: a second one connects at once, and gets its fair share",
   async run() {
     const rule = "{ name: http, protocol: tcp, port: 80, pool: callers, backendPort: 8080 }";

@@ -37,6 +37,7 @@ const IMPATIENT = { name: "impatient", address: "203.0.113.68", seconds: 10 };
 const CONNECTIONS = 6;
 
 const ownTimer: Check = {
+  onlyWithAll: "takes long",
   title: "flow why names the idle timeout of the host agent, which resets connections whose machine hangs",
   async run() {
     const { name, address, seconds } = IMPATIENT;
@@ -93,6 +94,7 @@ interface Difference {
 }
 
 const compared: Check = {
+  onlyWithAll: "takes long",
   title: "flow list finds a slow request of curl by its time and VIP, and flow diff says that the server was slow",
   async run() {
     const begunAt = new Date().toISOString();
@@ -132,6 +134,7 @@ const compared: Check = {
 export const flowRecords: readonly Check[] = [
   {
     title: "flow why tells a server that does not answer curl from one that resets it, and names a common timer",
+    onlyWithAll: "takes long",
     async run() {
       // A pattern is about all flows of an endpoint, so this one has no flows of other checks.
       const address = "203.0.113.66";

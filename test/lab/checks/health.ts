@@ -111,7 +111,7 @@ const clients: Check = {
 
 const steady: Check = {
   title: "A steady UDP client keeps its machine for ten minutes",
-  onlyWithAll: "takes minutes",
+  onlyWithAll: "takes long",
   async run() {
     const seen = new Set<string>();
     for (const endMs = performance.now() + 600_000; performance.now() < endMs;) {

@@ -87,6 +87,7 @@ async function flood(): Promise<string> {
 }
 
 const isolated: Check = {
+  onlyWithAll: "takes long",
   title:
     "tcpreplay floods a VIP with SYNs: ananta scope says why it is withdrawn, it returns, and no other VIP loses a connection",
   async run() {

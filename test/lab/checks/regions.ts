@@ -124,6 +124,7 @@ const WALK = [
 
 /** One check goes through all states, because each change of an answer takes up to an interval. */
 const walk: Check = {
+  onlyWithAll: "takes long",
   title:
     "Two regions, one name: with application and database each up or down in the first, clients reach the best " +
     "region that works, and traffic follows the database's primary",

@@ -9,7 +9,7 @@ import { service } from "../site/objects.js";
 import { addressOf, FAMILIES, urlHost, VIP } from "../site/plan.js";
 import { nextHopsAt, startRouter } from "../site/router.js";
 import { bgpWith, MANAGER, onSwitch, ROUTER, SmallSite } from "../site/small-site.js";
-import { expect, measured, type Check } from "./check.js";
+import { expect, firstAlways, measured, type Check } from "./check.js";
 import { NewConnections } from "./open-connections.js";
 import { randomFile, whoAnswers } from "./tools.js";
 
@@ -67,4 +67,4 @@ const switchedOff = (name: keyof typeof SERVERS): Check => ({
     }),
 });
 
-export const twoServers: readonly Check[] = [switchedOff("first"), switchedOff("second")];
+export const twoServers: readonly Check[] = firstAlways([switchedOff("first"), switchedOff("second")]);

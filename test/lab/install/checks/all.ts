@@ -11,13 +11,14 @@ export const SHORT_CHECKS: readonly Check[] = [
   bareSystems,
   installation,
   readmeCommands,
-  ...powerOfThree,
+  ...powerOfThree.slice(0, 1),
   upgrade,
   removal,
 ];
 
 export const LONG_CHECKS: readonly Check[] = [
   secondInit,
+  ...powerOfThree.slice(1),
   powerOfAll,
   leave,
   removeDead,
