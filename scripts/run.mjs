@@ -17,6 +17,7 @@ const PROGRAMS = {
   "lab kernels": { main: "dist/test/lab/kernels/main.js", cwd: root },
   "lab install": { main: "dist/test/lab/install/main.js", usage: "test/lab/install", cwd: root },
   "lab kubernetes": { main: "dist/test/lab/kubernetes/main.js", usage: "test/lab/kubernetes", cwd: root },
+  "lab databases": { main: "dist/test/lab/databases/main.js", usage: "test/lab/databases", cwd: root },
   diagnosis: { main: "dist/test/lab/diagnosis/main.js", usage: "test/lab/diagnosis", cwd: root },
   "upgrade-test": { main: "dist/test/upgrade/main.js", usage: "test/upgrade" },
   interface: { main: "dist/test/released/main.js", usage: "test/released" },

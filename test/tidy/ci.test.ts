@@ -60,7 +60,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm run lab -- --seed 9 random --all",
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
-    expect([status, last]).toEqual([0, "30 passed, 0 failed"]);
+    expect([status, last]).toEqual([0, "32 passed, 0 failed"]);
   });
 
   it("runs nothing beside a step on the real clock", () => {
@@ -83,7 +83,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "FAIL  guests: exit code 1",
     ]);
     expect(calls.filter((call) => call.startsWith("npm test"))).toHaveLength(1);
-    expect([status, last, seeds]).toEqual([1, "17 passed, 3 failed", ""]);
+    expect([status, last, seeds]).toEqual([1, "19 passed, 3 failed", ""]);
   });
 
   it("--all lists what fails with its new seed, and the gate then repeats just that", () => {

@@ -1,7 +1,7 @@
 /** Processes that keep running on a server of the site, with a log. Later commands find them by their process id. */
 import { spawn } from "node:child_process";
 import { closeSync, existsSync, mkdirSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { until } from "../../kit/until.js";
+import { type Probe, Unreachable, until } from "../../kit/until.js";
 import { inFolder, SITE } from "./plan.js";
 
 const pidFile = (name: string): string => inFolder("pids", name);
@@ -60,6 +60,13 @@ const started = (): readonly string[] => (existsSync(inFolder("pids")) ? readdir
 
 /** Returns the names of started processes that have ended by themselves. */
 export const fallen = (): readonly string[] => started().filter((name) => pidOf(name) === null);
+
+/** Like `until`, but throws at once if a process has ended, since the test could not succeed. */
+export const untilOrFallen = <T>(what: string, probe: Probe<T>): Promise<T> =>
+  until(what, () => {
+    if (fallen().length > 0) throw new Unreachable(`no longer waiting for ${what}`);
+    return probe();
+  });
 
 /** Forgets the processes whose names begin with `prefix`. They were ended on purpose. */
 export function forgetProcesses(prefix: string): void {

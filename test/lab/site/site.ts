@@ -1,12 +1,11 @@
 /** Starts the site and waits until it serves, and removes it completely. */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
-import { Unreachable, until } from "../../kit/until.js";
 import { ananta, isReady, startAgent, startManager, startMux } from "./ananta.js";
 import { makeMachine } from "./machines.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { apply, siteObjects } from "./objects.js";
 import { ALL_MACHINES, CLIENT, FOLDER, hostsOf, inFolder, VIP, type Addresses, type Machine } from "./plan.js";
-import { fallen, lastLines } from "./processes.js";
+import { fallen, lastLines, untilOrFallen } from "./processes.js";
 import { nextHops, startRouters } from "./router.js";
 import { makeCertificate, startServices } from "./services.js";
 import { writeSite } from "./site-file.js";
@@ -59,24 +58,16 @@ export async function up(size: Size, site: Site = LAB): Promise<void> {
 
 async function untilServing({ muxes }: Size, { agents, manifests, vip }: Site): Promise<void> {
   const servers = [...agents.map((n) => `host${n}`), ...muxNumbers().map((n) => `mux${n}`)];
-  await running(`${servers.length} MUXes and hosts at the Managers`, async () => {
+  await untilOrFallen(`${servers.length} MUXes and hosts at the Managers`, async () => {
     const { length } = (await ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
     return length >= servers.length;
   });
   await apply(manifests);
-  await running(`${muxes} next hops at the routers`, async () => {
+  await untilOrFallen(`${muxes} next hops at the routers`, async () => {
     const { ipv4, ipv6 } = await nextHops(vip);
     return ipv4 === muxes && ipv6 === muxes;
   });
-  for (const server of servers) await running(`${server} to be ready`, () => isReady(server));
-}
-
-/** Like `until`, but throws at once if a process has ended, since the test could not succeed. */
-async function running(what: string, test: () => Promise<boolean>): Promise<void> {
-  await until(what, () => {
-    if (fallen().length > 0) throw new Unreachable(`no longer waiting for ${what}`);
-    return test();
-  });
+  for (const server of servers) await untilOrFallen(`${server} to be ready`, () => isReady(server));
 }
 
 /** Adds the logs of the processes to an error, because they usually show the reason. */
