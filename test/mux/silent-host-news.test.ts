@@ -4,7 +4,7 @@ import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { HostProbeMessage } from "../../lib/dataplane/host-probe.js";
 import { memberKey, NO_NEWS } from "../../mux/dataplane/judged-pools.js";
 import { AVOID_MS, HostNewsCollector } from "../../mux/hosts/host-news.js";
-import type { ProbedHost } from "../../mux/hosts/probed-host.js";
+import { ProbedHost } from "../../mux/hosts/probed-host.js";
 
 test.each([
   ["after", AVOID_MS + 800],
@@ -20,7 +20,12 @@ test.each([
   const word = { poolId: 1 as PoolId, dipId: 1 as DipId, verdict: "passing", term: null } as const;
   const message: Partial<HostProbeMessage> = { hostId: 1, sequence: 1, agentMark: new Uint8Array(8), members: [word] };
   collector.membersHeard(message as HostProbeMessage, 0);
-  const host = { hostId: 1, isKnown: true, verdict: "silent", unansweredSinceMs: 0 } as ProbedHost;
-  for (let nowMs = 0; nowMs <= 3_000; nowMs += 100) collector.tick(new Map([[1, host]]), nowMs < lostMs, nowMs);
+  const host = new ProbedHost(1);
+  host.answered(0, "mark", 0);
+  for (let nowMs = 0; nowMs <= 3_000; nowMs += 50) {
+    host.startRound(nowMs);
+    host.probed();
+    collector.tick(new Map([[1, host]]), nowMs < lostMs, nowMs);
+  }
   expect(news.words.get(1)?.get(memberKey(1, 1))?.verdict).toBe("pending");
 });

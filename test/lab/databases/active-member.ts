@@ -37,9 +37,7 @@ async function gapMs(vip: string, former: Server, others: readonly Server[], sin
 
 /** Counts the sockets of the idle client on a server, in any state. A close, unlike a reset, would leave some. */
 const idleSockets = async ({ name }: Server): Promise<number> =>
-  Number(
-    await on(name, `ss -Htan dst ${WITNESS.address} | wc -l`),
-  );
+  Number(await on(name, `ss -Htan dst ${WITNESS.address} | wc -l`));
 
 export const switching = (promise: Promised, switches: number): Check => ({
   title: `ananta pool switch moves the clients of a pool that is ${promise}, and resets idle connections at both ends`,
@@ -82,7 +80,7 @@ async function pin(client: Server, vips: readonly string[], { mac }: Server): Pr
  * `stopped`: processes of that server that get SIGSTOP, which leaves their programs in the kernel to themselves.
  */
 export const fencing = (stopped: readonly string[]): Check => ({
-  title: `A fenced member that is cut off${stopped.length > 0 ? `, with its ${stopped.join(" and ")} stopped,` : ""} gets no data once another one does`,
+  title: `A fenced member that is cut off gets no data once another one does; stopped: ${stopped.join(", ") || "nothing"}`,
   async run() {
     const servers = await given(3);
     await startInstances(servers);

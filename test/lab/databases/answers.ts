@@ -19,7 +19,7 @@ export function resumedMs(answers: Answers, vip: string, server: string, sinceMs
 
 /**
  * Returns, for each write through a VIP that a replica has refused, the time for which that server had not been the
- * primary. Infinity: it never was. A role counts from the question before its first answer to the answer after its last.
+ * primary. Infinity: it never was. A role lasts from the question before its first answer to the answer after it.
  */
 export const replicaAgesMs = ({ writes, roles }: Answers, vip: string): readonly number[] =>
   writes

@@ -127,7 +127,8 @@ export const failingOver = ({ database, count, faults, isTimed }: Plan): Check =
     const reachedNoReplica = isTimed ? seen.writesToReplicas === 0 : seen.longestStaleMs !== Infinity;
     const summary = expect(
       reachedNoReplica,
-      `${seen.writesToReplicas} writes to replicas; they resumed within ${seen.longestResumeMs} ms, and through the peer within ${seen.peerLongestResumeMs} ms`,
+      `${seen.writesToReplicas} writes to replicas; they resumed within ${seen.longestResumeMs} ms, ` +
+        `and through the peer within ${seen.peerLongestResumeMs} ms`,
     );
     if (database !== POSTGRESQL) return summary;
     const [own, ofPeer] = [
