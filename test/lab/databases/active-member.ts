@@ -80,7 +80,7 @@ async function pin(client: Server, vips: readonly string[], { mac }: Server): Pr
  * `stopped`: processes of that server that get SIGSTOP, which leaves their programs in the kernel to themselves.
  */
 export const fencing = (stopped: readonly string[]): Check => ({
-  title: `A fenced member that is cut off gets no data once another one does; stopped: ${stopped.join(", ") || "nothing"}`,
+  title: `A fenced member that is cut off gets no data beside the next; stopped: ${stopped.join() || "nothing"}`,
   async run() {
     const servers = await given(3);
     await startInstances(servers);

@@ -16,7 +16,7 @@ export interface Database {
   kill(server: Server): Promise<void>;
   /** Promotes a replica after the loss of the primary, unless the database does that by itself. */
   failOver(successor: Server): Promise<void>;
-  /** Lets the former primary, whose server is back, and the others follow the new one, unless they do by themselves. */
+  /** Lets the former primary, whose server is back, and the others follow the new one. */
   rejoin(former: Server, primary: Server, others: readonly Server[]): Promise<void>;
   /** True if all other servers replicate from the primary, and could take its place. */
   isWhole(primary: Server, replicas: readonly Server[]): Promise<boolean>;

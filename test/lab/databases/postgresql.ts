@@ -9,6 +9,8 @@ import { CLIENT, WITNESS } from "./site.js";
 
 const VERSIONS = "/usr/lib/postgresql";
 const ETCD = `${WITNESS.address}:2379`;
+/** Time in ms after which a replica that does not stream gets a new copy of the data. */
+const REINIT_MS = 12_000;
 
 /** Returns the folder with the programs of the newest version, or null. */
 export function postgresqlPrograms(): string | null {
@@ -59,6 +61,11 @@ const psql = (address: string, statement: string): Promise<string> =>
 const patroni = ({ address }: Server, path: string, options = ""): Promise<string> =>
   on(CLIENT.name, `curl -sS --fail-with-body --noproxy '*' ${options} http://${address}:8008/${path}`);
 
+async function notStreaming(primary: Server, replicas: readonly Server[]): Promise<readonly Server[]> {
+  const states = await psql(primary.address, "select application_name, state from pg_stat_replication");
+  return replicas.filter(({ name }) => !states.includes(`${name}|streaming`));
+}
+
 function startPatroni(server: Server): void {
   server.write("patroni.yaml", JSON.stringify(patroniSettings(server)));
   server.start("patroni", "setpriv --reuid postgres --regid postgres --init-groups --reset-env patroni patroni.yaml");
@@ -97,11 +104,21 @@ export const POSTGRESQL: Database = {
   },
 
   failOver: () => Promise.resolve(),
-  rejoin: () => Promise.resolve(),
+
+  /** Patroni now and then overlooks that a replica has diverged. An operator then runs `patronictl reinit`. */
+  async rejoin(former, primary, others) {
+    let dueMs = performance.now() + REINIT_MS;
+    await untilOrFallen(`the replicas of ${primary.name}`, async () => {
+      const stuck = await notStreaming(primary, [former, ...others]);
+      if (performance.now() < dueMs) return stuck.length === 0;
+      dueMs = performance.now() + REINIT_MS;
+      for (const replica of stuck) await patroni(replica, "reinitialize", "-d '{}'");
+      return false;
+    });
+  },
 
   async isWhole(primary, replicas) {
-    const streaming = await psql(primary.address, "select application_name, state from pg_stat_replication");
-    if (!replicas.every(({ name }) => streaming.includes(`${name}|streaming`))) return false;
+    if ((await notStreaming(primary, replicas)).length > 0) return false;
     await Promise.all(replicas.map((replica) => patroni(replica, "replica")));
     const { members } = JSON.parse(await patroni(primary, "cluster")) as { members: readonly { state: string }[] };
     return members.filter(({ state }) => /running|streaming/.test(state)).length > replicas.length;
