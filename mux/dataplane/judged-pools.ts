@@ -20,6 +20,8 @@ import { bestMembers, lacksFacts, successorIn, withStates } from "../../lib/data
 
 export interface HostNews {
   readonly hasManagers: boolean;
+  /** True while silent hosts may be about to answer, because a divided network has just healed. */
+  readonly isHealing: boolean;
   readonly silentHosts: ReadonlySet<number>;
   /** Hosts that answer this MUX. Empty while it has Managers. */
   readonly answeringHosts: ReadonlySet<number>;
@@ -29,6 +31,7 @@ export interface HostNews {
 
 export const NO_NEWS: HostNews = {
   hasManagers: true,
+  isHealing: false,
   silentHosts: new Set(),
   answeringHosts: new Set(),
   words: new Map(),
@@ -118,14 +121,15 @@ export class JudgedPools {
   #withTerm(pool: MuxPoolItem): MuxPoolItem {
     const { poolId, active, members } = pool;
     if (active === undefined || active.fenced) return pool;
-    const { hasManagers } = this.news;
+    const { hasManagers, isHealing } = this.news;
     const heard = members.map((member) => this.#wordOn(pool, member)?.term);
     let term: ActiveTerm = active;
     for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
     if (hasManagers && term === active) return pool;
     // Nobody would end a wait for the former member.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
-    const dipId = hasManagers ? null : successorIn(known);
+    const mayReturn = isHealing && members.some(({ dipId, silent }) => silent && dipId === term.dipId);
+    const dipId = hasManagers || mayReturn ? null : successorIn(known);
     return dipId === null ? known : { ...pool, active: { epoch: term.epoch + 1, dipId } };
   }
 }

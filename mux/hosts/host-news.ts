@@ -5,6 +5,9 @@
  * (N1) While this MUX has Managers, a word that its host does not repeat expires. Without them it stays, because it is
  *      newer than theirs.
  * (N2) A silent host may have booted. Its members wait for its next word.
+ * (N3) Without Managers a silent host counts again with its first answer. After that, and after news of a later active
+ *      member, this MUX may be the one that was cut off. The other silent hosts then get time to answer, before it
+ *      replaces an active member of theirs.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { hex } from "../../lib/core/hex.js";
@@ -19,6 +22,9 @@ export const AVOID_MS = 1_200;
 export const SHARED_MACHINE_AVOID_MS = 4_000;
 /** Time in ms after which a word expires (N1). Hosts repeat theirs every 1 to 2 s. */
 const WORD_MS = 3_500;
+/** Time in ms for which an answer counts, and for which other hosts may follow one that has returned (N3). */
+const ANSWER_MS = 400;
+const HEALING_MS = 600;
 /** Maximum number of words of one host, so that none can fill the memory. The Managers take as many in a report. */
 const WORDS_MAX = 16_384;
 
@@ -41,6 +47,9 @@ export class HostNewsCollector {
   readonly #words = new Map<number, Map<string, Word>>();
   #news = NO_NEWS;
   #haveWordsChanged = false;
+  #hasHeardLaterTerm = false;
+  /** Time in ms until which the network counts as healing (N3). */
+  #healingUntilMs = -Infinity;
 
   constructor(options: NewsOptions) {
     this.#options = options;
@@ -74,12 +83,18 @@ export class HostNewsCollector {
     const before = this.#news;
     const silentHosts = new Set<number>();
     const answeringHosts = new Set<number>();
-    for (const { hostId, isKnown, verdict, unansweredSinceMs } of hosts.values()) {
+    for (const { hostId, isKnown, verdict, unansweredSinceMs, heardAtMs } of hosts.values()) {
       // An agent that has never answered may be of a build without probes. Only the Managers know that.
       if (!isKnown && hasManagers) continue;
       const isSilent = verdict === "silent" && nowMs - unansweredSinceMs >= this.#options.silentAfterMs;
-      if (isSilent || (before.silentHosts.has(hostId) && verdict !== "good")) silentHosts.add(hostId);
-      else if (!hasManagers && isKnown && verdict === "good") answeringHosts.add(hostId);
+      const answers = verdict === "good" || (!hasManagers && verdict === "silent" && nowMs - heardAtMs < ANSWER_MS);
+      if (isSilent || (before.silentHosts.has(hostId) && !answers)) silentHosts.add(hostId);
+      else if (!hasManagers && isKnown && answers) answeringHosts.add(hostId);
+    }
+    if (this.#hasHeardLaterTerm || [...before.silentHosts].some((hostId) => answeringHosts.has(hostId))) {
+      this.#hasHeardLaterTerm = false;
+      this.#healingUntilMs = nowMs + HEALING_MS; // (N3)
+      for (const hostId of silentHosts) hosts.get(hostId)!.nextAtMs = nowMs; // it is one of `hosts`
     }
     for (const [hostId, words] of this.#words) {
       // If the host takes the Managers with it, it falls silent first: the lease of this MUX lasts longer.
@@ -93,10 +108,12 @@ export class HostNewsCollector {
       if (words.size === 0) this.#words.delete(hostId);
     }
     const isSame = isSameSet(silentHosts, before.silentHosts) && isSameSet(answeringHosts, before.answeringHosts);
-    if (isSame && hasManagers === before.hasManagers && !this.#haveWordsChanged) return;
+    const isHealing = nowMs < this.#healingUntilMs;
+    if (isSame && hasManagers === before.hasManagers && isHealing === before.isHealing && !this.#haveWordsChanged)
+      return;
     this.#haveWordsChanged = false;
     const words = new Map([...this.#words].map(([hostId, ofHost]) => [hostId, new Map(ofHost)]));
-    this.#news = { hasManagers, silentHosts, answeringHosts, words };
+    this.#news = { hasManagers, isHealing, silentHosts, answeringHosts, words };
     this.#options.use(this.#news);
   }
 
@@ -112,6 +129,8 @@ export class HostNewsCollector {
     const keeps = heard.verdict === null && before !== undefined && !this.#news.hasManagers;
     const word = keeps ? { ...heard, verdict: before.verdict } : heard;
     this.#haveWordsChanged ||= word.verdict !== before?.verdict || !isEqual(word.term, before.term);
+    const known = word.term === null || this.#news.hasManagers ? null : this.#options.termOf(word.poolId);
+    this.#hasHeardLaterTerm ||= word.term !== null && known !== null && isLaterTerm(word.term, known);
     words.set(key, word);
   }
 }

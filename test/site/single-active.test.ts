@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
 import { provokeAll } from "../manager/messages/document.js";
 import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, type Session } from "./database-site.js";
-import { poolObject } from "./whole-site.js";
+import { poolObject, type WholeSiteOptions } from "./whole-site.js";
 
 /** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
 const AVOIDED_MS = 5_500;
@@ -138,6 +138,29 @@ describe("an available pool", () => {
     await dbs.restartManagers();
     for (const mux of [1, 2, 3]) await dbs.site.restartMux(mux);
     await expectAfter(10_000, "db2");
+  });
+
+  it.each([0, 250, 500, 750])("keeps the majority's member when a server that was cut off returns (%i)", async (ms) => {
+    let isDivided = false;
+    // The router drops the tunnel packets between server 1, with a host and a MUX, and the others.
+    const firewall: WholeSiteOptions["firewall"] = (packet, port) => {
+      const isFromFirst = [DIPS[0], dbs.site.plan.muxes[0]?.address].includes(packet.subarray(12, 16).join("."));
+      return packet[9] !== 6 && isFromFirst !== port.name.endsWith("-1");
+    };
+    dbs = await DatabaseSite.start("divided", { firewall: (packet, port) => isDivided && firewall(packet, port) });
+    await dbs.expose({ singleActive: "available", probe: PORT_PROBE });
+    await dbs.ananta("pool switch db host-3");
+    await dbs.ananta("pool switch db host-1");
+    isDivided = true;
+    for (const name of ["host-1", "mux-1"]) dbs.cutFromManagers(name);
+    await dbs.site.advance(9_000 + ms);
+    await dbs.ananta("pool switch db host-3");
+    const before = await activeLine();
+    isDivided = false;
+    await dbs.site.advance(3_000);
+    dbs.site.world.heal();
+    await expectAfter(6_000, "db3");
+    expect(await activeLine()).toBe(before);
   });
 
   it("switches although the former member's host does not hear the Managers", async () => {
