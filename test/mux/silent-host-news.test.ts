@@ -2,7 +2,8 @@
 import { expect, test } from "vitest";
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { HostProbeMessage } from "../../lib/dataplane/host-probe.js";
-import { memberKey, NO_NEWS } from "../../mux/dataplane/judged-pools.js";
+import { MEMBER_DOWN, type MuxPoolItem } from "../../lib/dataplane/mux-items.js";
+import { JudgedPools, memberKey, NO_NEWS } from "../../mux/dataplane/judged-pools.js";
 import { AVOID_MS, HostNewsCollector } from "../../mux/hosts/host-news.js";
 import { ProbedHost } from "../../mux/hosts/probed-host.js";
 
@@ -28,4 +29,14 @@ test.each([
     collector.tick(new Map([[1, host]]), nowMs < lostMs, nowMs);
   }
   expect(news.words.get(1)?.get(memberKey(1, 1))?.verdict).toBe("pending");
+});
+
+test("the last word of a host does not keep its member up once the Managers have found the host silent", () => {
+  const [poolId, dipId] = [1 as PoolId, 1 as DipId];
+  const member = { dipId, weight: 100, state: MEMBER_DOWN, verdict: "pending", silent: true } as const;
+  const pool: MuxPoolItem = { kind: "pool", poolId, maxMembers: 8, resetOnProbeDown: true, members: [member] };
+  const pools = new JudgedPools(() => 1);
+  const words = new Map([[memberKey(poolId, dipId), { poolId, dipId, verdict: "passing", term: null } as const]]);
+  pools.news = { ...NO_NEWS, words: new Map([[1, words]]) };
+  expect(pools.put(pool).members).toEqual([member]);
 });
