@@ -48,6 +48,7 @@ const patroniSettings = ({ name, address }: Server): object => ({
       fsync: "off",
       shared_buffers: "16MB",
       unix_socket_directories: "/srv",
+      wal_sender_timeout: "2s", // a primary that is cut off cannot shut down before
       wal_retrieve_retry_interval: "200ms",
       log_line_prefix: "%m %h ",
       log_min_messages: "log", // without an error for each write to a replica
@@ -112,7 +113,7 @@ export const POSTGRESQL: Database = {
       const stuck = await notStreaming(primary, [former, ...others]);
       if (performance.now() < dueMs) return stuck.length === 0;
       dueMs = performance.now() + REINIT_MS;
-      for (const replica of stuck) await patroni(replica, "reinitialize", "-d '{}'");
+      for (const replica of stuck) await patroni(replica, "reinitialize", `-d '{"force": true}'`);
       return false;
     });
   },
