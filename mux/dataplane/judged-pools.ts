@@ -94,8 +94,8 @@ export class JudgedPools {
     const hostId = this.#hostOf(sent.dipId);
     const isSuspect = heedsSilence && silentHosts.has(hostId);
     const heard = hasManagers && sent.silent ? null : this.#wordOn(pool, sent)?.verdict; // (V2)
-    // The Managers, too, let the probed members of a silent host wait for their next probe.
-    const word = heard ?? (isSuspect && isProbed && !hasManagers ? "pending" : null);
+    // The Managers, too, let the probed members of a silent host wait. Its words may arrive while no packet reaches it.
+    const word = isSuspect && isProbed && !hasManagers ? "pending" : (heard ?? null);
     const isBack = sent.silent === true && answeringHosts.has(hostId);
     if (word === null && !isSuspect && !isBack) return sent;
     // The Managers may have taken it out for another reason than its probe.

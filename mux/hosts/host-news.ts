@@ -8,6 +8,8 @@
  * (N3) Without Managers a silent host counts again with its first answer. After that, and after news of a later active
  *      member, this MUX may be the one that was cut off. The other silent hosts then get time to answer, before it
  *      replaces an active member of theirs.
+ * (N4) Two MUXes that reach different hosts would take the active member from each other without end. That time
+ *      therefore grows with each later active member, for as long as the same hosts are silent.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { hex } from "../../lib/core/hex.js";
@@ -25,6 +27,9 @@ const WORD_MS = 3_500;
 /** Time in ms for which an answer counts, and for which other hosts may follow one that has returned (N3). */
 const ANSWER_MS = 400;
 const HEALING_MS = 600;
+/** Factor by which the latter grows, and its maximum in ms (N4). */
+const BACKOFF = 4;
+const BACKOFF_MAX_MS = 30_000;
 /** Maximum number of words of one host, so that none can fill the memory. The Managers take as many in a report. */
 const WORDS_MAX = 16_384;
 
@@ -48,8 +53,10 @@ export class HostNewsCollector {
   #news = NO_NEWS;
   #haveWordsChanged = false;
   #hasHeardLaterTerm = false;
-  /** Time in ms until which the network counts as healing (N3). */
-  #healingUntilMs = -Infinity;
+  /** Time in ms since which the network counts as healing (N3). */
+  #healingSinceMs = -Infinity;
+  /** Number of later active members that this MUX has heard of since the silent hosts changed (N4). */
+  #laterTerms = 0;
 
   constructor(options: NewsOptions) {
     this.#options = options;
@@ -91,9 +98,11 @@ export class HostNewsCollector {
       if (isSilent || (before.silentHosts.has(hostId) && !answers)) silentHosts.add(hostId);
       else if (!hasManagers && isKnown && answers) answeringHosts.add(hostId);
     }
+    const areSameSilent = isSameSet(silentHosts, before.silentHosts);
+    this.#laterTerms = areSameSilent ? this.#laterTerms + Number(this.#hasHeardLaterTerm) : 0;
     if (this.#hasHeardLaterTerm || [...before.silentHosts].some((hostId) => answeringHosts.has(hostId))) {
       this.#hasHeardLaterTerm = false;
-      this.#healingUntilMs = nowMs + HEALING_MS; // (N3)
+      this.#healingSinceMs = nowMs; // (N3)
       for (const hostId of silentHosts) hosts.get(hostId)!.nextAtMs = nowMs; // it is one of `hosts`
     }
     for (const [hostId, words] of this.#words) {
@@ -107,8 +116,9 @@ export class HostNewsCollector {
       }
       if (words.size === 0) this.#words.delete(hostId);
     }
-    const isSame = isSameSet(silentHosts, before.silentHosts) && isSameSet(answeringHosts, before.answeringHosts);
-    const isHealing = nowMs < this.#healingUntilMs;
+    const isSame = areSameSilent && isSameSet(answeringHosts, before.answeringHosts);
+    const healingMs = Math.min(HEALING_MS * BACKOFF ** Math.max(0, this.#laterTerms - 1), BACKOFF_MAX_MS); // (N4)
+    const isHealing = nowMs - this.#healingSinceMs < healingMs;
     if (isSame && hasManagers === before.hasManagers && isHealing === before.isHealing && !this.#haveWordsChanged)
       return;
     this.#haveWordsChanged = false;

@@ -33,7 +33,7 @@ import {
 import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
-import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
+import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
 import { HostNewsCollector, type NewsOptions } from "./host-news.js";
 import { otherFormat } from "./host-tunnel.js";
@@ -112,8 +112,6 @@ export class HostProbes {
   #dipsGeneration = -1;
   #peersGeneration = -1;
   #isMember = false;
-  /** True if the pool has this MUX's address, perhaps from an earlier process. Hosts answer it then. */
-  #isAddressListed = false;
   #heardAtMs = -Infinity;
   /** Hosts that are probed in addition to those that are due. */
   #references: Iterator<ProbedHost> = [].values();
@@ -149,7 +147,8 @@ export class HostProbes {
   tick(nowMs: number, out: PacketBatch): boolean {
     this.#follow(nowMs);
     this.#updatePlan();
-    if (!this.#isMember && (this.hasManagers || !this.#isAddressListed)) return true; // no host would answer
+    // Without Managers nobody would add this MUX to the pool. Hosts answer it if they still accept its packets.
+    if (!this.#isMember && this.hasManagers) return true;
     let isChanged = false;
     let isSuspicious = false;
     let hasRoom = true;
@@ -311,7 +310,6 @@ export class HostProbes {
     const muxIds = members.map(({ muxId }) => muxId);
     const self = members.find((member) => member.bootId === bootId)?.muxId ?? 0;
     this.#isMember = self !== 0;
-    this.#isAddressListed = members.some(({ address }) => addressWords(address)?.[3] === this.#options.from.ipv4[3]);
     for (const host of this.#hosts.values()) {
       const isOurs = probingMuxes(host.hostId, muxIds).includes(self);
       if (isOurs && !host.isOurs) host.nextAtMs = nowMs;

@@ -72,7 +72,10 @@ function anyFacts(site: Site): { readonly news: HostNews; readonly commands: rea
   });
   const silentHosts = new Set(silent.map(({ hostId }) => hostId));
   const answeringHosts = new Set(hosts.map(({ hostId }) => hostId).filter((id) => !silentHosts.has(id)));
-  return { news: { hasManagers: false, silentHosts, answeringHosts, words: new Map(words) }, commands };
+  return {
+    news: { hasManagers: false, isHealing: false, silentHosts, answeringHosts, words: new Map(words) },
+    commands,
+  };
 }
 
 /** The item once a handover has ended. A MUX without Managers waits for none. */

@@ -6,7 +6,8 @@
  *      later member has, unless the log has made it active again.
  * (P2) While no Manager runs, and `FOLLOW_MS` after the last change, each MUX that announces the VIP gives new flows to
  *      exactly the members that work and that it reaches. In the available pool it gives them to one of those, and
- *      keeps it. The fenced pool gets no packets.
+ *      keeps it, unless the MUXes reach different hosts and prefer members that others do not reach. The fenced pool
+ *      gets no packets.
  * (P3) After the faults, Managers, MUXes and hosts agree on members and epochs, and a member that works serves.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
@@ -159,26 +160,46 @@ export class PoolWatch {
   }
 
   #compare(name: string, mux: Mux): void {
-    const { agents, world } = this.#site;
-    const reached = agents.filter((one) => this.#runs(one) && cuts(world.links, name, one.name) === 0);
+    const reached = this.#reachedBy(name);
     if (reached.length === 0) return; // the MUX cannot tell dead hosts from a fault of its own
     this.counts.looksWithoutManagers++;
+    const isContested = this.#isContested(name);
     for (const pool of [this.#pools.named("shared"), this.#pools.named("available")]) {
-      const alive = pool.services.filter(({ host }) => reached.some((one) => one.name === host));
-      const up = alive.filter(({ works }) => works);
-      const wanted = addresses(up.length === 0 && pool.primary === null ? alive : up); // it fails open
+      const wanted = addresses(candidates(pool, reached));
       const served = this.#served(mux, pool);
-      const count = pool.name === "shared" ? wanted.length : Math.min(1, wanted.length);
+      const counts = pool.name === "shared" ? [wanted.length] : isContested ? [0, 1] : [Math.min(1, wanted.length)];
       mustHold(
-        served.length === count && served.every((dip) => wanted.includes(dip)),
+        counts.includes(served.length) && served.every((dip) => wanted.includes(dip)),
         "without Managers, MUXes serve the members that are up",
         () => `${name} serves [${served.join()}] of the pool ${pool.name}, in which [${wanted.join()}] can serve`,
       );
     }
+    if (isContested) return;
     const term = mux.dataplane.tables.termOf(this.#poolIds.get(this.#pools.named("available"))!); // it is in force
     const kept = this.#kept.get(name) ?? term;
     this.#kept.set(name, kept);
     mustHold(isEqual(term, kept), "an active member stays", () => `${name}: ${JSON.stringify([kept, term])}`);
+  }
+
+  #reachedBy(mux: string): readonly string[] {
+    const { agents, world } = this.#site;
+    return agents.flatMap((one) => (this.#runs(one) && cuts(world.links, mux, one.name) === 0 ? one.name : []));
+  }
+
+  /**
+   * True if the available pool has no active member that suits this MUX and all with which it shares terms through
+   * hosts: each of them prefers a member that another one would replace.
+   */
+  #isContested(name: string): boolean {
+    const pool = this.#pools.named("available");
+    const views = this.#site.muxes.flatMap((one) => (this.#runs(one) ? [this.#reachedBy(one.name)] : []));
+    const hosts = new Set(this.#reachedBy(name));
+    for (const host of hosts) for (const other of views.filter((view) => view.includes(host)).flat()) hosts.add(other);
+    const choices = views
+      .filter((view) => view.some((host) => hosts.has(host)))
+      .map((view) => candidates(pool, view))
+      .filter((choice) => choice.length > 0);
+    return choices.length > 0 && !choices.some(([first]) => choices.every((choice) => choice.includes(first!)));
   }
 
   /** Members in the Maglev table of the MUX. */
@@ -215,6 +236,13 @@ export class PoolWatch {
 }
 
 const addresses = (services: readonly Service[]): readonly string[] => services.map(({ machine }) => machine.address);
+
+/** Members on the hosts that can serve, in the order of the pool. */
+function candidates(pool: Pool, hosts: readonly string[]): readonly Service[] {
+  const alive = pool.services.filter(({ host }) => hosts.includes(host));
+  const up = alive.filter(({ works }) => works);
+  return up.length === 0 && pool.primary === null ? alive : up; // it fails open
+}
 
 /** A bit for each direction that is cut. */
 const cuts = (links: SimSite["world"]["links"], a: string, b: string): number =>

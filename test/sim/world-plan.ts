@@ -131,7 +131,15 @@ export function drawPoolsPlan(seed: number): WorldPlan {
   const random = createRandom(seed).fork();
   const [managers, hosts] = [3, 3];
   return {
-    ...{ seed, budget: "within", managers, muxes, hosts, featureLevel: FEATURE_LEVEL_MAX, raft, disk, link },
+    seed,
+    budget: "within",
+    managers,
+    muxes,
+    hosts,
+    featureLevel: FEATURE_LEVEL_MAX,
+    raft,
+    disk,
+    link,
     clockRates: drawClockRates(random, { managers, muxes, hosts }, POOL_DRIFT),
     clients: { requesters: 0, pauseMs: 0, portsMax: 0, objects: 0, operatorPauseMs: 0, flows: 0 },
     pools: { byRole: (["fenced", "available"] as const).filter(() => random.below(3) === 0) },
