@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { runWorld } from "./run-world.js";
-import type { WorldPlan } from "./world-plan.js";
+import { MIXES, type WorldPlan } from "./world-plan.js";
 
 type PlanOnDisk = Omit<WorldPlan, "clockRates"> & { readonly clockRates: readonly (readonly [string, number])[] };
 
@@ -21,5 +21,13 @@ describe("worlds that once violated an invariant", () => {
 
   test("a broken link to the leader whose other end sends no close: the next link opens its own connection", async () => {
     expect((await runWorld(planOf("found-1387313742"))).violation).toBeNull();
+  });
+
+  test.each([
+    ["MUXes that reach different hosts", 840_000_014],
+    ["a host that is heard, and gets no packets", 840_000_093],
+    ["a MUX that the Managers have just taken out", 840_000_106],
+  ])("pools without Managers: %s", async (_, seed) => {
+    expect((await runWorld(MIXES["pools"]!(seed))).violation).toBeNull();
   });
 });
