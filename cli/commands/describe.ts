@@ -2,6 +2,7 @@
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
+import { POOL_FIELDS } from "../../lib/objects/backend-pool.js";
 import type { Fields } from "../../lib/objects/fields.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
@@ -119,12 +120,12 @@ async function describeVip(
   const members = pools
     .filter(({ metadata }) => used.has(metadata?.name ?? ""))
     .flatMap(({ metadata, backendPool, status: poolStatus }) =>
-      (poolStatus?.members ?? []).map(({ dip, host, health, reason }, at) => [
+      (poolStatus?.members ?? []).map((member, at) => [
         metadata?.name ?? "",
-        dip,
+        member.dip,
         backendPool?.members?.[at] === undefined ? "left" : (backendPool.members[at].weight ?? 100),
-        host,
-        healthText(health, reason),
+        member.host,
+        memberText(member),
       ]),
     );
   const owners = new Map<string, { readonly cells: readonly string[]; ranges: number }>();
@@ -240,7 +241,7 @@ async function describePool(
     port ? port : "the rule's",
     weight ?? 100,
     known.get(dip)?.host ?? "",
-    healthText(known.get(dip)?.health, known.get(dip)?.reason),
+    memberText(known.get(dip)),
   ]);
   const listed = new Set(backendPool.members.map(({ dip }) => dip));
   const left = status.members
@@ -253,6 +254,8 @@ async function describePool(
         ...head,
         ["Max members", Math.max(backendPool.maxMembers, members.length)],
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
+        ...(backendPool.probe ? [["Probe", probeText(backendPool.probe)] as const] : []),
+        ...writtenFields(POOL_FIELDS, backendPool),
       ],
       context.paint,
     ),
@@ -382,6 +385,16 @@ function conditions(context: Context, object: DecodedObject): string {
 }
 
 const healthText = (health = "", reason = ""): string => (reason === "" ? health : `${health}: ${reason}`);
+
+function memberText({ health, reason, standby, activeEpoch }: ananta.v1.MemberStatus.$Properties = {}): string {
+  return healthText(standby ? "standby" : (health ?? ""), activeEpoch ? reason || "active" : (reason ?? ""));
+}
+
+function probeText(spec: ananta.v1.HealthProbe.$Properties): string {
+  const { protocol, port, path, command, intervalSeconds } = spec;
+  const words = [protocol, port ? `at port ${port}` : "", path || command, `every ${intervalSeconds} s`];
+  return words.filter(Boolean).join(" ");
+}
 
 function section(
   context: Context,

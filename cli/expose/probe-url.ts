@@ -74,6 +74,7 @@ function parseUrl(text: string): StatedProbe["fields"] {
     if (stated.has(field)) throw refusal(`${PARAMETERS[field]} is given twice; leave one out`);
     stated.set(field, valueOf(field, value));
   };
+  if (host && /^\d+$/.test(host)) throw refusal(`a port needs a colon before it, as in ${scheme}://:${host}`);
   if (host) state("host", host);
   if (port !== undefined) state("port", port);
   const ofPage: string[] = [];

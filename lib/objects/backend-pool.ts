@@ -131,6 +131,8 @@ const spec = record(
   },
 );
 
+export const POOL_FIELDS = spec.fields;
+
 export type PoolMember = ValueOf<typeof member>;
 export type BackendPoolSpec = ValueOf<typeof spec>;
 

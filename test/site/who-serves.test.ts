@@ -183,6 +183,10 @@ describe("status", () => {
     const health = await dbs.ananta("pool health db");
     expect(health.out).toMatch(/10\.0\.2\.1 +host-2 +standby +status 503/);
     expect(health.code).toBe(0);
+    const { out } = await dbs.ananta("describe pool db");
+    expect(out).toMatch(new RegExp(`Probe: +http at port ${ROLE_PORT} /primary every 1 s\n`));
+    expect(out).toMatch(/All down: +reject\n[^]*10\.0\.2\.1 .* standby: status 503/);
+    expect((await dbs.ananta("describe vip db")).out).toMatch(/10\.0\.2\.1 .* standby: status 503/);
     dbs.db(2).stop();
     await dbs.site.advance(2_000);
     expect((await dbs.ananta("pool health db")).code).toBe(3);
