@@ -392,7 +392,7 @@ function memberText({ health, reason, standby, activeEpoch }: ananta.v1.MemberSt
 
 function probeText(spec: ananta.v1.HealthProbe.$Properties): string {
   const { protocol, port, path, command, intervalSeconds } = spec;
-  const words = [protocol, port ? `at port ${port}` : "", path || command, `every ${intervalSeconds} s`];
+  const words = [protocol, port ? `at port ${port}` : "", path || command, `every ${intervalSeconds ?? 0} s`];
   return words.filter(Boolean).join(" ");
 }
 
