@@ -60,7 +60,7 @@ export function parseProbe(text: string): StatedProbe {
 }
 
 function parseUrl(text: string): StatedProbe["fields"] {
-  const [, scheme = "", host, port, target, query] = URL_PARTS.exec(text.replace(/^command:(?!\/)/, "$&/")) ?? [];
+  const [, scheme = "", host, port, target, query] = URL_PARTS.exec(text.replace(/^command:\/*/, "command:/")) ?? [];
   const protocol = PROBE_PROTOCOL_NAMES.find((name) => name.toLowerCase() === scheme.toLowerCase());
   if (protocol === undefined && text.startsWith(`${scheme}:/`))
     throw refusal(`${show(scheme)} is not a protocol of probes; use ${alternatives(PROBE_PROTOCOL_NAMES)}`);
@@ -82,7 +82,7 @@ function parseUrl(text: string): StatedProbe["fields"] {
     const [, name = "", value = ""] = /^([^=]*)=?(.*)$/s.exec(pair) ?? [];
     const field = fieldNamed(name, protocol);
     if (field === null) ofPage.push(pair);
-    else state(field, decoded(value));
+    else state(field, decoded(field.endsWith("Text") ? withLineEnds(value) : value));
   }
   const field = TARGETS.find((one) => usesField(protocol, one)) ?? "path";
   if (ofPage.length > 0) state("path", `${target ?? "/"}?${ofPage.join("&")}`);
@@ -130,6 +130,9 @@ function typed(field: Field, text: string): unknown {
   if (field.type === "flag" && /^(|true|false)$/.test(text)) return text !== "false";
   return (field.type === "integer" || field.type === "port") && /^\d+$/.test(text) ? Number(text) : text;
 }
+
+/** Reads \r and \n as HAProxy's `tcp-check send` does. */
+const withLineEnds = (text: string): string => text.replaceAll("\\r", "\r").replaceAll("\\n", "\n");
 
 function decoded(text: string): string {
   try {

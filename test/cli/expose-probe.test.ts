@@ -44,6 +44,8 @@ const URLS: Readonly<Record<string, object>> = {
   },
   "tls://?allPorts": { protocol: "tls", allPorts: true },
   "udp://:123?sendHex=1b00&expectHex=1c": { protocol: "udp", port: 123, send: "1b00", expect: "1c" },
+  "tcp?send=PING\\r\\n&expect=C:%5Cnew": { protocol: "tcp", sendText: "PING\r\n", expectText: "C:\\new" },
+  "command://galera": { protocol: "command", command: "galera" },
   udpport: { protocol: "udpPort" },
   "grpc://:50051/shop.Cart": { protocol: "grpc", port: 50_051, service: "shop.Cart" },
   "grpcs://api.example/": { protocol: "grpcs", host: "api.example" },
