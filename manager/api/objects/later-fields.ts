@@ -5,9 +5,10 @@
  * A client knows the fields up to the feature level that it names in its request, and those of the level of any field
  * that it sends.
  */
-import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { ApplyObject, ObjectSpec } from "../../../lib/objects/kinds.js";
 import { readSpec } from "../../state/spec-readers.js";
+import { isMapping } from "../../../lib/objects/unchecked.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { displayName } from "../../state/apply/object-request.js";
 import { levelProblems } from "../../../lib/documents/request-problems.js";
@@ -18,8 +19,10 @@ const WARNINGS_MAX = 5;
 
 /** Feature level whose fields the client knows. `named` is the one in its request; 0: none. */
 export function levelOfClient(named: number, objects: readonly ApplyObject[]): number {
+  // An older client passes on a probe's protocol without knowing it.
+  const most = named === 0 ? FEATURE_LEVEL_MAX : LEVEL_OF.serviceProbes - 1;
   let level = Math.max(FEATURE_LEVEL_FIRST, named);
-  while (level < FEATURE_LEVEL_MAX && levelProblems(objects, level).length > 0) level++;
+  while (level < most && levelProblems(objects, level).length > 0) level++;
   return level;
 }
 
@@ -35,20 +38,41 @@ export function withLaterFields(
     const { ref, object } = wanted;
     const stored = state.object(ref);
     if (stored === null) return wanted;
-    const given = documentFromWire(messages[at] ?? {})["spec"] as object; // it was validated
-    const withFields = (fields: object): ObjectSpec =>
-      readSpec(ref.kind, { ...object.spec, ...fields }, FEATURE_LEVEL_MAX);
-    const later = Object.entries(stored.spec).filter(
-      ([name, value]: [string, unknown]) =>
-        !(name in given || name in object.spec) &&
-        levelProblems([{ ...wanted, object: withFields({ [name]: value }) }], level).length > 0,
+    const given = documentFromWire(messages[at] ?? {})["spec"] as Mapping; // it was validated
+    const withFields = (fields: readonly LeftOut[]): ObjectSpec =>
+      readSpec(ref.kind, fields.reduce(withField, { ...object.spec }), FEATURE_LEVEL_MAX);
+    // If the object needs a later level anyway, all that is left out is kept.
+    const later = leftOut({ ...stored.spec }, { ...object.spec }, given).filter(
+      (field) => levelProblems([{ ...wanted, object: withFields([field]) }], level).length > 0,
     );
     if (later.length === 0) return wanted;
-    const names = later.map(([name]) => name).join(" and ");
+    const names = later.map(({ path }) => path.join(".")).join(" and ");
     warnings.push(
       `${displayName(ref)} keeps its ${names}, which this client may not know; a newer ananta, or feature_level in the request, removes what is left out`,
     );
-    return { ...wanted, object: withFields(Object.fromEntries(later)) };
+    return { ...wanted, object: withFields(later) };
   });
   return { objects: completed, warnings: warnings.slice(0, WARNINGS_MAX) };
+}
+
+type Mapping = Readonly<Record<string, unknown>>;
+
+interface LeftOut {
+  readonly path: readonly string[];
+  readonly value: unknown;
+}
+
+/** Stored fields that neither the message nor a default replaces. A probe of another protocol inherits none. */
+function leftOut(stored: Mapping, wanted: Mapping, given: Mapping): readonly LeftOut[] {
+  return Object.entries(stored).flatMap(([name, value]): readonly LeftOut[] => {
+    if (!(name in given || name in wanted)) return [{ path: [name], value }];
+    const [inner, innerGiven] = [wanted[name], given[name]];
+    if (!isMapping(value) || !isMapping(inner) || !isMapping(innerGiven)) return [];
+    if (value["protocol"] !== inner["protocol"]) return [];
+    return leftOut(value, inner, innerGiven).map((field) => ({ ...field, path: [name, ...field.path] }));
+  });
+}
+
+function withField(to: Mapping, { path: [name = "", ...rest], value }: LeftOut): Mapping {
+  return { ...to, [name]: rest.length === 0 ? value : withField(to[name] as Mapping, { path: rest, value }) };
 }

@@ -55,3 +55,29 @@ test("a replica that has missed the field keeps it all the same", async () => {
   await apply(vip(), 0, behind);
   expect(await storedVip()).toEqual([true, ""]);
 });
+
+const pool = (probe: object, more: object = {}) => ({
+  metadata: { name: "db" },
+  backendPool: { members: [], probe, ...more },
+});
+
+test.each([
+  ["keeps the texts of a probe", "tcp", "tcp", "role:master"],
+  ["keeps them in a probe whose protocol it does not know", "tls", "tls", "role:master"],
+  ["drops them with another protocol", "tcp", "http", ""],
+])("a client of 0.3.0 %s", async (_what, before, protocol, expected) => {
+  const texts = { sendText: "INFO\r\n", expectText: "role:master" };
+  await apply(pool({ protocol: before, port: 6_379, ...texts }, { singleActive: "available" }), FEATURE_LEVEL_MAX);
+  await apply(pool({ protocol, port: 6_380 }), 8);
+  const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "BackendPool", name: "db" } });
+  const { probe, singleActive } = object?.backendPool ?? {};
+  expect([probe?.port, probe?.expectText ?? "", singleActive]).toEqual([6_380, expected, "available"]);
+});
+
+test("a client that names no level keeps the destinations of outbound NAT", async () => {
+  await apply(pool({ protocol: "tcp", port: 80 }), FEATURE_LEVEL_MAX);
+  await apply(vip({ outbound: { pools: ["db"], destinations: ["198.51.100.0/24"] } }), FEATURE_LEVEL_MAX);
+  await apply(vip({ outbound: { pools: ["db"] } }));
+  const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "Vip", name: "web" } });
+  expect(object?.vip?.outbound?.destinations).toEqual(["198.51.100.0/24"]);
+});
