@@ -11,6 +11,8 @@ import type { StartCommand } from "./probe-runner.js";
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Number of characters that are kept of each stream of output. */
 const OUTPUT_MAX = 1_024;
+/** Exit codes of `setpriv` and of shells for a program that they cannot start. */
+const NOT_STARTED: ReadonlySet<number> = new Set([126, 127]);
 
 /** `commands` returns those that the settings have at this moment. `hideFiles` keeps open files from children. */
 export function commandStarter(
@@ -46,8 +48,10 @@ export function commandStarter(
       started.on("error", (error) => fail(`command ${name}: ${error.message}`));
       started.on("exit", () => killGroup(started));
       started.on("close", (code, signal) => {
+        const reason = said() ?? `command ${name} ended with ${signal ?? `status ${code ?? ""}`}`;
         if (code === 0) end({ ok: true });
-        else fail(said() ?? `command ${name} ended with ${signal ?? `status ${code ?? ""}`}`);
+        else if (code === null || NOT_STARTED.has(code)) fail(reason);
+        else end({ ok: false, reason, port: "open" }); // it says "no", like a service that answers
       });
       for (const stream of ["stdout", "stderr"] as const)
         started[stream].setEncoding("utf8").on("data", (text: string) => {

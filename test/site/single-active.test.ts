@@ -286,3 +286,10 @@ provokeAll(
     return err.split("\n").map((one) => one.replace(/^(error|.*singleActive): /, "").replace(/ \([A-Z_]+\)$/, ""));
   },
 );
+
+it("members that fail their probe are no standbys in a pool that fails open", async () => {
+  await start("available", { probe: PRIMARY_ONLY.probe });
+  await dbs.site.advance(2_000);
+  const { code, out } = await dbs.ananta("pool health db");
+  expect([code, out.match(/ down /g)?.length]).toEqual([3, 2]);
+});

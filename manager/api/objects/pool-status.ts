@@ -39,7 +39,7 @@ export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
     return [{ dip, host: host.name, ...health, serving: serving.has(record.dipId), ...epoch }, record];
   });
   // In front of a database, the probe asks who is the primary. The others run, and answer that they are not.
-  const isForOne = spec.singleActive !== undefined || (spec.allDown !== "failOpen" && spec.tcpOnDown === "reset");
+  const isForOne = spec.allDown !== "failOpen" && (spec.singleActive !== undefined || spec.tcpOnDown === "reset");
   const hasPrimary = isForOne && rows.filter(([{ health }]) => health === "up").length === 1;
   const members = rows.map(([member, dip]) => {
     const verdict = hasPrimary && member.health === "down" && dip && state.memberHealth(poolId, dip.dipId)?.verdict;
@@ -122,6 +122,8 @@ export function failOpenText(pool: PoolObject, state: StateMachine): string {
   if (item === null || !failsOpen(item)) return "";
   const serving = servingMembers(item);
   const { verdict, silent } = serving[0]!; // `failsOpen` has found one
-  const cause = silent ? ": no host of the pool answers" : verdict ? `: ${LIKELY_CAUSES[verdict]}` : "";
+  const lacksCommand = verdict === "unanswered" && pool.spec.probe?.protocol === "command";
+  const ofProbe = lacksCommand ? "the probe's command does not start or end" : verdict && LIKELY_CAUSES[verdict];
+  const cause = silent ? ": no host of the pool answers" : ofProbe ? `: ${ofProbe}` : "";
   return `; it fails open, to ${serving.length} of ${pool.spec.members.length} members${cause}`;
 }

@@ -36,6 +36,17 @@ describe.runIf(process.platform === "linux")("a command", () => {
     expect(await start(script(text)).result).toBe(reason);
   });
 
+  it.each([
+    ["exit 1", "open"],
+    ["exec /no/such/program", undefined],
+    ["kill -9 $$", undefined],
+  ])("%j counts as an answer only if it has run to its end", async (text, port) => {
+    const probe = probeItem({ protocol: "command", command: "check" });
+    const starter = commandStarter(() => ({ check: script(text) }));
+    const outcome = await new Promise<ProbeOutcome>((resolve) => starter(probe, "10.0.0.1" as IpAddress, resolve));
+    expect(outcome.ok || outcome.port).toBe(port);
+  });
+
   it("gets its arguments without a shell", async () => {
     expect(await start({ argv: ["/bin/sh", "-c", 'echo "$0"; false', "$(id); *"] }).result).toBe("$(id); *");
   });
