@@ -57,8 +57,8 @@ interface Prober {
   /** Version of the words that it has, and the time in ms at which it got them. */
   version: number;
   toldAtMs: number;
-  /** Time in ms at which it last needed the words on all members. */
-  wantedAllAtMs: number;
+  /** Time in ms at which it last got the words on all members. */
+  toldAllAtMs: number;
 }
 
 export class HostAnswers {
@@ -121,10 +121,10 @@ export class HostAnswers {
     const mux = Int32Array.of(outer.source0, outer.source1, outer.source2, outer.source3);
     const own = Int32Array.of(outer.destination0, outer.destination1, outer.destination2, outer.destination3);
     const key = probe.muxMark.join();
-    const { version = -1, toldAtMs = -Infinity, wantedAllAtMs = -Infinity } = this.#probers.get(key) ?? {};
+    const { version = -1, toldAtMs = -Infinity, toldAllAtMs = -Infinity } = this.#probers.get(key) ?? {};
     this.#probers.delete(key);
     const format = formatOf(outer);
-    const prober: Prober = { probe, own, mux, format, atMs: nowMs, version, toldAtMs, wantedAllAtMs };
+    const prober: Prober = { probe, own, mux, format, atMs: nowMs, version, toldAtMs, toldAllAtMs };
     this.#probers.set(key, prober);
     this.#followFormat(formatAmongHosts(probe), nowMs);
     const [oldest] = this.#probers.keys();
@@ -134,8 +134,7 @@ export class HostAnswers {
     if (!isSent) return DROP.output_full;
     this.#answered++;
     const wantsAll = asksForMembers(probe) || !this.#isReported();
-    const isDue = nowMs - toldAtMs >= REPEAT_MS || (wantsAll && nowMs - wantedAllAtMs >= RELIED_MS);
-    if (wantsAll) prober.wantedAllAtMs = nowMs;
+    const isDue = nowMs - toldAtMs >= REPEAT_MS || (wantsAll && nowMs - toldAllAtMs >= REPEAT_MS);
     if (isDue) this.#tell(prober, wantsAll, nowMs, out);
     return DONE;
   }
@@ -144,18 +143,20 @@ export class HostAnswers {
   tick(nowMs: number, out: PacketBatch): void {
     for (const prober of this.#probers.values())
       if (prober.version !== this.#gates.version && nowMs - prober.atMs < RELIED_MS)
-        this.#tell(prober, nowMs - prober.wantedAllAtMs < RELIED_MS, nowMs, out);
+        this.#tell(prober, false, nowMs, out);
   }
 
-  #tell(prober: Prober, ofAll: boolean, nowMs: number, out: PacketBatch): void {
+  #tell(prober: Prober, wantsAll: boolean, nowMs: number, out: PacketBatch): void {
     const { probe, own, mux, format } = prober;
     const { version } = this.#gates;
+    // A word overrules the Managers until it expires, so each change must follow it for that long.
+    const ofAll = wantsAll || (prober.version !== version && nowMs - prober.toldAllAtMs < RELIED_MS);
     prober.version = version;
     if (!ofAll && this.#gates.size === 0) return;
     prober.toldAtMs = nowMs;
     const words = this.#gates.words(ofAll);
     const down = words.filter(({ verdict }) => verdict !== null && verdict !== "passing");
-    if (ofAll) [this.#reported, this.#reportedAtMs] = [down, nowMs];
+    if (ofAll) [this.#reported, this.#reportedAtMs, prober.toldAllAtMs] = [down, nowMs, nowMs];
     const messages = readsMembers(probe)
       ? withMembers({ ...probe, kind: HOST_MEMBERS, sequence: version, agentMark: this.agentMark }, words)
       : down.slice(0, asksForMembers(probe) ? DOWN_MEMBERS_MAX : 0).map((member) => memberDownMessage(probe, member));
