@@ -12,8 +12,9 @@
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
  * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
- * acknowledges this data, which shows the number that it accepts. A host that knows no numbers, after a restart, sends
- * a keepalive first.
+ * acknowledges this data, which shows the number that it accepts. That acknowledgement may be lost, and a machine that
+ * only receives would then wait forever. It therefore gets a keepalive a second later. A host that knows no numbers,
+ * after a restart, sends a keepalive first.
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
@@ -83,6 +84,8 @@ export class FlowLife {
   readonly unknown = new UnknownFlows();
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
+  /** Aborted entries whose machine has not got its keepalive yet, each with the time in ms of that. Oldest first. */
+  readonly #aborted = new Map<number, number>();
   /** Maximum number of half-open inbound flows: half of the table. Further ones are served without an entry. */
   readonly #halfOpenMax: number;
   /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
@@ -97,6 +100,11 @@ export class FlowLife {
   tick(nowMs: number, out: PacketBatch): void {
     this.unknown.tick(nowMs, this.#parts.known.tallies);
     this.#resets.send(out);
+    const { nat } = this.#parts;
+    for (const [entry, atMs] of this.#aborted) {
+      if (nowMs < atMs || (!nat.isDetached(entry) && !sendKeepalive(this.#parts, entry, out))) break;
+      this.#aborted.delete(entry);
+    }
   }
 
   /**
@@ -381,6 +389,7 @@ export class FlowLife {
     this.#report(entry, end, nowMs);
     if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
+    this.#aborted.set(entry, nowMs + ANSWER_MS);
   }
 
   /**
@@ -437,6 +446,7 @@ export class FlowLife {
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
       ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);
     direct.forget(entry);
+    this.#aborted.delete(entry);
     nat.remove(entry);
   }
 }

@@ -51,6 +51,21 @@ describe("a connection that the host has aborted", () => {
     expect(bench.drops()).toEqual({});
   });
 
+  it("asks the machine once whether its end is gone, since its last acknowledgement may have been lost", () => {
+    const bench = abortedInbound();
+    const { toMachine, toWire } = bench.elapse(1_000);
+    expect([segments(toMachine), toWire]).toEqual([[`${CLIENT} > ${MACHINE} A 0`], []]);
+    const answer = bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }));
+    expect(segments(answer.toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    expect(bench.elapse(NAT_TIMEOUTS.resetMs).toMachine).toEqual([]);
+  });
+
+  it("does not ask if a new connection has its ports", () => {
+    const bench = abortedInbound();
+    connect(bench);
+    expect(bench.elapse(1_000).toMachine).toEqual([]);
+  });
+
   it("does not answer resets", () => {
     const bench = abortedInbound();
     expect(bench.fromMachine(tcp(MACHINE, CLIENT, "R"))).toEqual({ toMachine: [], toWire: [] });
