@@ -5,7 +5,7 @@
 import { readFileSync, statSync } from "node:fs";
 
 /** Beginnings of the log events of a Manager and of a MUX. */
-const TAKEN_OUT_MESSAGES = ["a host does not answer", "hosts and members that this MUX avoids"] as const;
+const TAKEN_OUT_MESSAGES = ["a host does not answer", "this MUX changes pools on its own news"] as const;
 
 /** Returns a function that tells whether these logs have reported it since now. */
 export function watchTakenOut(logFiles: readonly string[]): () => boolean {

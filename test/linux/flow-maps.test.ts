@@ -34,7 +34,7 @@ afterAll(() => {
 });
 
 const processOf = (tookOver: boolean, object = host): FlowMaps => {
-  const maps = new Map(["flows", "records", "muxes"].map((name) => [name, object.map(name).fd]));
+  const maps = new Map(["flows", "records", "muxes", "leases"].map((name) => [name, object.map(name).fd]));
   return new FlowMaps({ maps, tookOver });
 };
 

@@ -186,10 +186,13 @@ export class HostSite {
   async serve(where: Network, addresses: Readonly<Record<Family, IpAddress>>): Promise<void> {
     const server = createServer((socket) => {
       this.#sockets.push(socket.on("error", () => undefined));
-      // for a link-local address, Node looks up the interface's name
-      const remote = where.run(() => socket.remoteAddress);
-      socket.write(`${plain(remote)} ${socket.remotePort}\n`);
-      socket.pipe(socket);
+      try {
+        // For a link-local address, Node looks up the interface's name. A test may have deleted it under a probe.
+        socket.write(`${plain(where.run(() => socket.remoteAddress))} ${socket.remotePort}\n`);
+        socket.pipe(socket);
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== "ENXIO") throw error;
+      }
     });
     await (
       await where.open(() => ({ ready: once(server.listen(SERVICE), "listening") }))

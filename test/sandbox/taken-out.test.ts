@@ -11,11 +11,16 @@ const DIPS = ["10.0.1.1", "10.0.2.1"];
 
 const killLeader = (site: WholeSite): void => site.managers.kill(site.managers.leader() ?? 1);
 
+function killHostAndManagers(site: WholeSite): void {
+  for (const { nodeId } of site.managers.replicas) site.managers.kill(nodeId);
+  site.killHost(2);
+}
+
 test.each([
   { fault: "the leader dies", inject: killLeader, reader: /./, isTakenOut: false },
   { fault: "a MUX dies", inject: (site: WholeSite) => site.killMux(1), reader: /./, isTakenOut: false },
   { fault: "a host dies", inject: (site: WholeSite) => site.killHost(2), reader: /^manager/, isTakenOut: true },
-  { fault: "a host dies", inject: (site: WholeSite) => site.killHost(2), reader: /^mux/, isTakenOut: true },
+  { fault: "a host dies with the Managers", inject: killHostAndManagers, reader: /^mux/, isTakenOut: true },
 ])("$fault, in the logs of $reader: $isTakenOut", async ({ fault, inject, reader, isTakenOut }) => {
   const folder = mkdtempSync(join(tmpdir(), "ananta-logs-"));
   const site = await WholeSite.start(

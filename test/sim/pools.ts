@@ -15,11 +15,6 @@ import type { SimSite } from "./site.js";
 export const POOL_NAMES = ["fenced", "available", "shared"] as const;
 export type PoolName = (typeof POOL_NAMES)[number];
 
-export interface PoolsPlan {
-  /** Pools that lead only to the member with the primary's role. The others are probed by TCP, and fail open. */
-  readonly byRole: readonly PoolName[];
-}
-
 const EVERY_SECOND = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
 /** Interval in ms of new connections, and of writes on a lasting one. A fenced pool is judged by its packets. */
 const WRITE_MS: Readonly<Record<PoolName, number>> = { fenced: 200, available: 1_000, shared: 1_000 };

@@ -9,7 +9,6 @@ import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
 import { drawPoolScript, drawScript, drawSlowScript, type Fault, ROUND_MS } from "./fault-script.js";
-import type { PoolsPlan } from "./pools.js";
 
 export interface WorldPlan {
   readonly seed: number;
@@ -43,7 +42,10 @@ export interface WorldPlan {
   /** True gives all machines of a host one locator, which needs the feature level for that. */
   readonly sharesLocators?: boolean;
   /** Present: the workload is that of `pools.ts`. */
-  readonly pools?: PoolsPlan;
+  readonly pools?: {
+    /** Pools that lead only to the member with the primary's role. The others are probed by TCP, and fail open. */
+    readonly byRole: readonly string[];
+  };
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];

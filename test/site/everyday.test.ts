@@ -114,7 +114,7 @@ describe("expose", () => {
     expect([second.code, ...lastLines(second.out, 4).slice(0, 2)]).toEqual([
       3,
       "tcp://10.0.0.50:81 is served by 0 of 3 machines",
-      "  10.0.0.11 on host-1: nothing listens on port 81",
+      "  10.0.0.11 on host-1: port 81/tcp: connection refused",
     ]);
     const page = await run("expose page --port 80 --to host-3 --probe /healthz --within 5s");
     expect([page.code, lastLines(page.out, 2)[0]], "the port is open, but speaks no HTTP").toEqual([

@@ -2,6 +2,7 @@
 import { until } from "../../../kit/until.js";
 import { expect, type Check } from "../../checks/check.js";
 import { on } from "../../site/commands.js";
+import { ananta } from "../chart.js";
 import { kubectl } from "../cluster.js";
 import { CLIENT, CLIENT_IPV6 } from "../network.js";
 import {
@@ -24,6 +25,11 @@ export const EVEN_SPREAD: ServiceCheck = {
     const names = ["even-1a", "even-2a", "even-2b", "even-2c"];
     await pods(...names);
     const address = await services.expose("even", "even", services.backends === "nodes" ? LOCAL : {});
+    // The first probe of a node may come before its kube-proxy knows the Service.
+    await until("all members to be up", async () => {
+      const listed = await ananta("get pools --all-tenants -o json");
+      return listed.match(/"health": "[^"]*"/g)?.every((health) => health.endsWith('"up"')) === true;
+    });
     await until("all pods", async () => podsIn(await calls(address, 60)).length === names.length);
     const answers = await calls(address, 4_000);
     expect(answers.length === 4_000 && answers.every(({ caller }) => caller === CLIENT), "other callers");
