@@ -40,7 +40,7 @@ export function serverUse(config: MuxConfig): ServerUse | null {
     ],
     async loadPrograms({ link, driver, facts }) {
       const { loadPrograms } = await import("./kernel/load-programs.js");
-      const options = { address, addressIpv6, layout: layoutOf(config), fast: io.fast };
+      const options = { address, addressIpv6, layout: layoutOf(config) };
       loadPrograms(options, planIo(io.hook, link, driver.xdp), facts.hooks ?? "classic").object.close();
     },
   };

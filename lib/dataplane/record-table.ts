@@ -8,24 +8,24 @@ import { NOT_FOUND, WordIndex } from "./word-index.js";
 
 export class RecordTable {
   readonly capacity: number;
+  /** Records from this one on have never been used, and their memory has not been touched. */
+  end = 0;
   readonly #index: WordIndex;
   /** 1 for records in use. */
   readonly #used: Uint8Array;
-  /** Stack of free records. */
+  /** Stack of the free records below `end`. */
   readonly #free: Uint32Array;
-  #freeCount: number;
+  #freeCount = 0;
 
   constructor(capacity: number) {
     this.capacity = capacity;
     this.#index = new WordIndex(capacity);
     this.#used = new Uint8Array(capacity);
     this.#free = new Uint32Array(capacity);
-    for (let i = 0; i < capacity; i++) this.#free[i] = capacity - 1 - i;
-    this.#freeCount = capacity;
   }
 
   get size(): number {
-    return this.capacity - this.#freeCount;
+    return this.end - this.#freeCount;
   }
 
   find(a: number, b = 0, c = 0, d = 0): number {
@@ -37,8 +37,8 @@ export class RecordTable {
     const hash = mixWords(a, b, c, d);
     const found = this.#index.find(hash, a, b, c, d);
     if (found !== NOT_FOUND) return found;
-    if (this.#freeCount === 0) return NOT_FOUND;
-    const record = this.#free[--this.#freeCount]!; // freeCount was > 0
+    if (this.size === this.capacity) return NOT_FOUND;
+    const record = this.#freeCount === 0 ? this.end++ : this.#free[--this.#freeCount]!; // in the stack
     this.#used[record] = 1;
     this.#index.insert(record, hash, a, b, c, d);
     return record;

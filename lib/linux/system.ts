@@ -20,6 +20,10 @@ const SOCK_CLOEXEC = 0x8_0000;
 export const socket = (domain: number, type: number, protocol: number): number =>
   openSocket(domain, type | SOCK_CLOEXEC, protocol);
 export const close = self.func("int close(int)") as (fd: number) => number;
+const F_DUPFD_CLOEXEC = 1_030;
+const fcntl = self.func("int fcntl(int, int, int)") as (fd: number, command: number, argument: number) => number;
+/** Returns another descriptor of the same file, which child processes do not inherit. */
+export const duplicate = (fd: number): number => checked("fcntl", fcntl(fd, F_DUPFD_CLOEXEC, 0));
 const SYS_CLOSE_RANGE = 436; // on all architectures; musl and glibc before 2.34 have no function for it
 const CLOSE_RANGE_CLOEXEC = 4;
 const closeRange = self.func("long syscall(long, long, long, long)") as (...words: readonly number[]) => number;
@@ -86,7 +90,7 @@ export const recvfrom = self.func("int64_t recvfrom(int, void*, size_t, int, voi
 export const ifNameToIndex = self.func("uint32_t if_nametoindex(const char*)") as (name: string) => number;
 
 const mmap = self.func("int64_t mmap(void*, size_t, int, int, int, int64_t)") as (
-  at: null,
+  at: Pointer | null,
   length: number,
   protection: number,
   flags: number,
@@ -124,17 +128,44 @@ export interface SharedMemory {
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 0x01;
 const MAP_PRIVATE = 0x02;
+const MAP_FIXED = 0x10;
 const MAP_ANONYMOUS = 0x20;
+const MAP_NORESERVE = 0x4000;
 const MAP_POPULATE = 0x8000;
 
 /** Maps memory of the file or socket `fd` at `offset`. `fd` null: new pages filled with zeros. */
 export function mapMemory(length: number, fd: number | null = null, offset: number | bigint = 0): SharedMemory {
   const flags = fd === null ? MAP_PRIVATE | MAP_ANONYMOUS : MAP_SHARED;
-  const address = mmap(null, length, PROT_READ_WRITE, flags | MAP_POPULATE, fd ?? -1, offset);
-  if (address === -1) throw new SystemError("mmap");
-  const pointer = BigInt(address);
-  return { bytes: koffi.view(pointer, length), pointer, free: () => void munmap(pointer, length) };
+  return memoryAt(mapped(null, length, flags | MAP_POPULATE, fd, offset), length);
 }
+
+/** Returns zeros that take memory only where they are written. */
+export const reserveMemory = (length: number): SharedMemory =>
+  memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null, 0), length);
+
+/** Replaces the contents of reserved memory by the first `length` bytes of a file, and zeros. Its views stay valid. */
+export function overlayMemory({ pointer, bytes }: SharedMemory, fd: number, length: number): void {
+  mapped(pointer, bytes.byteLength, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED, null, 0);
+  mapped(pointer, length, MAP_SHARED | MAP_FIXED, fd, 0);
+}
+
+function mapped(
+  at: Pointer | null,
+  length: number,
+  flags: number,
+  fd: number | null,
+  offset: number | bigint,
+): Pointer {
+  const address = mmap(at, length, PROT_READ_WRITE, flags, fd ?? -1, offset);
+  if (address === -1) throw new SystemError("mmap");
+  return BigInt(address);
+}
+
+const memoryAt = (pointer: Pointer, length: number): SharedMemory => ({
+  bytes: koffi.view(pointer, length),
+  pointer,
+  free: () => void munmap(pointer, length),
+});
 
 const SOL_SOCKET = 1;
 const SO_ERROR = 4;

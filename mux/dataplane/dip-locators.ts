@@ -47,6 +47,11 @@ export class DipLocators {
     return this.#slots.size;
   }
 
+  /** Slots from this one on have never been used. */
+  get end(): number {
+    return this.#slots.end;
+  }
+
   /** Returns the slot of a DIP, or `NOT_FOUND`. */
   find(dipId: number): number {
     return this.#slots.find(dipId);
@@ -89,9 +94,9 @@ export class DipLocators {
   /** Sets the formats of the tunnel. Open flows use them from their next packet on. Examines all slots. */
   useTunnels(plan: Pick<TunnelPlan, "ofHosts" | "ofOthers">): void {
     this.#tunnels = plan;
-    for (let slot = 0; slot < this.#slots.capacity; slot++) {
+    for (let slot = 0; slot < this.end; slot++) {
       if (!this.#slots.isUsed(slot)) continue;
-      const formats = this.#formatsOf(this.hostIds[slot]!); // slot < capacity
+      const formats = this.#formatsOf(this.hostIds[slot]!); // in use
       if (formats === this.formats[slot]) continue;
       this.formats[slot] = formats;
       this.#kernel?.setFormats(slot, formats);
@@ -106,21 +111,20 @@ export class DipLocators {
     const slot = this.#slots.find(dipId);
     if (slot === NOT_FOUND) return;
     this.#slots.remove(slot);
-    this.#kernel?.forgetDip(slot);
     this.generation++;
   }
 
   /** Calls `visit` for each DIP whose host is known. */
   visitHosts(visit: (hostId: number, slot: number) => void): void {
-    for (let slot = 0; slot < this.#slots.capacity; slot++)
-      if (this.#slots.isUsed(slot) && this.hostIds[slot] !== 0) visit(this.hostIds[slot]!, slot); // slot < capacity
+    for (let slot = 0; slot < this.end; slot++)
+      if (this.#slots.isUsed(slot) && this.hostIds[slot] !== 0) visit(this.hostIds[slot]!, slot); // in use
   }
 
   /** Slots of the DIPs with these locators. Examines all of them. */
   slotsOf(locators: readonly AddressWords[]): readonly number[] {
     const wanted = new Set(locators.map((words) => words.join()));
     const slots: number[] = [];
-    for (let slot = 0; slot < this.#slots.capacity && wanted.size > 0; slot++)
+    for (let slot = 0; slot < this.end && wanted.size > 0; slot++)
       if (this.#slots.isUsed(slot) && wanted.has(this.locators.subarray(slot * 4, slot * 4 + 4).join()))
         slots.push(slot);
     return slots;
@@ -128,7 +132,7 @@ export class DipLocators {
 
   traffic(): Map<DipId, TrafficCounter> {
     const traffic = new Map<DipId, TrafficCounter>();
-    for (let slot = 0; slot < this.#slots.capacity; slot++) {
+    for (let slot = 0; slot < this.end; slot++) {
       if (!this.#slots.isUsed(slot)) continue;
       traffic.set(this.dipId(slot), {
         packets: this.packets[slot]! + (this.#kernel?.dipPackets(slot) ?? 0),

@@ -44,9 +44,7 @@ export class DipSelector {
   entry = NOT_FOUND;
   /** Entry of the last packet's flow, also of a new one, or `NOT_FOUND`. */
   countedEntry = NOT_FOUND;
-  /** True if a Maglev table alone named it. */
-  isMapped = false;
-  /** Rule of the last packet. Valid only with `entry` or `isMapped`. */
+  /** Rule of the last packet. Valid only with `entry`. */
   rule = NOT_FOUND;
   /** Flow hash of the last ICMP message: the hash of the flow that it quotes, or of its own identifier. */
   icmpHash = 0;
@@ -76,7 +74,6 @@ export class DipSelector {
     const tables = this.#tables;
     this.entry = NOT_FOUND;
     this.countedEntry = NOT_FOUND;
-    this.isMapped = false;
     const { protocol, destinationPort } = this.#header;
     const rule = ports === 0 ? NOT_FOUND : tables.rules.find(vipId, protocol, destinationPort);
     if (rule !== NOT_FOUND) return this.#balance(batch, rule, vipId, ports, hash, now, out);
@@ -178,7 +175,6 @@ export class DipSelector {
     if (isTcp && !isFirst && this.#secondChance) {
       if (entry !== NOT_FOUND) flows.remove(entry); // stale
       if (rules.isMoved(rule)) return ~DROP.rule_moved; // (S2)
-      this.isMapped = true;
       return dipSlot; // (S1)
     }
     const generation = members.generation(member, protocol);
@@ -192,7 +188,6 @@ export class DipSelector {
       flows.restart(entry, member, generation, now);
     }
     this.countedEntry = entry;
-    this.isMapped = true; // the kernel gets the entry with the next packet
     return dipSlot;
   }
 

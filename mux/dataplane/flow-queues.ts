@@ -58,6 +58,17 @@ export class FlowQueues {
     if (isTrusted(queue)) this.trustedSize++;
   }
 
+  /** Puts `copy`, which has the words of an entry, in its place in the queue. */
+  relink(copy: number): void {
+    const words = this.#words;
+    const at = copy << RECORD_SHIFT;
+    const [queue, next, previous] = [words[at + QUEUE]!, words[at + NEXT]!, words[at + PREVIOUS]!];
+    if (previous === NIL) this.#newest[queue] = copy;
+    else words[(previous << RECORD_SHIFT) + NEXT] = copy;
+    if (next === NIL) this.#oldest[queue] = copy;
+    else words[(next << RECORD_SHIFT) + PREVIOUS] = copy;
+  }
+
   unlink(entry: number): void {
     const words = this.#words;
     const at = entry << RECORD_SHIFT;

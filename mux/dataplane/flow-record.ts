@@ -3,8 +3,7 @@
  * flow_record` in `mux/kernel/bpf/mux.h`.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { flowBucketsFor } from "../../lib/dataplane/layouts.js";
-import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
 
 const RECORD = inWords(MUX_BPF.structs.flow_record);
 const ID = inWords(MUX_BPF.structs.flow_id);
@@ -32,17 +31,9 @@ export const PREVIOUS = RECORD.previous;
 export const QUEUE = RECORD.queue;
 /** Number of packets that the pipeline has forwarded, without those that the kernel forwards by itself. */
 export const PACKETS = RECORD.packets;
-/** State of FastPath, see `fastpath.ts`. */
-export const REDIRECTED = RECORD.redirected;
+/** Time of the last packet that the kernel has forwarded. It is valid while the flow is `HANDED_OVER`. */
+export const SEEN_BY_KERNEL = RECORD.seen_by_kernel;
 
 export const MEMBER_BITS = 0x3f_ffff;
 export const CLASS_SHIFT = 22;
 export const CLASS_BITS = 0x3f;
-
-/** Returns the memory of a flow table that is not shared with the kernel. */
-export const flowMemory = (
-  capacity: number,
-): { readonly flowRecords: ArrayBuffer; readonly flowBuckets: ArrayBuffer } => ({
-  flowRecords: new ArrayBuffer(capacity * RECORD.words * WORD_BYTES),
-  flowBuckets: new ArrayBuffer(flowBucketsFor(capacity) * WORD_BYTES),
-});

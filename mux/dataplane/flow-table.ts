@@ -15,28 +15,24 @@
  * An entry names its member by slot and generation in the member table. Incrementing a member's generation makes all
  * its flows stale at once, without a scan.
  *
- *     hash --> buckets [ . 3 . 1 0 . . ]     open addressing, linear probing, at most half full; record + 1, 0 is empty
- *                          |
- *                          v
- *              words   [ 16 words | 16 words | ... ]      one record is one cache line and has all that a packet needs
- *
- * The kernel's program reads the table, and stores the time of each flow's last packet beside it. The table reads that
- * time for every entry periodically, and before the entry expires, because the pipeline does not see these packets.
+ * The kernel's program reads the table (`flow-index.ts`), and stores the time of each flow's last packet in its entry.
+ * The table reads that time for every entry periodically, and before the entry expires, because the pipeline does not
+ * see these packets. In the kernel's memory the table has only as much room as `resize` gives it.
  *
  * Times are milliseconds modulo 2^32, signed, and ages are differences. All numbers are signed 32-bit words, so that
  * none is allocated on the heap.
  */
 import { TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
 import { IdleClasses } from "../../lib/dataplane/idle-classes.js";
-import type { MuxLayout, MuxTimeouts } from "../../lib/dataplane/layouts.js";
+import { flowBucketsFor, type MuxLayout, type MuxTimeouts } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { FlowIndex } from "./flow-index.js";
 import { FlowQueues, isTrusted, LINGERING, NIL, QUEUES, TRUSTED, UNTRUSTED } from "./flow-queues.js";
 import {
   CLASS_BITS,
   CLASS_SHIFT,
-  flowMemory,
   GENERATION,
   HASH,
   MEMBER,
@@ -47,8 +43,8 @@ import {
   PROTOCOL,
   QUEUE,
   RECORD_SHIFT,
-  REDIRECTED,
   SEEN,
+  SEEN_BY_KERNEL,
   SOURCE0,
   SOURCE1,
   SOURCE2,
@@ -64,6 +60,8 @@ export { TRUSTED, UNTRUSTED };
 export const CLOSED = 1 << 28;
 /** A SYN with the flow's ports has gone to another member. */
 export const HAS_SUCCESSOR = 1 << 29;
+/** The pipeline need not hear of the flow's packets, except for its end. */
+export const HANDED_OVER = 1 << 30;
 /** Stands for the protocol in the key of a successor, which has the addresses and ports of an open connection. */
 const SUCCESSOR_PROTOCOL = 0x100 | PROTOCOL_TCP;
 
@@ -81,19 +79,24 @@ const REFRESH_CALLS = 50;
 
 const FREE = -1;
 
+/** Share of untrusted flows in a table that is smaller than its layout. */
+const UNTRUSTED_PART = 1 / 4;
+
 export class FlowTable {
+  /** Number of entries at the table's largest size. */
   readonly capacity: number;
   size = 0;
   /** Number of new flows that got no entry because their quota was full. */
   refusedCount = 0;
   /** Gives an entry to a flow of datagrams that only the kernel has. Returns it, or `NOT_FOUND`. */
   adopt: ((hash: number, header: PacketHeader, vipId: number, ports: number) => number) | null = null;
+  readonly index: FlowIndex;
   readonly #words: Int32Array;
-  /** Sequence number of each flow's SYN. Only SYNs read it, so it is not in the record. */
-  readonly #openings: Int32Array;
-  readonly #buckets: Int32Array;
-  readonly #mask: number;
-  readonly #quotas: readonly [number, number];
+  /** Sequence number of each flow's SYN, and its state of FastPath. Few packets need them. */
+  #openings = new Int32Array();
+  #redirected = new Int32Array();
+  readonly #largest: readonly [untrusted: number, trusted: number];
+  #quotas: readonly [untrusted: number, trusted: number];
   readonly #lifetimesMs: Int32Array;
   readonly #classes = new IdleClasses();
   readonly #queues: FlowQueues;
@@ -111,16 +114,21 @@ export class FlowTable {
   ) {
     this.#kernel = kernel;
     this.capacity = layout.trustedFlows + layout.untrustedFlows;
-    this.#quotas = [layout.untrustedFlows, layout.trustedFlows];
-    const { flowRecords, flowBuckets } = kernel?.memory ?? flowMemory(this.capacity);
-    this.#words = new Int32Array(flowRecords, 0, this.capacity << RECORD_SHIFT);
+    this.#quotas = this.#largest = [layout.untrustedFlows, layout.trustedFlows];
+    const [arrays, room] = [kernel?.memory.arrays, kernel?.memory.sizes.flows ?? this.capacity];
+    this.#words = arrays ? new Int32Array(arrays.flow_records) : new Int32Array(room << RECORD_SHIFT);
+    const buckets = arrays ? new Int32Array(arrays.flow_buckets) : new Int32Array(flowBucketsFor(room));
+    this.index = new FlowIndex(this.#words, buckets, flowBucketsFor(room), () => kernel?.countMove());
     this.#queues = new FlowQueues(this.#words);
-    this.#buckets = new Int32Array(flowBuckets);
-    this.#mask = this.#buckets.length - 1;
-    this.#openings = new Int32Array(this.capacity);
+    this.#setRoom(room);
     this.#lifetimesMs = kernel?.lifetimesMs ?? new Int32Array(QUEUES);
     this.#lifetimesMs[UNTRUSTED] = timeouts.untrustedMs;
     this.idleClass(timeouts.trustedMs); // the first class is `TRUSTED`
+  }
+
+  /** Returns the number of entries that `sizeOf` may reach at the present size. */
+  quotaOf(queue: typeof UNTRUSTED | typeof TRUSTED): number {
+    return this.#quotas[queue];
   }
 
   /** Returns the number of untrusted entries for `UNTRUSTED`, and of all trusted ones for `TRUSTED`. */
@@ -144,35 +152,9 @@ export class FlowTable {
    * `expire` has removed it.
    */
   find(hash: number, header: PacketHeader, vipId: number, ports: number, protocol: number): number {
-    const entry = this.findStored(hash, header, vipId, ports, protocol);
+    const entry = this.index.find(header, vipId, ports, protocol);
     if (entry !== NOT_FOUND || protocol !== PROTOCOL_UDP || this.adopt === null) return entry;
     return this.adopt(hash, header, vipId, ports);
-  }
-
-  /** As `find`, without asking the kernel. */
-  findStored(hash: number, header: PacketHeader, vipId: number, ports: number, protocol: number): number {
-    const buckets = this.#buckets;
-    const words = this.#words;
-    const mask = this.#mask;
-    const source3 = header.source3;
-    let bucket = hash & mask;
-    for (;;) {
-      const entry = buckets[bucket]! - 1; // masked
-      if (entry < 0) return NOT_FOUND;
-      const at = entry << RECORD_SHIFT;
-      if (
-        words[at + HASH] === hash &&
-        words[at + SOURCE3] === source3 &&
-        words[at + PORTS] === ports &&
-        words[at + VIP] === vipId &&
-        words[at + PROTOCOL] === protocol &&
-        words[at + SOURCE2] === header.source2 &&
-        words[at + SOURCE1] === header.source1 &&
-        words[at + SOURCE0] === header.source0
-      )
-        return entry;
-      bucket = (bucket + 1) & mask;
-    }
   }
 
   /** Adds an untrusted entry for a flow that has none, and returns it. `NOT_FOUND`: the quota is full. */
@@ -207,12 +189,9 @@ export class FlowTable {
     words[at + MEMBER] = member | (idleClass << CLASS_SHIFT);
     words[at + GENERATION] = generation;
     words[at + PACKETS] = 0;
-    words[at + REDIRECTED] = 0;
+    this.#redirected[entry] = 0;
     this.#openings[entry] = 0;
-    const mask = this.#mask;
-    let bucket = hash & mask;
-    while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & mask;
-    this.#buckets[bucket] = entry + 1;
+    this.index.add(entry);
     this.size++;
     this.#queues.link(entry, UNTRUSTED, nowMs);
     return entry;
@@ -222,13 +201,20 @@ export class FlowTable {
     return this.#words[(entry << RECORD_SHIFT) + MEMBER]! & MEMBER_BITS;
   }
 
-  /** `mark`: `CLOSED` or `HAS_SUCCESSOR`. */
+  /** `mark`: `CLOSED`, `HAS_SUCCESSOR` or `HANDED_OVER`. */
   has(entry: number, mark: number): boolean {
     return (this.#words[(entry << RECORD_SHIFT) + MEMBER]! & mark) !== 0;
   }
 
   mark(entry: number, mark: number): void {
     this.#words[(entry << RECORD_SHIFT) + MEMBER]! |= mark;
+  }
+
+  /** Leaves the further packets of a flow to the kernel's program, unless they may still change its entry. */
+  handOver(entry: number, nowMs: number): void {
+    if (!this.isTrusted(entry) || this.has(entry, HAS_SUCCESSOR | HANDED_OVER)) return;
+    this.#words[(entry << RECORD_SHIFT) + SEEN_BY_KERNEL] = nowMs;
+    this.mark(entry, HANDED_OVER);
   }
 
   /** Returns the sequence number of the flow's SYN; 0: unknown. */
@@ -246,7 +232,6 @@ export class FlowTable {
   insertSuccessor(entry: number, header: PacketHeader, member: number, generation: number, nowMs: number): number {
     const words = this.#words;
     const at = entry << RECORD_SHIFT;
-    this.#kernel?.forgetEntry(entry);
     this.mark(entry, HAS_SUCCESSOR);
     const hash = words[at + HASH]!;
     const ports = words[at + PORTS]!;
@@ -279,11 +264,11 @@ export class FlowTable {
 
   /** Returns the flow's state of FastPath; 0 for a new flow. */
   redirectedAt(entry: number): number {
-    return this.#words[(entry << RECORD_SHIFT) + REDIRECTED]!;
+    return this.#redirected[entry]!;
   }
 
   setRedirectedAt(entry: number, value: number): void {
-    this.#words[(entry << RECORD_SHIFT) + REDIRECTED] = value;
+    this.#redirected[entry] = value;
   }
 
   /** Records a further packet of the flow that is not a SYN. The flow becomes trusted if that quota has room. */
@@ -297,7 +282,7 @@ export class FlowTable {
 
   /** Assigns the flow to another member, and makes it untrusted. If that quota is full, the entry is removed. */
   restart(entry: number, member: number, generation: number, nowMs: number): void {
-    this.#kernel?.forgetFlow(entry);
+    this.#kernel?.young.forget(this.index.placeOfRecord(entry));
     const at = entry << RECORD_SHIFT;
     if (this.isTrusted(entry) && !this.#hasUntrustedRoom(nowMs)) {
       this.remove(entry);
@@ -306,52 +291,83 @@ export class FlowTable {
     this.#words[at + MEMBER] = member | (this.#classOf(entry) << CLASS_SHIFT);
     this.#words[at + GENERATION] = generation;
     this.#words[at + PACKETS] = 0;
-    this.#words[at + REDIRECTED] = 0;
+    this.#redirected[entry] = 0;
     this.#queues.move(entry, UNTRUSTED, nowMs);
   }
 
   /** Removes the entry of a flow that goes on, so that its next packet selects a member again. */
   release(entry: number): void {
-    this.#kernel?.forgetFlow(entry);
+    this.#kernel?.young.forget(this.index.placeOfRecord(entry));
     this.remove(entry);
   }
 
   remove(entry: number): void {
-    this.#kernel?.forgetEntry(entry);
-    const buckets = this.#buckets;
-    const words = this.#words;
-    const mask = this.#mask;
-    let hole = words[(entry << RECORD_SHIFT) + HASH]! & mask;
-    while (buckets[hole] !== entry + 1) hole = (hole + 1) & mask;
-    let bucket = hole;
-    for (;;) {
-      bucket = (bucket + 1) & mask;
-      const other = buckets[bucket]!;
-      if (other === 0) break;
-      // An entry may move into the hole unless its home bucket lies cyclically in (hole, bucket].
-      const home = words[((other - 1) << RECORD_SHIFT) + HASH]! & mask;
-      if (((bucket - home) & mask) >= ((bucket - hole) & mask)) {
-        buckets[hole] = other;
-        hole = bucket;
-        this.#kernel?.countMove();
-      }
-    }
-    buckets[hole] = 0;
+    this.index.remove(entry);
     this.#queues.unlink(entry);
-    const at = entry << RECORD_SHIFT;
-    words[at + QUEUE] = FREE;
-    words[at + NEXT] = this.#freeHead;
-    this.#freeHead = entry;
+    this.#free(entry);
     this.size--;
   }
 
-  clear(): void {
-    if (this.#kernel !== null) for (let entry = 0; entry < this.#fresh; entry++) this.#kernel.forgetEntry(entry);
-    this.#buckets.fill(0);
+  #free(entry: number): void {
+    this.#words[(entry << RECORD_SHIFT) + QUEUE] = FREE;
+    this.#words[(entry << RECORD_SHIFT) + NEXT] = this.#freeHead;
+    this.#freeHead = entry;
+  }
+
+  /** Removes all entries, and sets the site's key of the flow hash. */
+  clear(key: Uint8Array): void {
+    if (this.#fresh > 0) this.index.clear();
+    this.index.setKey(key);
     this.#queues.clear();
     this.#freeHead = NIL;
     this.#fresh = 0;
     this.size = 0;
+  }
+
+  /**
+   * Gives the table room for this many entries, at least twice its trusted ones. `remap` replaces its memory by a copy
+   * that the kernel's program does not read yet. In a smaller table, entries get other numbers.
+   */
+  resize(room: number, remap: () => void): void {
+    const isSame = room === this.#openings.length;
+    if (room < this.#fresh) this.#compact(room);
+    remap();
+    if (isSame) return;
+    this.#setRoom(room);
+    this.index.clear(flowBucketsFor(room));
+    for (let entry = 0; entry < this.#fresh; entry++) if (this.isLive(entry)) this.index.add(entry);
+  }
+
+  #setRoom(room: number): void {
+    const untrusted = Math.min(this.#largest[UNTRUSTED], room * UNTRUSTED_PART);
+    const trusted = Math.min(this.#largest[TRUSTED], room - untrusted);
+    this.#quotas = room === this.capacity ? this.#largest : [untrusted, trusted];
+    const resized = (words: Int32Array): Int32Array<ArrayBuffer> => {
+      const copy = new Int32Array(room);
+      copy.set(words.subarray(0, this.#fresh));
+      return copy;
+    };
+    [this.#openings, this.#redirected] = [resized(this.#openings), resized(this.#redirected)];
+  }
+
+  /** Moves all entries below `end`. Untrusted ones go if they exceed their new quota. */
+  #compact(end: number): void {
+    if (this.sizeOf(UNTRUSTED) > end * UNTRUSTED_PART)
+      for (let entry = 0; entry < this.#fresh; entry++)
+        if (this.isLive(entry) && !this.isTrusted(entry)) this.remove(entry);
+    let copy = 0;
+    for (let entry = end; entry < this.#fresh; entry++) {
+      if (!this.isLive(entry)) continue;
+      while (this.isLive(copy)) copy++;
+      this.#words.copyWithin(copy << RECORD_SHIFT, entry << RECORD_SHIFT, (entry + 1) << RECORD_SHIFT);
+      this.#openings[copy] = this.#openings[entry]!;
+      this.#redirected[copy] = this.#redirected[entry]!;
+      this.#queues.relink(copy);
+      this.index.replace(entry, copy);
+    }
+    this.#fresh = end;
+    this.#freeHead = NIL;
+    for (let entry = end - 1; entry >= 0; entry--) if (!this.isLive(entry)) this.#free(entry);
   }
 
   /** Removes expired entries, a limited number per call. */
@@ -377,9 +393,9 @@ export class FlowTable {
   }
 
   idleMs(entry: number, nowMs: number): number {
-    const own = this.#words[(entry << RECORD_SHIFT) + SEEN]!;
-    const idle = (nowMs - own) | 0;
-    return this.#kernel === null ? idle : Math.min(idle, (nowMs - this.#kernel.seen(entry, own)) | 0);
+    const at = entry << RECORD_SHIFT;
+    const idle = (nowMs - this.#words[at + SEEN]!) | 0;
+    return this.has(entry, HANDED_OVER) ? Math.min(idle, (nowMs - this.#words[at + SEEN_BY_KERNEL]!) | 0) : idle;
   }
 
   vipId(entry: number): number {
@@ -432,8 +448,9 @@ export class FlowTable {
     const lifetimeMs = this.#lifetimesMs[queue]!;
     const seenMs = this.#words[(entry << RECORD_SHIFT) + SEEN]!;
     if (((nowMs - seenMs) | 0) < lifetimeMs) return false;
-    if (this.idleMs(entry, nowMs) < lifetimeMs) {
-      this.#touch(entry, nowMs);
+    const leftMs = lifetimeMs - this.idleMs(entry, nowMs);
+    if (leftMs > 0) {
+      if (leftMs >= TOUCH_MS) this.#touch(entry, nowMs);
       return false; // the next call examines another entry
     }
     const lingers = queue === UNTRUSTED && this.protocol(entry) !== PROTOCOL_TCP;
@@ -444,16 +461,14 @@ export class FlowTable {
 
   /** Moves flows that the kernel has forwarded lately to the front of their queues, a limited number per call. */
   #refresh(nowMs: number): void {
-    const kernel = this.#kernel;
-    if (kernel === null || this.#fresh === 0) return;
+    if (this.#kernel === null || this.#fresh === 0) return;
     const words = this.#words;
     for (let left = Math.ceil(this.#fresh / REFRESH_CALLS); left > 0; left--) {
       const entry = this.#refreshAt < this.#fresh ? this.#refreshAt : 0;
       this.#refreshAt = entry + 1;
       const at = entry << RECORD_SHIFT;
-      if (words[at + QUEUE] === FREE) continue;
-      const own = words[at + SEEN]!;
-      if (((kernel.seen(entry, own) - own) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
+      if (words[at + QUEUE] === FREE || !this.has(entry, HANDED_OVER)) continue;
+      if (((words[at + SEEN_BY_KERNEL]! - words[at + SEEN]!) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
     }
   }
 

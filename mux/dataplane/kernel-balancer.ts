@@ -2,8 +2,8 @@
  * Tables from which the kernel's program selects the DIP of a flow (`mux/kernel/bpf/balance.h`). They repeat the VIPs,
  * ports and Maglev tables of the pipeline, so both select the same DIP.
  *
- *     vipBuckets   hash of the address           -> id and slot of the VIP
- *     portBuckets  hash of VIP id and port       -> pool or DIP (`kernel-ports.ts`)
+ *     vips         hash of the address           -> id and slot of the VIP (`kernel-vips.ts`)
+ *     ports        hash of VIP id and port       -> pool or DIP (`kernel-ports.ts`)
  *     pools        per pool                      -> index and size of its Maglev table
  *     maglev       per slot of these tables      -> member
  *     members      per member                    -> DIP (`MemberTable.dipSlot`)
@@ -11,19 +11,18 @@
  * The kernel reads while this process writes. A record therefore becomes valid with its last word. The program leaves
  * to the pipeline what finds no room here.
  */
-import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { KernelPorts } from "./kernel-ports.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
+import { KernelVips } from "./kernel-vips.js";
 import type { Pool } from "./pool-table.js";
+import { PLACES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes.js";
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
 const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;
-const { vip_address: VIP, pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
-const VIP_BUCKET_WORDS = VIP.words * MUX_BPF.lengths.vip_bucket.vips;
+const { pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
 
 interface PlacedPool {
   /** Index in `pools`. */
@@ -38,9 +37,9 @@ interface PlacedPool {
 }
 
 export class KernelBalancer {
+  readonly vips: KernelVips;
   readonly #ordered: KernelMemory["ordered"];
   readonly #shared: Int32Array;
-  readonly #vips: Int32Array;
   readonly #ports: KernelPorts;
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
@@ -49,63 +48,43 @@ export class KernelBalancer {
   readonly #poolOfRule = new Map<string, number>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
-  /** Free parts of `maglev` by size. A size is one of ten primes, or a power of two. */
-  readonly #freeParts = new Map<number, number[]>();
+  /** Free parts of `maglev`: their beginnings by size, and sizes by end. A size is a prime, or a power of two. */
+  readonly #freeParts = new Map<number, Set<number>>();
+  readonly #freeBefore = new Map<number, number>();
   #partEnd = 0;
-  #hasKey = false;
-  #isPaused = false;
 
-  constructor({ shared, vipBuckets, portBuckets, pools, maglev, ordered }: KernelMemory) {
-    this.#ordered = ordered;
-    this.#shared = new Int32Array(shared);
-    this.#vips = new Int32Array(vipBuckets);
-    this.#ports = new KernelPorts({ portBuckets, ordered });
-    this.#pools = new Int32Array(pools);
-    this.#maglev = new Int32Array(maglev);
+  constructor(memory: KernelMemory) {
+    this.#ordered = memory.ordered;
+    this.#shared = new Int32Array(memory.shared);
+    this.vips = new KernelVips(memory);
+    this.#ports = new KernelPorts(memory);
+    this.#pools = new Int32Array(memory.arrays.pools);
+    this.#maglev = new Int32Array(memory.arrays.maglev);
   }
 
-  /** Sets the key of the flow hash, 8 bytes. Null: the pipeline gets all new flows. */
+  /** Sets the key of the flow hash, 8 bytes. Null: the pipeline gets all packets. */
   setKey(key: Uint8Array | null): void {
-    this.#hasKey = false;
-    this.#update();
+    this.#ordered.store(this.#shared, SHARED.balances, 0);
     if (key === null) return;
     const view = new DataView(key.buffer, key.byteOffset, key.byteLength);
     this.#shared[SHARED.hash_key] = view.getInt32(0, true);
     this.#shared[SHARED.hash_key + 1] = view.getInt32(4, true);
-    this.#hasKey = true;
-    this.#update();
+    this.#ordered.store(this.#shared, SHARED.balances, 1);
   }
 
-  /** While paused, the pipeline gets all packets that have no known flow. */
-  pause(isPaused: boolean): void {
-    this.#isPaused = isPaused;
-    this.#update();
+  get used(): Pick<TableSizes, "vipAddresses" | "portBuckets" | "pools" | "maglev"> {
+    return {
+      vipAddresses: this.vips.size * PLACES_PER_VIP,
+      portBuckets: this.#ports.size / PORTS_PER_BUCKET,
+      pools: this.#poolEnd,
+      maglev: this.#partEnd,
+    };
   }
 
-  putVip(address: AddressWords, vipId: number, slot: number): void {
-    const words = this.#vips;
-    this.removeVip(address);
-    const at = this.#findVip(address, (index) => words[index + VIP.id] === 0);
-    if (at === NOT_FOUND) return;
-    words.set(address, at + VIP.address);
-    words[at + VIP.vip] = slot;
-    this.#ordered.store(words, at + VIP.id, vipId);
-  }
-
-  removeVip(address: AddressWords): void {
-    const words = this.#vips;
-    const isVip = (at: number): boolean =>
-      words[at + VIP.id] !== 0 && address.every((word, index) => words[at + VIP.address + index] === word);
-    const at = this.#findVip(address, isVip);
-    if (at !== NOT_FOUND) words[at + VIP.id] = 0;
-  }
-
-  /** Returns the offset of the first record in the bucket of this address that passes the test, or `NOT_FOUND`. */
-  #findVip(address: AddressWords, test: (at: number) => boolean): number {
-    const hash = mixWords(address[0], address[1], address[2], address[3]);
-    const first = (hash & (this.#vips.length / VIP_BUCKET_WORDS - 1)) * VIP_BUCKET_WORDS;
-    for (let at = first; at < first + VIP_BUCKET_WORDS; at += VIP.words) if (test(at)) return at;
-    return NOT_FOUND;
+  /** `remap` replaces the memory of the tables that change by a copy that the program does not read yet. */
+  resize({ vipAddresses, portBuckets }: TableSizes, remap: () => void): void {
+    this.#ports.resize(portBuckets, remap);
+    this.vips.resize(vipAddresses);
   }
 
   // ---- ports ----
@@ -226,23 +205,27 @@ export class KernelBalancer {
 
   /** Leaves the size at 0 if there is no room. */
   #takePart(placed: PlacedPool, size: number): void {
-    const free = this.#freeParts.get(size)?.pop();
+    const [free] = this.#freeParts.get(size) ?? [];
     if (free === undefined && this.#partEnd + size > this.#maglev.length) return;
     placed.first = free ?? this.#partEnd;
     placed.size = size;
     if (free === undefined) this.#partEnd += size;
+    else this.#unlistPart(free, size);
   }
 
+  /** Free parts at the end of `maglev` go, so that it can shrink. */
   #freePart(placed: PlacedPool): void {
     if (placed.size === 0) return;
-    const parts = this.#freeParts.get(placed.size);
-    if (parts === undefined) this.#freeParts.set(placed.size, [placed.first]);
-    else parts.push(placed.first);
+    this.#freeParts.set(placed.size, (this.#freeParts.get(placed.size) ?? new Set()).add(placed.first));
+    this.#freeBefore.set(placed.first + placed.size, placed.size);
     placed.size = 0;
+    for (let size; (size = this.#freeBefore.get(this.#partEnd)) !== undefined;)
+      this.#unlistPart((this.#partEnd -= size), size);
   }
 
-  #update(): void {
-    this.#ordered.store(this.#shared, SHARED.balances, this.#hasKey && !this.#isPaused ? 1 : 0);
+  #unlistPart(first: number, size: number): void {
+    this.#freeParts.get(size)?.delete(first);
+    this.#freeBefore.delete(first + size);
   }
 }
 

@@ -5,8 +5,8 @@
  *
  * Invariants
  * (K1) A record never moves, and is changed in place. The program therefore does not miss one that stays.
- * (K2) A bucket counts the records that have found no room in it. The program then takes no record for missing, and
- * leaves the packet to the pipeline.
+ * (K2) A bucket counts the records that have found no room in it. A search then goes on in the next one. After four
+ *      such buckets the program leaves the packet to the pipeline.
  */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -27,30 +27,32 @@ export interface FlowOptions {
 
 const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, isMoved: false };
 
+const PROBES_MAX = 4;
+
+type PortRecord = readonly [id: number, key: number, target: number, options: FlowOptions];
+
 export class KernelPorts {
+  size = 0;
   readonly #ordered: KernelMemory["ordered"];
   readonly #words: Int32Array;
   readonly #bytes: Uint8Array;
-  readonly #mask: number;
-  /** Records without room, by `nameOf`. They stay with the pipeline until they are removed. */
-  readonly #spilled = new Set<string>();
+  #mask: number;
+  /** Records without room, by `nameOf`. They stay with the pipeline until the table gets another size. */
+  readonly #spilled = new Map<string, PortRecord>();
 
-  constructor({ portBuckets, ordered }: Pick<KernelMemory, "portBuckets" | "ordered">) {
+  constructor({ arrays, sizes, ordered }: KernelMemory) {
     this.#ordered = ordered;
-    this.#words = new Int32Array(portBuckets);
-    this.#bytes = new Uint8Array(portBuckets);
-    this.#mask = this.#words.length / BUCKET.words - 1;
+    this.#words = new Int32Array(arrays.port_buckets);
+    this.#bytes = new Uint8Array(arrays.port_buckets);
+    this.#mask = sizes.portBuckets - 1;
   }
 
   put(id: number, key: number, target: number, options = NO_OPTIONS): void {
     const words = this.#words;
-    const bucket = this.#bucketOf(id, key);
-    if (words[bucket + BUCKET.spilled] !== 0 && this.#spilled.has(nameOf(id, key))) return;
-    let at = this.#find(bucket, id, key);
-    if (at === NOT_FOUND) at = this.#findFree(bucket);
+    let at = this.#find(id, key);
+    if (at === NOT_FOUND && !this.#isSpilled(id, key)) at = this.#take(id, key);
     if (at === NOT_FOUND) {
-      this.#spilled.add(nameOf(id, key));
-      this.#ordered.store(words, bucket + BUCKET.spilled, words[bucket + BUCKET.spilled]! + 1); // (K2)
+      this.#spilled.set(nameOf(id, key), [id, key, target, options]);
       return;
     }
     const owner = (at + PORT.owner) * WORD_BYTES;
@@ -64,33 +66,80 @@ export class KernelPorts {
 
   /** Clears `isMoved` of a record. */
   settle(id: number, key: number): void {
-    const at = this.#find(this.#bucketOf(id, key), id, key);
-    if (at !== NOT_FOUND) this.#bytes[(at + PORT.owner) * WORD_BYTES + OWNER.is_moved] = 0;
+    const at = this.#find(id, key);
+    const record = at === NOT_FOUND ? this.#spilled.get(nameOf(id, key)) : this.#recordAt(at);
+    if (record !== undefined) this.put(id, key, record[2], { ...record[3], isMoved: false });
   }
 
   remove(id: number, key: number): void {
-    const bucket = this.#bucketOf(id, key);
-    const at = this.#find(bucket, id, key);
+    const at = this.#find(id, key);
     if (at !== NOT_FOUND) this.#ordered.store(this.#words, at + PORT.key, 0);
-    else if (this.#spilled.delete(nameOf(id, key))) this.#words[bucket + BUCKET.spilled]!--;
+    else if (!this.#spilled.delete(nameOf(id, key))) return;
+    this.size--;
+    const own = at === NOT_FOUND ? NOT_FOUND : at - (at % BUCKET.words);
+    for (let probe = 0; probe < PROBES_MAX && this.#bucketOf(id, key, probe) !== own; probe++)
+      this.#words[this.#bucketOf(id, key, probe) + BUCKET.spilled]!--;
   }
 
-  #bucketOf(id: number, key: number): number {
-    return (mixWords(id, key, 0, 0) & this.#mask) * BUCKET.words;
+  /** Gives the table this many buckets. `remap` replaces its memory by one that the program does not read yet. */
+  resize(buckets: number, remap: () => void): void {
+    const before = buckets === this.#mask + 1 ? null : this.#records();
+    remap();
+    if (before === null) return;
+    this.#words.fill(0, 0, buckets * BUCKET.words);
+    this.#mask = buckets - 1;
+    this.#spilled.clear();
+    this.size = 0;
+    for (const record of before) this.put(...record);
   }
 
-  #find(bucket: number, id: number, key: number): number {
+  #records(): readonly PortRecord[] {
+    const records = [...this.#spilled.values()];
+    for (let bucket = 0; bucket <= this.#mask * BUCKET.words; bucket += BUCKET.words)
+      for (let at = bucket + BUCKET.ports; at < bucket + BUCKET.words; at += PORT.words)
+        if (this.#words[at + PORT.key] !== 0) records.push(this.#recordAt(at));
+    return records;
+  }
+
+  #recordAt(at: number): PortRecord {
+    const byte = (field: number): number => this.#bytes[(at + PORT.owner) * WORD_BYTES + field]!;
+    const word = (field: number): number => this.#words[at + field]!;
+    const isMoved = byte(OWNER.is_moved) === 1;
+    const options = { distribution: byte(OWNER.distribution), idleClass: byte(OWNER.idle_class), isMoved };
+    return [word(PORT.id), word(PORT.key), word(PORT.owner + OWNER.target / WORD_BYTES), options];
+  }
+
+  #bucketOf(id: number, key: number, probe: number): number {
+    return ((mixWords(id, key, 0, 0) + probe) & this.#mask) * BUCKET.words;
+  }
+
+  #isSpilled(id: number, key: number): boolean {
+    return this.#spilled.size > 0 && this.#spilled.has(nameOf(id, key));
+  }
+
+  #find(id: number, key: number): number {
     const words = this.#words;
-    for (let at = bucket + BUCKET.ports; at < bucket + BUCKET.words; at += PORT.words)
-      if (words[at + PORT.key] === key && words[at + PORT.id] === (id | 0)) return at;
+    for (let probe = 0; probe < PROBES_MAX; probe++) {
+      const bucket = this.#bucketOf(id, key, probe);
+      for (let at = bucket + BUCKET.ports; at < bucket + BUCKET.words; at += PORT.words)
+        if (words[at + PORT.key] === key && words[at + PORT.id] === (id | 0)) return at;
+      if (words[bucket + BUCKET.spilled] === 0) break;
+    }
     return NOT_FOUND;
   }
 
-  #findFree(bucket: number): number {
-    for (let at = bucket + BUCKET.ports; at < bucket + BUCKET.words; at += PORT.words)
-      if (this.#words[at + PORT.key] === 0) return at;
+  /** Counts a new record, and returns a free place for it. `NOT_FOUND`: there is none. */
+  #take(id: number, key: number): number {
+    const words = this.#words;
+    this.size++;
+    for (let probe = 0; probe < PROBES_MAX; probe++) {
+      const bucket = this.#bucketOf(id, key, probe);
+      for (let at = bucket + BUCKET.ports; at < bucket + BUCKET.words; at += PORT.words)
+        if (words[at + PORT.key] === 0) return at;
+      this.#ordered.store(words, bucket + BUCKET.spilled, words[bucket + BUCKET.spilled]! + 1); // (K2)
+    }
     return NOT_FOUND;
   }
 }
 
-const nameOf = (id: number, key: number): string => `${id} ${key}`;
+const nameOf = (id: number, key: number): string => `${id | 0} ${key}`;

@@ -1,27 +1,23 @@
 /**
- * Tables that the pipeline and the XDP program of a MUX share, in memory that both have mapped. The pipeline writes
- * where DIPs are, and which flows are still valid. The program counts what it forwards. Neither side makes a system
- * call for that.
+ * Tables that the pipeline and the programs of a MUX share, in memory that both have mapped. The pipeline writes where
+ * DIPs are, and the programs count what they forward. Neither side makes a system call for that.
  *
- *     vips         per queue and VIP    epoch, drop threshold | packets, bytes
- *     dips         per DIP              locator, epoch, longest packet that fits, route
- *     dipTraffic   per queue and DIP                          | packets, bytes
- *     entries      per flow-table entry epoch                 | time of the last packet
- *     shared       once                 clock, epoch of pools | counters and samples per queue
- *     newFlows     per queue                                  | flows that the program has begun
+ *     vips         per queue and VIP    drop threshold                           | packets, bytes
+ *     dips         per DIP              locator, longest packet that fits, route
+ *     dip_traffic  per queue and DIP                                             | packets, bytes
+ *     shared       once                 clock                                    | counters per queue
+ *     new_flows    per queue                                                     | flows that the program has begun
+ *     samples      per queue                                                     | sources of some packets
  *
- * A flow in the kernel stores the epochs that it was added with. Incrementing an epoch invalidates all flows that
- * depend on it: the program looks for the DIP of their next packets again. `mux/kernel/bpf/mux.h` declares the layouts.
- * `kernel-balancer.ts` writes the tables for other flows. The program also reads the flow table and the members.
+ * `mux/kernel/bpf/mux.h` declares the layouts. `kernel-balancer.ts` writes the tables that select a DIP. The programs
+ * also read the flow table and the members.
  *
  * Numbers are 32-bit words in host byte order; counters have two words.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
 import { WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
-import { RECORD_SHIFT } from "./flow-record.js";
 import {
   KERNEL_LAYOUT,
   type KernelMemory,
@@ -29,6 +25,8 @@ import {
   NEW_FLOWS_PER_QUEUE,
   SAMPLES_PER_QUEUE,
 } from "./kernel-memory.js";
+import { QUEUE_BLOCK } from "./table-sizes.js";
+import { YoungFlows } from "./young-flows.js";
 
 export * from "./kernel-memory.js";
 
@@ -49,14 +47,10 @@ const {
   vip: VIP,
   dip: DIP,
   dip_traffic: TRAFFIC,
-  entry: ENTRY,
   queue: QUEUE,
   sample: SAMPLE,
   shared: SHARED,
   new_flow: NEW_FLOW,
-  flow_id: ID,
-  binding: BINDING,
-  young: YOUNG,
 } = KERNEL_LAYOUT;
 
 /** Number of DIPs that are examined at once. All then take at most 5 s, which is often enough for `PathMtus`. */
@@ -79,20 +73,18 @@ export interface KernelTotals {
 
 export class KernelTables {
   readonly memory: KernelMemory;
+  readonly young: YoungFlows;
   /** Lifetimes of flows by their queue in the flow table. */
   readonly lifetimesMs: Int32Array;
-  readonly #flowRecords: Int32Array;
-  readonly #id = new Int32Array(ID.words);
-  readonly #young = new Int32Array(YOUNG.words);
   readonly #vips: Int32Array;
   readonly #dips: Int32Array;
-  readonly #entries: Int32Array;
   readonly #shared: Int32Array;
   readonly #vipCounts: Uint32Array;
   readonly #dipCounts: Uint32Array;
   readonly #queueCounts: Uint32Array;
   /** Number of samples read so far, per queue. */
   readonly #sampled: Float64Array;
+  readonly #samples: Int32Array;
   readonly #newFlows: Int32Array;
   /** Low words of the numbers of new flows read so far, per queue and kind. */
   readonly #newFlowsRead: Int32Array;
@@ -112,39 +104,31 @@ export class KernelTables {
   constructor(memory: KernelMemory, secondChance = true) {
     this.memory = memory;
     this.lifetimesMs = new Int32Array(memory.shared, SHARED.lifetimes * WORD_BYTES, lengths.shared.lifetimes);
-    this.#flowRecords = new Int32Array(memory.flowRecords);
-    this.#vips = new Int32Array(memory.vips);
-    this.#dips = new Int32Array(memory.dips);
-    this.#entries = new Int32Array(memory.entries);
+    this.young = new YoungFlows(memory);
+    const { arrays } = memory;
+    this.#samples = new Int32Array(arrays.samples);
+    this.#vips = new Int32Array(arrays.vips);
+    this.#dips = new Int32Array(arrays.dips);
     this.#shared = new Int32Array(memory.shared);
-    this.#vipCounts = new Uint32Array(memory.vips);
-    this.#dipCounts = new Uint32Array(memory.dipTraffic);
+    this.#vipCounts = new Uint32Array(arrays.vips);
+    this.#dipCounts = new Uint32Array(arrays.dip_traffic);
     this.#queueCounts = new Uint32Array(memory.shared);
     this.#sampled = new Float64Array(memory.queueCount);
-    this.#newFlows = new Int32Array(memory.newFlows);
+    this.#newFlows = new Int32Array(arrays.new_flows);
     this.#newFlowsRead = new Int32Array(memory.queueCount * NEW_FLOW_KINDS);
-    this.#sentBefore = new Float64Array(memory.dipCount);
-    this.#mtus = new Int32Array(memory.dipCount);
-    this.#formats = new Uint8Array(memory.dipCount);
-    this.#shared[SHARED.map_epoch] = 1;
+    const dipCount = this.#dips.length / DIP.words;
+    this.#sentBefore = new Float64Array(dipCount);
+    this.#mtus = new Int32Array(dipCount);
+    this.#formats = new Uint8Array(dipCount);
     this.#shared[SHARED.second_chance] = secondChance ? 1 : 0;
-    this.#changed();
   }
 
-  /** Makes the program compare the epochs of each flow with its next packet. */
-  #changed(): void {
-    const next = (this.#shared[SHARED.changes]! + 1) | 0;
-    // The program must see this after the change itself, on every processor.
-    this.memory.ordered.store(this.#shared, SHARED.changes, next === 0 ? 1 : next);
-  }
-
-  /** Until `endChange` the program drops no packet for want of a rule or a DIP, and adds no known flow. */
+  /** Until `endChange` the program drops no packet for want of a rule or a DIP. */
   beginChange(): void {
     this.memory.ordered.store(this.#shared, SHARED.is_changing, 1);
   }
 
   endChange(): void {
-    this.#changed();
     this.memory.ordered.store(this.#shared, SHARED.is_changing, 0);
   }
 
@@ -186,91 +170,28 @@ export class KernelTables {
 
   /** Sets the pipeline's clock, which the program stores with each flow. */
   setNow(nowMs: number): void {
-    if (this.#shared[SHARED.now] === nowMs) return;
-    this.#shared[SHARED.now] = nowMs;
-    this.#changed();
+    if (this.#shared[SHARED.now] !== nowMs) this.#shared[SHARED.now] = nowMs; // a store evicts it from all caches
   }
 
-  // ---- invalidate flows ----
+  // ---- captures ----
 
-  forgetVip(slot: number): void {
-    for (let queue = 0; queue < this.memory.queueCount; queue++) this.#vips[this.#vipAt(queue, slot) + VIP.epoch]!++;
-    this.#changed();
+  /** While true, the pipeline also gets the packets that begin a flow or are dropped. */
+  set isCapturing(isOn: boolean) {
+    this.#shared[SHARED.is_capturing] = isOn ? 1 : 0;
   }
 
-  forgetDip(slot: number): void {
-    if (slot === NOT_FOUND) return;
-    this.#dips[slot * DIP.words + DIP.epoch]!++;
-    this.#changed();
+  /** The pipeline gets all packets of a watched VIP. */
+  watchVip(slot: number, isOn: boolean): void {
+    this.#setOfVip(slot, VIP.is_watched, isOn ? 1 : 0);
   }
 
-  /** Invalidates flows without an entry in the flow table, whose DIP a Maglev table selected. */
-  forgetMapped(): void {
-    const next = (this.#shared[SHARED.map_epoch]! + 1) | 0;
-    this.#shared[SHARED.map_epoch] = next === 0 ? 1 : next;
-    this.#changed();
-  }
-
-  /** Invalidates the flow of an entry that is removed or reused. */
-  forgetEntry(entry: number): void {
-    const at = entry * ENTRY.words + ENTRY.epoch;
-    if ((this.#entries[at]! & 1) === 0) return; // the kernel does not have the flow
-    this.#entries[at]!++;
-    this.#changed();
-  }
-
-  /** As `forgetEntry`, for a flow that is to go elsewhere. The program may have it as a young flow, too. */
-  forgetFlow(entry: number): void {
-    for (let word = 0; word < ID.words; word++) this.#id[word] = this.#flowRecords[(entry << RECORD_SHIFT) + word]!;
-    this.memory.youngFlows.delete(this.#id);
-    this.forgetEntry(entry);
-  }
-
-  // ---- young flows ----
-
-  forgetYoung(): void {
-    this.#shared[SHARED.young_epoch]!++;
-  }
-
-  /** Completes a `new_flow` record that has only its id. Returns false if the program has no such young flow. */
-  readYoung(record: Int32Array): boolean {
-    const young = this.#young;
-    const now = this.#shared[SHARED.now]!;
-    for (let word = 0; word < ID.words; word++) this.#id[word] = record[NEW_FLOW.id + word]!;
-    if (!this.memory.youngFlows.get(this.#id, young)) return false;
-    for (let word = 0; word < BINDING.words; word++) record[NEW_FLOW.binding + word] = young[YOUNG.binding + word]!;
-    record[NEW_FLOW.now] = now;
-    const ageMs = (now - young[YOUNG.seen]!) >>> 0;
-    return young[YOUNG.epoch] === this.#shared[SHARED.young_epoch] && ageMs < young[YOUNG.lifetime]!;
-  }
-
-  // ---- epochs of a new flow ----
-
-  vipEpoch(slot: number): number {
-    return this.#vips[slot * VIP.words + VIP.epoch]!;
-  }
-
-  dipEpoch(slot: number): number {
-    return this.#dips[slot * DIP.words + DIP.epoch]!;
-  }
-
-  get mapEpoch(): number {
-    return this.#shared[SHARED.map_epoch]!;
-  }
-
-  /** Hands the flow of this entry over to the program, and returns the epoch that it has as a known flow. */
-  noteEntry(entry: number, nowMs: number): number {
-    const at = entry * ENTRY.words;
-    this.#entries[at + ENTRY.seen] = nowMs;
-    const epoch = this.#entries[at + ENTRY.epoch]! | 1;
-    this.#entries[at + ENTRY.epoch] = epoch;
-    return epoch;
+  watchDip(slot: number, isOn: boolean): void {
+    this.#dips[slot * DIP.words + DIP.is_watched] = isOn ? 1 : 0;
   }
 
   // ---- settings of VIPs and DIPs ----
 
   putDip(slot: number, locator: Int32Array, isIpv6: boolean, formats: number): void {
-    this.forgetDip(slot);
     const at = slot * DIP.words;
     this.#dips.set(locator, at + DIP.locator);
     this.#dips[at + DIP.is_ipv6] = isIpv6 ? 1 : 0;
@@ -287,8 +208,12 @@ export class KernelTables {
 
   /** Sets the share of the VIP's packets to drop, out of 2^31. */
   setDrop(slot: number, threshold: number): void {
+    this.#setOfVip(slot, VIP.drop, threshold);
+  }
+
+  #setOfVip(slot: number, field: number, value: number): void {
     for (let queue = 0; queue < this.memory.queueCount; queue++)
-      this.#vips[this.#vipAt(queue, slot) + VIP.drop] = threshold;
+      this.#vips[this.#ofQueue(queue, slot) * VIP.words + field] = value;
   }
 
   #setLongest(slot: number, mtu: number): void {
@@ -303,15 +228,6 @@ export class KernelTables {
   }
 
   // ---- counters of the kernel ----
-
-  /**
-   * Returns the time of the last packet that the kernel forwarded for the entry's flow, or `otherwise` if the kernel
-   * does not have the flow.
-   */
-  seen(entry: number, otherwise: number): number {
-    const at = entry * ENTRY.words;
-    return (this.#entries[at + ENTRY.epoch]! & 1) === 0 ? otherwise : this.#entries[at + ENTRY.seen]!;
-  }
 
   /**
    * Returns the number of packets to the VIP in this slot, dropped ones included. The counter is never reset, so a new
@@ -358,7 +274,7 @@ export class KernelTables {
       const written = counter(this.#queueCounts, SHARED.queues + queue * QUEUE.words + QUEUE.samples);
       const first = Math.max(this.#sampled[queue]!, written - SAMPLES_PER_QUEUE);
       for (let index = first; index < written; index++)
-        take(this.#shared, SHARED.samples + (queue * SAMPLES_PER_QUEUE + (index % SAMPLES_PER_QUEUE)) * SAMPLE.words);
+        take(this.#samples, (queue * SAMPLES_PER_QUEUE + (index % SAMPLES_PER_QUEUE)) * SAMPLE.words);
       this.#sampled[queue] = written;
     }
   }
@@ -412,21 +328,22 @@ export class KernelTables {
     }
   }
 
-  #vipAt(queue: number, slot: number): number {
-    return (queue * this.memory.vipCount + slot) * VIP.words;
+  /** `of_queue` in `mux.h`. */
+  #ofQueue(queue: number, slot: number): number {
+    return (slot & -QUEUE_BLOCK) * this.memory.queueCount + queue * QUEUE_BLOCK + (slot & (QUEUE_BLOCK - 1));
   }
 
   #sumVip(slot: number, field: number): number {
     let total = 0;
     for (let queue = 0; queue < this.memory.queueCount; queue++)
-      total += counter(this.#vipCounts, this.#vipAt(queue, slot) + field);
+      total += counter(this.#vipCounts, this.#ofQueue(queue, slot) * VIP.words + field);
     return total;
   }
 
   #sumDip(slot: number, field: number): number {
     let total = 0;
     for (let queue = 0; queue < this.memory.queueCount; queue++)
-      total += counter(this.#dipCounts, (queue * this.memory.dipCount + slot) * TRAFFIC.words + field);
+      total += counter(this.#dipCounts, this.#ofQueue(queue, slot) * TRAFFIC.words + field);
     return total;
   }
 }

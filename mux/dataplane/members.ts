@@ -36,17 +36,15 @@ export class MemberTable {
   readonly resets: Uint8Array;
   readonly #slots: RecordTable;
   readonly #ofDip = new Map<number, number[]>();
-  readonly #kernel: KernelTables | null;
   #goneCount = 0;
 
   constructor(capacity: number, kernel: KernelTables | null = null) {
-    this.#kernel = kernel;
     this.capacity = capacity;
     this.#slots = new RecordTable(capacity);
     // the kernel's program reads the same memory
-    this.dipSlot = kernel === null ? new Int32Array(capacity) : new Int32Array(kernel.memory.members, 0, capacity);
-    this.generations =
-      kernel === null ? new Int32Array(capacity * 2) : new Int32Array(kernel.memory.generations, 0, capacity * 2);
+    const arrays = kernel?.memory.arrays;
+    this.dipSlot = arrays ? new Int32Array(arrays.members) : new Int32Array(capacity);
+    this.generations = arrays ? new Int32Array(arrays.generations) : new Int32Array(capacity * 2);
     this.state = new Uint8Array(capacity);
     this.resets = new Uint8Array(capacity);
   }
@@ -54,6 +52,11 @@ export class MemberTable {
   /** Number of members that are in their pools. */
   get size(): number {
     return this.#slots.size - this.#goneCount;
+  }
+
+  /** Slots from this one on have never been used. */
+  get end(): number {
+    return this.#slots.end;
   }
 
   find(poolId: number, dipId: number): number {
@@ -193,6 +196,5 @@ export class MemberTable {
   #raise(slot: number, tcp: boolean, others: boolean): void {
     if (tcp) this.generations[slot * 2]!++;
     if (others) this.generations[slot * 2 + 1]!++;
-    this.#kernel?.forgetDip(this.dipSlot[slot]!);
   }
 }

@@ -45,11 +45,11 @@ import {
   type KernelRoutes,
   type KernelTotals,
 } from "./kernel-tables.js";
-import { FlowInstaller } from "./flow-installer.js";
 import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";
 import { MuxPipeline } from "./pipeline.js";
 import { SentResets } from "./sent-resets.js";
+import type { TableSizes } from "./table-sizes.js";
 import { MuxTables } from "./tables.js";
 import { WatchedSlots } from "./watched-slots.js";
 
@@ -123,10 +123,20 @@ export interface MuxDataplane extends PacketProcessor {
   packetsFor(vipId: VipId): number;
   /** True if the VIP is in the tables, whether announced or not. */
   hasVip(vip: IpAddress): boolean;
-  /** Flows to add to the kernel's table. Null: without `kernel`. */
-  readonly known: FlowInstaller | null;
+  /** Null: without `kernel`. */
+  readonly kernelTables: ResizableTables | null;
   /** Returns what the kernel's program has forwarded and dropped by itself. All other counters include it. */
   forwardedByKernel(): KernelTotals;
+}
+
+/** The tables in the memory of the kernel. */
+export interface ResizableTables {
+  /** Numbers of records that they need. Flows count if they are trusted, so that a flood makes nothing grow. */
+  used(): Omit<TableSizes, "routes" | "youngBuckets">;
+  /** True if flows get no entry because the table has no room at its present size. */
+  isFull(): boolean;
+  /** `remap` replaces the memory of the tables that change by a copy that the programs do not read yet. */
+  resize(sizes: TableSizes, remap: () => void): void;
 }
 
 export interface BusyClient {
@@ -150,7 +160,6 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   );
   const { secondChance = true } = options;
   const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel, secondChance);
-  const known = kernel === null ? null : new FlowInstaller(kernel);
   const flowTable = new FlowTable(layout, { ...MUX_TIMEOUTS, ...options.timeouts }, kernel);
   const tables = new MuxTables(layout, flowTable, { hasIpv6Locators: addressIpv6 !== null }, kernel);
   const events = new EventRing(layout.events);
@@ -164,30 +173,25 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     secondChance,
     seed: options.seed ?? address,
     fabricMtuBytes: options.fabricMtuBytes ?? FABRIC_MTU_BYTES,
-    known,
+    kernel,
   });
   kernel?.followPaths(pipeline.paths);
   if (options.routes !== undefined) kernel?.followRoutes(options.routes);
   const newFlows = kernel === null ? null : new NewFlows(kernel, tables, flowTable, pipeline);
   /** Adds flows to the flow table that the kernel's program has begun. */
-  const readNewFlows = (): void => {
-    if (newFlows === null) return;
-    pipeline.followHashKey();
-    newFlows.read();
-  };
+  const readNewFlows = (): void => newFlows?.read();
   tables.beforeChange = readNewFlows;
   if (newFlows !== null) flowTable.adopt = newFlows.adopt.bind(newFlows);
-  if (known !== null) known.beforeWriting = readNewFlows;
-  const watched = new WatchedSlots(tables, known);
+  const watched = kernel === null ? null : new WatchedSlots(tables, kernel);
 
   const fairness = new Fairness(tables.vips, { packetsPerSecondMax: options.packetsPerSecondMax ?? 0 });
   let lost = 0;
   let fadeAtMs = 0;
   const takeSamples = (): void => {
-    const { source, vip } = KERNEL_LAYOUT.sample;
+    const { source, vip_id: vipId } = KERNEL_LAYOUT.sample;
     kernel?.drainSamples((words, at) => {
       const word = (index: number): number => words[at + source + index]!;
-      hitters.add(tables.vips.vipId(words[at + vip]!), word(0), word(1), word(2), word(3));
+      hitters.add(words[at + vipId]!, word(0), word(1), word(2), word(3));
     });
   };
 
@@ -209,8 +213,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     reset: (filter, answer) => {
       readNewFlows();
       // These flows do not refer to entries. All of them select a member again, which is mostly the same one.
-      kernel?.forgetMapped();
-      kernel?.forgetYoung();
+      kernel?.young.forgetAll();
       let count = 0;
       for (let entry = 0; entry < flowTable.end; entry++) {
         if (!flowTable.isLive(entry)) continue;
@@ -275,7 +278,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     flows,
     telemetry,
     drops: pipeline.drops,
-    watch: (scopes) => watched.set(scopes),
+    watch: (scopes) => watched?.set(scopes),
     capacity: { rules: layout.rules, snatRanges: layout.snatRanges },
     process: (batch, nowMs, out) => {
       readNewFlows();
@@ -286,7 +289,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       kernel?.tick(nowMs | 0);
       kernel?.setRelayCredit(pipeline.relayCredit(nowMs));
       takeSamples();
-      watched.tick();
+      watched?.tick();
       pipeline.tick(nowMs, out);
       fairness.tick(nowMs, lost);
       if (nowMs < fadeAtMs) return;
@@ -320,14 +323,32 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       const words = addressWords(vip);
       return words !== null && tables.vips.find(words[0]!, words[1]!, words[2]!, words[3]!) !== NOT_FOUND;
     },
-    known,
+    kernelTables: resizable(tables, flowTable),
     forwardedByKernel: () => kernel?.totals() ?? NOTHING,
-    passesAll: ({ vipId, dipId }) =>
-      known?.isWatched(tables.vips.findId(vipId ?? 0), tables.dips.find(dipId ?? 0)) ?? true,
+    passesAll: ({ vipId, dipId }) => watched?.has(tables.vips.findId(vipId ?? 0), tables.dips.find(dipId ?? 0)) ?? true,
     explain: (tuple, explainOptions) => {
       readNewFlows();
       return explainFlow(tables, flowTable, tuple, explainOptions);
     },
     historyOf: (tuple, nowMs) => flowHistory(tables, flowTable, sentResets, tuple, nowMs),
+  };
+}
+
+function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null {
+  const { balancer, vips, dips, members } = tables;
+  if (balancer === null) return null;
+  return {
+    used: () => ({
+      ...balancer.used,
+      vips: vips.end,
+      dips: dips.end,
+      members: members.end,
+      flows: flows.sizeOf(TRUSTED),
+    }),
+    isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),
+    resize: (sizes, remap) => {
+      flows.resize(sizes.flows, () => balancer.resize(sizes, remap));
+      tables.endsGeneration++; // entries may have moved behind the scan of FastPath
+    },
   };
 }

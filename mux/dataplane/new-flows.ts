@@ -8,14 +8,14 @@
  *
  * Read the records before packets are processed and before the tables change. During a flood of SYNs most records of
  * the first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until
- * the flow is handed over.
+ * the flow is handed over. SYNs fill at most half of the untrusted quota, which leaves room for the second kind.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import { CLOSED, type FlowTable, UNTRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-memory.js";
 import type { KernelTables } from "./kernel-tables.js";
@@ -37,8 +37,9 @@ export class NewFlows {
     const entry = this.#find(words, at);
     if (words[at + NEW_FLOW.is_end] === 1) {
       if (entry !== NOT_FOUND) this.#flows.mark(entry, CLOSED);
-    } else if (entry === NOT_FOUND) this.#insert(this.#header, words, at);
-    else if (startsTcpFlow(this.#header)) {
+    } else if (entry === NOT_FOUND) {
+      if (2 * this.#flows.sizeOf(UNTRUSTED) < this.#flows.quotaOf(UNTRUSTED)) this.#insert(this.#header, words, at);
+    } else if (startsTcpFlow(this.#header)) {
       const member = this.#memberOf(words, at);
       const opening = words[at + NEW_FLOW.binding + BINDING.opening]!;
       if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, opening, words[at + NEW_FLOW.now]!);
@@ -54,7 +55,7 @@ export class NewFlows {
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
-    if (flows.isTrusted(entry) && !flows.has(entry, HAS_SUCCESSOR)) this.#kernel.noteEntry(entry, now);
+    flows.handOver(entry, now);
   };
 
   constructor(
@@ -80,15 +81,13 @@ export class NewFlows {
   adopt(hash: number, header: PacketHeader, vipId: number, ports: number): number {
     const record = this.#adopted;
     const id = NEW_FLOW.id;
-    record[id + ID.source] = header.source0;
-    record[id + ID.source + 1] = header.source1;
-    record[id + ID.source + 2] = header.source2;
-    record[id + ID.source + 3] = header.source3;
+    const { source0, source1, source2, source3 } = header;
+    const place = this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, PROTOCOL_UDP);
     record[id + ID.ports] = ports;
     record[id + ID.protocol] = PROTOCOL_UDP;
     record[id + ID.vip_id] = vipId;
     record[id + ID.hash] = hash;
-    return this.#kernel.readYoung(record) ? this.#insert(header, record, 0) : NOT_FOUND;
+    return this.#kernel.young.readDatagrams(place, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */
@@ -102,7 +101,7 @@ export class NewFlows {
     header.protocol = words[id + ID.protocol]!;
     header.tcpFlags = words[at + NEW_FLOW.tcp_flags]!;
     const ports = words[id + ID.ports]!;
-    return this.#flows.findStored(words[id + ID.hash]!, header, words[id + ID.vip_id]!, ports, header.protocol);
+    return this.#flows.index.find(header, words[id + ID.vip_id]!, ports, header.protocol);
   }
 
   /** Returns the member to which the record's flow goes. `NOT_FOUND`: the DIP of an inbound NAT port can get none. */

@@ -40,9 +40,9 @@ import { PEER_PORT } from "../peers/peer-message.js";
 import { DipSelector } from "./dip-selector.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
-import { type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import type { FlowTable } from "./flow-table.js";
 import { Handshakes } from "./handshakes.js";
-import type { FlowInstaller } from "./flow-installer.js";
+import type { KernelTables } from "./kernel-tables.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";
 import { PinnedFlows } from "./pinned-flows.js";
@@ -59,8 +59,8 @@ export interface MuxPipelineOptions extends EncapsulatorOptions {
   readonly secondChance: boolean;
   /** Maximum length of a packet in bytes, with its outer header. */
   readonly fabricMtuBytes: number;
-  /** Flows that the kernel forwards by itself. Null: it forwards none. */
-  readonly known: FlowInstaller | null;
+  /** Null: the kernel forwards nothing by itself. */
+  readonly kernel: KernelTables | null;
 }
 
 export class MuxPipeline {
@@ -81,9 +81,8 @@ export class MuxPipeline {
   readonly #tunnelErrors: MuxTunnelErrors;
   readonly #selector: DipSelector;
   readonly #header = createPacketHeader();
-  readonly #known: FlowInstaller | null;
+  readonly #kernel: KernelTables | null;
   readonly #fairDrops: RandomDrops;
-  #hasherGeneration = 0;
   /** True if the kernel could forward the current packet by itself. */
   #isNotable = false;
 
@@ -116,7 +115,7 @@ export class MuxPipeline {
       secondChance: options.secondChance,
     });
     this.#fairDrops = new RandomDrops(options.seed);
-    this.#known = options.known;
+    this.#kernel = options.kernel;
     const held = { capacity: layout.heldFragments, lifetimesMs: [HELD_FRAGMENT_MS] };
     this.fragments = new FragmentTable(layout.fragments, held);
   }
@@ -139,23 +138,15 @@ export class MuxPipeline {
     return this.#relay.credit(nowMs | 0);
   }
 
-  /** Clears the flow table after a change of the hash key, because entries are found by hash. */
-  followHashKey(): void {
-    if (this.#hasherGeneration === this.#tables.hasherGeneration) return;
-    this.#flows.clear();
-    this.#hasherGeneration = this.#tables.hasherGeneration;
-  }
-
   process(batch: PacketBatch, nowMs: number, out: PacketBatch): void {
-    this.followHashKey();
     const now = nowMs | 0; // modulo 2^32; ages are differences
     const counts = this.#counts;
     this.#relay.startBatch(nowMs);
     const count = batch.count;
-    this.#known?.setNow(now);
+    this.#kernel?.setNow(now);
     for (let i = 0; i < count; i++) {
       const length = batch.lengths[i]!; // i < count
-      this.#isNotable = this.#known !== null && batch.links[i] === WIRE_LINK;
+      this.#isNotable = this.#kernel !== null && batch.links[i] === WIRE_LINK;
       counts[RECEIVED_PACKETS]!++;
       counts[RECEIVED_BYTES]! += length;
       const drop = this.#forward(batch, batch.offsets[i]!, length, false, now, out);
@@ -219,21 +210,16 @@ export class MuxPipeline {
     const drop = this.#encapsulate(batch, target, hash, now, out);
     const { countedEntry } = this.#selector;
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
-    if (this.#isNotable && drop === NO_FAULT && !isRelayed) this.#note(vipSlot, target, hash, now);
+    if (this.#isNotable && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
   }
 
   /** Lets the kernel forward the next packets of the flow in `#header`, unless the flow may still go elsewhere. */
-  #note(vipSlot: number, dipSlot: number, hash: number, now: number): void {
-    const header = this.#header;
-    const { entry, countedEntry } = this.#selector;
-    const isTcp = header.protocol === PROTOCOL_TCP;
-    if ((!isTcp && header.protocol !== PROTOCOL_UDP) || (header.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return;
-    if (isTcp && entry !== NOT_FOUND && !this.fastpath.isExempt(entry, this.#selector.rule)) return;
-    // Only a further packet can make an entry trusted, or settle its successor.
-    const own = entry === NOT_FOUND ? countedEntry : entry;
-    if (own !== NOT_FOUND && (!this.#flows.isTrusted(own) || this.#flows.has(own, HAS_SUCCESSOR))) return;
-    this.#known!.see(header, hash, vipSlot, dipSlot, entry, this.#selector.isMapped, now); // not null if `#isNotable`
+  #handOver(now: number): void {
+    const { protocol, tcpFlags } = this.#header;
+    const { entry, rule } = this.#selector;
+    if (entry === NOT_FOUND || (tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return;
+    if (protocol !== PROTOCOL_TCP || this.fastpath.isExempt(entry, rule)) this.#flows.handOver(entry, now);
   }
 
   #encapsulate(batch: PacketBatch, dipSlot: number, hash: number, now: number, out: PacketBatch): number {
@@ -320,7 +306,7 @@ export class MuxPipeline {
     const family = tunnelledFamily(batch.view, header);
     if (!this.#encapsulator.isOwn(header) || isFragment(header.fragment)) return DROP.no_vip;
     if (isIcmp(header)) {
-      this.#known?.examinePaths();
+      this.#kernel?.examineDips(); // it may just have begun to use the path
       return this.#tunnelErrors.take(batch.view, header, now);
     }
     if (family !== 0 && !this.#relay.isFromPeer(header)) return this.#pinned.receive(batch, header, now);

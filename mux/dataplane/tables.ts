@@ -17,7 +17,6 @@ import {
   type MuxPoolItem,
 } from "../../lib/dataplane/mux-items.js";
 import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipLocators } from "./dip-locators.js";
@@ -44,8 +43,6 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly peers = new PeerTable();
   /** Null until the site's hash key is known. No packet is processed before. */
   hasher: FlowHasher | null = null;
-  /** Incremented with every change of the hash key. Flows hashed with another key cannot be found any more. */
-  hasherGeneration = 0;
   /** Master key of FastPath. Null: the site has none. */
   muxKey: Uint8Array | null = null;
   /**
@@ -62,7 +59,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** False if this MUX has no IPv6 outer source. IPv6 locators are then unsupported. */
   readonly #options: { readonly hasIpv6Locators: boolean };
   readonly #kernel: KernelTables | null;
-  readonly #flows: Pick<FlowTable, "idleClass">;
+  readonly #flows: Pick<FlowTable, "idleClass" | "clear">;
   readonly #store = new ProjectionStore<MuxItem>(muxStoreKey, muxStoreKeyOf);
   readonly #judged = new JudgedPools((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
   #index = 0 as LogIndex;
@@ -71,7 +68,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** `flows` supplies the class of a rule's idle time. `kernel` is null if the kernel forwards nothing by itself. */
   constructor(
     layout: MuxLayout,
-    flows: Pick<FlowTable, "idleClass">,
+    flows: Pick<FlowTable, "idleClass" | "clear">,
     options: { readonly hasIpv6Locators: boolean } = { hasIpv6Locators: true },
     kernel: KernelTables | null = null,
   ) {
@@ -187,10 +184,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
    * their pools in any case: others may need their room.
    */
   #take(before: MuxItem, after: MuxItem | null): void {
-    this.#forgetFlows(before);
     switch (before.kind) {
       case "vip":
-        this.balancer?.removeVip(addressWords(before.address)!); // supported items have valid addresses
+        this.balancer?.vips.remove(addressWords(before.address)!); // supported items have valid addresses
         this.vips.unlinkAddress(before.vipId);
         if (after === null) this.vips.remove(before.vipId);
         return;
@@ -237,12 +233,11 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   }
 
   #put(item: MuxItem, before: MuxItem | null): void {
-    if (before === null) this.#forgetFlows(item);
     switch (item.kind) {
       case "vip":
         // supported items have valid addresses
         this.vips.put(item.vipId, addressWords(item.address)!, item.announced, item.weight ?? 0, item.tenantTag);
-        this.balancer?.putVip(addressWords(item.address)!, item.vipId, this.vips.findId(item.vipId));
+        this.balancer?.vips.put(addressWords(item.address)!, item.vipId, this.vips.findId(item.vipId));
         return;
       case "rule":
         const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);
@@ -278,40 +273,15 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         return;
       case "site":
         this.hasher = new FlowHasher(item.hashKey);
-        this.balancer?.setKey(item.hashKey);
         // A new FastPath key alone does not affect flows.
         if (before?.kind !== "site" || !before.hashKey.every((byte, index) => byte === item.hashKey[index]))
-          this.hasherGeneration++;
+          this.#flows.clear(item.hashKey);
+        this.balancer?.setKey(item.hashKey);
         this.muxKey = item.muxKey ?? null;
         return;
       default:
         assertNever(item);
     }
-  }
-
-  /**
-   * Makes the kernel ask the pipeline again about flows that an added, removed or changed item concerns. The tables of
-   * VIPs, DIPs and members do this by themselves. A new SNAT range concerns only flows that used an all-port rule until
-   * now. Other flows stay valid, because grants are frequent.
-   */
-  #forgetFlows(item: MuxItem): void {
-    const kernel = this.#kernel;
-    if (kernel === null) return;
-    if (item.kind === "pool") kernel.forgetMapped();
-    else if (item.kind === "snat" && this.snat.find(item.vipId, item.protocol, item.range << RANGE_SHIFT) !== 0)
-      kernel.forgetDip(this.dips.find(item.dipId));
-    else if (
-      item.kind === "rule" ||
-      item.kind === "nat" ||
-      (item.kind === "snat" && this.rules.findAllPorts(item.vipId, item.protocol) !== NOT_FOUND)
-    )
-      this.#forgetVip(item.vipId);
-    else if (item.kind === "site") for (const vipId of this.vips.ids()) this.#forgetVip(vipId);
-  }
-
-  #forgetVip(vipId: number): void {
-    const slot = this.vips.findId(vipId);
-    if (slot !== NOT_FOUND) this.#kernel?.forgetVip(slot);
   }
 
   /** Makes redirected flows of this DIP use the MUXes again. */

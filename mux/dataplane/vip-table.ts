@@ -47,6 +47,11 @@ export class VipTable {
     return this.#slots.size;
   }
 
+  /** Slots from this one on have never been used. */
+  get end(): number {
+    return this.#slots.end;
+  }
+
   /** Returns the slot of the VIP with this address, or `NOT_FOUND`. */
   find(word0: number, word1: number, word2: number, word3: number): number {
     return this.#byAddress.find(mixWords(word0, word1, word2, word3), word0, word1, word2, word3);
@@ -58,10 +63,6 @@ export class VipTable {
 
   vipId(slot: number): VipId {
     return this.#slots.keyWord(slot, 0) as VipId;
-  }
-
-  *ids(): Generator<VipId> {
-    for (let slot = 0; slot < this.capacity; slot++) if (this.#slots.isUsed(slot)) yield this.vipId(slot);
   }
 
   findId(vipId: number): number {
@@ -96,7 +97,6 @@ export class VipTable {
     const slot = this.#slots.find(vipId);
     if (slot === NOT_FOUND) return;
     this.#byAddress.remove(slot);
-    this.#kernel?.forgetVip(slot);
   }
 
   /** Removes the VIP: the second step of a removal. */
@@ -121,7 +121,7 @@ export class VipTable {
 
   traffic(): Map<VipId, TrafficCounter> {
     const traffic = new Map<VipId, TrafficCounter>();
-    for (let slot = 0; slot < this.capacity; slot++) {
+    for (let slot = 0; slot < this.end; slot++) {
       if (!this.#slots.isUsed(slot)) continue;
       traffic.set(this.vipId(slot), { packets: this.packetsOf(slot), bytes: this.bytesOf(slot) });
     }

@@ -4,25 +4,31 @@
  */
 import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { FlowInstaller } from "./flow-installer.js";
+import type { KernelTables } from "./kernel-tables.js";
 import type { MuxTables } from "./tables.js";
 
 export class WatchedSlots {
   readonly #tables: MuxTables;
-  readonly #known: FlowInstaller | null;
+  readonly #kernel: KernelTables;
   #scopes: readonly CaptureScope[] = [];
+  #vips: ReadonlySet<number> = new Set();
+  #dips: ReadonlySet<number> = new Set();
   /** Generation of the tables in which the slots were looked up. */
   #generation = 0;
 
-  constructor(tables: MuxTables, known: FlowInstaller | null) {
+  constructor(tables: MuxTables, kernel: KernelTables) {
     this.#tables = tables;
-    this.#known = known;
+    this.#kernel = kernel;
   }
 
   set(scopes: readonly CaptureScope[]): void {
     this.#scopes = scopes;
-    this.#tables.balancer?.pause(scopes.length > 0); // the pipeline then gets all new flows
+    this.#kernel.isCapturing = scopes.length > 0;
     this.#lookUp();
+  }
+
+  has(vipSlot: number, dipSlot: number): boolean {
+    return this.#vips.has(vipSlot) || this.#dips.has(dipSlot);
   }
 
   /** Follows changes of the tables. */
@@ -31,17 +37,13 @@ export class WatchedSlots {
   }
 
   #lookUp(): void {
-    this.#generation = this.#tables.generation();
-    if (this.#known === null) return;
-    if (this.#scopes.length === 0) {
-      this.#known.watch(null);
-      return;
-    }
     const { vips, dips } = this.#tables;
-    const vipSlots = this.#scopes.flatMap(({ vip }) =>
-      vip === null ? [] : [vips.find(vip[0], vip[1], vip[2], vip[3])].filter((slot) => slot !== NOT_FOUND),
-    );
-    const locators = this.#scopes.flatMap(({ locators: own }) => own);
-    this.#known.watch({ vips: new Set(vipSlots), dips: new Set(dips.slotsOf(locators)) });
+    this.#generation = this.#tables.generation();
+    const slots = this.#scopes.map(({ vip }) => (vip === null ? NOT_FOUND : vips.find(vip[0], vip[1], vip[2], vip[3])));
+    const [vipsBefore, dipsBefore] = [this.#vips, this.#dips];
+    this.#vips = new Set(slots.filter((slot) => slot !== NOT_FOUND));
+    this.#dips = new Set(dips.slotsOf(this.#scopes.flatMap(({ locators }) => locators)));
+    for (const slot of [...vipsBefore, ...this.#vips]) this.#kernel.watchVip(slot, this.#vips.has(slot));
+    for (const slot of [...dipsBefore, ...this.#dips]) this.#kernel.watchDip(slot, this.#dips.has(slot));
   }
 }

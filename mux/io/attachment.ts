@@ -8,6 +8,7 @@
 import { attachTake, attachTc, type Attached } from "../kernel/mux-attach.js";
 import type { MuxHook } from "../kernel/mux-hook.js";
 import type { MuxProgram } from "../kernel/mux-program.js";
+import type { BpfLink, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { EthernetPort, receiveQueues } from "../kernel/ports/ethernet-port.js";
@@ -36,6 +37,7 @@ export class Attachment {
   readonly xdp: EthernetPort | null = null;
   readonly ports: readonly MuxPort[];
   readonly #programs: Attached[] = [];
+  #take: BpfLink | null = null;
   readonly #undo: (() => void)[] = [];
 
   /** Throws FAILED_PRECONDITION, with a remedy, or a `SystemError`. */
@@ -49,7 +51,7 @@ export class Attachment {
       this.tc = new TcPort(link.index, object.program("hears_mux"));
       this.#undo.push(() => this.tc.close());
       for (const side of ["ingress", "egress"] as const) {
-        const attached = attachTc(object, side, link, hooks);
+        const attached = attachTc(program, side, link, hooks);
         this.#programs.push(attached);
         this.#undo.push(attached.detach);
       }
@@ -76,6 +78,18 @@ export class Attachment {
     return this.#programs.every(({ isThere }) => isThere()) ? null : "other software has removed a tc filter";
   }
 
+  /** Names of the programs that read the tables. */
+  get balancers(): readonly string[] {
+    return [...(this.#take === null ? [] : ["take"]), "ananta_mux", "hears_mux"];
+  }
+
+  /** Replaces these by the programs of another object. */
+  use(object: BpfObject): void {
+    this.#take?.replace(object.program("take"));
+    this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
+    this.tc.filter = object.program("hears_mux");
+  }
+
   close(): void {
     for (const undo of this.#undo.splice(0).reverse()) undo();
   }
@@ -83,9 +97,9 @@ export class Attachment {
   #attachXdp({ link, plan, hook, program }: AttachmentOptions): IoPlan["mode"] {
     if (plan.mode === "tc") return "tc";
     for (const mode of hook === "xdp" ? ([plan.mode, "generic"] as const) : [plan.mode]) {
-      const detach = attachTake(program.object, link.name, mode);
-      if (detach === null) continue;
-      this.#undo.push(detach);
+      this.#take = attachTake(program.object, link.name, mode);
+      if (this.#take === null) continue;
+      this.#undo.push(this.#take.detach);
       return mode;
     }
     return "tc";

@@ -12,7 +12,8 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { bareHop, type Hop, type HopTable, ROUTES, WAY } from "../kernel/hop-table.js";
+import { bareHop, type Hop, type HopTable, WAY } from "../kernel/hop-table.js";
+import { ROUTES } from "../dataplane/table-sizes.js";
 import type { LocalLocators } from "../../lib/linux/local-locators.js";
 import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";

@@ -5,8 +5,6 @@
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 
-/** Number of routes. */
-export const ROUTES = 16_384;
 const PLACES = MUX_BPF.lengths.route.hops;
 
 const HOP = MUX_BPF.structs.hop;
@@ -52,6 +50,8 @@ export const bareHop = (way: Hop["way"]): Hop => ({
 });
 
 export class HopTable {
+  /** Routes from this one on have never been set. */
+  end = 0;
   readonly view: DataView;
   readonly #bytes: Uint8Array;
 
@@ -62,6 +62,7 @@ export class HopTable {
 
   /** `hops` is not empty. A packet that a program forwards at this instant may get a mixed header, and be lost. */
   set(route: number, hops: readonly Hop[]): void {
+    this.end = Math.max(this.end, route + 1);
     const total = hops.reduce((sum, { weight }) => sum + weight, 0);
     let index = 0;
     let weights = 0;

@@ -8,13 +8,19 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { SystemError } from "../../lib/linux/system.js";
-import { attachTcx, attachTcxEgress, attachXdp, type BpfObject, type XdpMode } from "../../lib/linux/bpf/bpf.js";
+import {
+  attachTcx,
+  attachTcxEgress,
+  attachXdp,
+  type BpfLink,
+  type BpfObject,
+  type XdpMode,
+} from "../../lib/linux/bpf/bpf.js";
 import { type Direction, type HookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 
-export interface Attached {
+export interface Attached extends BpfLink {
   /** False if other software has removed the program. */
   readonly isThere: () => boolean;
-  readonly detach: () => void;
 }
 
 /** Places of the tc programs. `jump` is the index in the map `jumps` of `mux.bpf.c`. */
@@ -44,17 +50,24 @@ const filterAt = (link: number, { direction, handle, priority }: Place): TcHook 
   new TcHook(link, direction, "classic", handle, priority);
 
 /** Throws FAILED_PRECONDITION if the kernel refuses. */
-export function attachTc(object: BpfObject, side: TcDirection, link: Link, kind: HookKind): Attached {
+export function attachTc(
+  tables: { readonly object: BpfObject },
+  side: TcDirection,
+  link: Link,
+  kind: HookKind,
+): Attached {
+  const { object } = tables;
   const { program, direction, stub, jump } = PLACES[side];
   try {
     if (kind === "tcx") {
       const attach = direction === "ingress" ? attachTcx : attachTcxEgress;
-      return { isThere: () => true, detach: attach(object.program(program), link.name) };
+      return { isThere: () => true, ...attach(object.program(program), link.name) };
     }
-    object.map("jumps").set(Uint32Array.of(jump), Uint32Array.of(object.program(program)));
+    const replace = (next: number): void => tables.object.map("jumps").set(Uint32Array.of(jump), Uint32Array.of(next));
+    replace(object.program(program));
     const hook = filterAt(link.index, PLACES[side]);
     hook.attach(object.program(stub), stub);
-    return { isThere: () => hook.hasFilter, detach: () => void hook.removeFilter() };
+    return { isThere: () => hook.hasFilter, replace, detach: () => void hook.removeFilter() };
   } catch (caught) {
     if (!(caught instanceof SystemError)) throw caught;
     const remedy = kind === "classic" ? "; it needs the kernel modules sch_ingress and cls_bpf" : "";
@@ -69,8 +82,8 @@ export const removeStubs = (): readonly string[] =>
     .filter(({ index }) => Object.values(PLACES).filter((side) => filterAt(index, side).removeFilter()).length > 0)
     .map(({ name }) => `filters of a MUX at ${name}`);
 
-/** Returns a function that detaches the XDP program; null: the driver refuses native mode. */
-export function attachTake(object: BpfObject, name: string, mode: XdpMode): (() => void) | null {
+/** Attaches the XDP program. Null: the driver refuses native mode. */
+export function attachTake(object: BpfObject, name: string, mode: XdpMode): BpfLink | null {
   try {
     return attachXdp(object.program("take"), name, mode);
   } catch (caught) {

@@ -1,43 +1,32 @@
 /**
- * Loads the MUX's programs (`mux.bpf.c`), with the tables that it shares with this process and its table of known
- * flows.
+ * The MUX's programs (`mux.bpf.c`), and the tables that they share with this process.
+ *
+ * A BPF array cannot change its size. The process therefore reserves addresses for the largest size of each table, and
+ * maps the array at their beginning. For other sizes, the programs are loaded again with new arrays, which take the
+ * place of the old ones. Views of a table stay valid throughout, and programs pay nothing for it.
+ *
+ *     view of the process   [ BPF array | private zeros, which the process may write already ...... ]
  */
-import { totalmem } from "node:os";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { flowBucketsFor } from "../../lib/dataplane/layouts.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { BpfObject, programFile, type BpfMap } from "../../lib/linux/bpf/bpf.js";
-import { HopTable, ROUTES } from "./hop-table.js";
+import { HopTable } from "./hop-table.js";
 import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
-import { mapMemory } from "../../lib/linux/system.js";
+import { mapMemory, overlayMemory, reserveMemory, type SharedMemory } from "../../lib/linux/system.js";
+import type { KernelMemory } from "../dataplane/kernel-memory.js";
+import { mapBytes, mapEntries, type MapName, smallestSizes, type TableSizes } from "../dataplane/table-sizes.js";
 import { freedWhenUnused } from "./unused-memory.js";
 
 export const MUX_OBJECT = programFile("bpf/mux.bpf.o", import.meta.url);
 
-const { structs, lengths, enums, maps, constants } = MUX_BPF;
-const { shared: SHARED, dip: DIP } = structs;
+const { structs, lengths, enums, constants } = MUX_BPF;
+const SHARED = structs.shared;
 /** Maximum number of queues. Further processors share them. */
 const QUEUES = lengths.shared.queues;
-/** Mean number of VIPs per bucket if their table is full. A bucket has room for eight. */
-const VIPS_PER_BUCKET = 2;
-/** The same for rules, inbound NAT ports, ranges and DIPs together, which are hardly ever all full. Room for seven. */
-const PORTS_PER_BUCKET = 4;
-const WORDS_PER_VALUE = lengths.two_words.word;
-/** Slots of all Maglev tables together. New flows to pools beyond that are left to the pipeline. */
-const MAGLEV_SLOTS = 4_194_304;
-
-/** Distance between the epochs of a predecessor and its successor. The former never counts that far in between. */
-const EPOCH_STEP = 2 ** 24;
-
-const FLOWS_MAX = 1_048_576;
-const FLOWS_MIN = 16_384;
-/** Memory in bytes for one known flow, both families together. The kernel allocates the whole table at once. */
-const BYTES_PER_FLOW = 256;
-/** Maximum share of the server's memory for known flows. */
-const MEMORY_PART = 1 / 32;
 
 export interface MuxProgramOptions {
   /** Outer source addresses of the program's packets. */
@@ -45,145 +34,102 @@ export interface MuxProgramOptions {
   readonly addressIpv6: IpAddress | null;
   /** Number of processors. Each gets its own counters. */
   readonly queueCount: number;
-  readonly vipCount: number;
-  readonly dipCount: number;
-  /** Number of entries in the pipeline's flow table, plus one. */
-  readonly entryCount: number;
-  /** Number of rules, and of inbound NAT ports. */
-  readonly ruleCount: number;
-  /** Number of SNAT ranges. Default: as many as rules. */
-  readonly rangeCount?: number;
-  readonly poolCount: number;
-  readonly memberCount: number;
-  /** Maximum number of known flows per address family. Default: depends on the server's memory. */
-  readonly flows?: number;
-  /**
-   * The programs of an earlier MUX of this process, with the same sizes. Their tables of known flows are used again,
-   * because creating them takes most of the time of a start. The flows in them are invalid.
-   */
-  readonly predecessor?: MuxProgram | undefined;
+  readonly largest: TableSizes;
+  /** Sizes at the start. Default: the smallest. */
+  readonly sizes?: TableSizes;
   /** For measurements, see `measure.h`. */
   readonly isMeasured?: boolean;
 }
 
-/** Keys and values of flows in contiguous arrays. */
-interface Notes {
-  readonly keys: DataView;
-  readonly values: Int32Array;
-  count: number;
+/** Arrays of other sizes, with programs that are loaded on demand. `MuxProgram.take` puts them into use. */
+export interface Resized {
+  readonly sizes: TableSizes;
+  readonly object: BpfObject;
+  /** The arrays that are new. It shares the others. */
+  readonly changed: readonly MapName[];
 }
 
-export class MuxProgram {
-  readonly object: BpfObject;
+export class MuxProgram implements KernelMemory {
+  object: BpfObject;
+  sizes: TableSizes;
+  readonly largest: TableSizes;
   readonly queueCount: number;
-  readonly vipCount: number;
-  readonly dipCount: number;
-  readonly entryCount: number;
   readonly shared: ArrayBuffer;
-  readonly vips: ArrayBuffer;
-  readonly dips: ArrayBuffer;
-  readonly dipTraffic: ArrayBuffer;
-  readonly entries: ArrayBuffer;
-  readonly newFlows: ArrayBuffer;
-  readonly vipBuckets: ArrayBuffer;
-  readonly portBuckets: ArrayBuffer;
-  readonly flowRecords: ArrayBuffer;
-  readonly flowBuckets: ArrayBuffer;
-  readonly pools: ArrayBuffer;
-  readonly maglev: ArrayBuffer;
-  readonly members: ArrayBuffer;
-  readonly generations: ArrayBuffer;
-  readonly youngFlows: BpfMap;
+  readonly arrays: Readonly<Record<MapName, ArrayBuffer>>;
   readonly ordered = Atomics;
   readonly hops: HopTable;
+  readonly #options: MuxProgramOptions;
   readonly #shared: DataView;
-  readonly #flows: BpfMap;
-  readonly #flowsIpv6: BpfMap;
-  readonly #listed: BpfMap;
+  readonly #reserved = new Map<MapName, SharedMemory>();
 
   constructor(options: MuxProgramOptions) {
-    const { address, addressIpv6, vipCount, dipCount, entryCount, ruleCount, poolCount, memberCount } = options;
-    const queueCount = Math.min(QUEUES, 2 ** Math.ceil(Math.log2(options.queueCount)));
-    this.queueCount = queueCount;
-    this.vipCount = vipCount;
-    this.dipCount = dipCount;
-    this.entryCount = entryCount;
-    const flows = options.flows ?? flowsFor(totalmem());
-    const own = new Uint32Array(addressBytes(address).buffer);
-    const ownIpv6 = new Uint32Array(addressBytes(addressIpv6 ?? ("::" as IpAddress)).buffer);
-    const vipBuckets = bucketsFor(vipCount / VIPS_PER_BUCKET);
-    const portBuckets = bucketsFor((2 * ruleCount + (options.rangeCount ?? ruleCount) + dipCount) / PORTS_PER_BUCKET);
-    const flowBuckets = flowBucketsFor(entryCount - 1);
-    const { predecessor } = options;
-    const inherited = predecessor === undefined ? [] : ["flows4", "flows6"];
-    const sizes = {
-      vips: vipCount * queueCount,
-      dips: dipCount,
-      routes: ROUTES,
-      dip_traffic: dipCount * queueCount,
-      entries: entryCount,
-      flow_records: entryCount,
-      flow_buckets: flowBuckets / WORDS_PER_VALUE,
-      young_flows: Math.min(2 * flows, maps.young_flows.entries),
-      new_flows: queueCount * maps.new_flows.entries,
-      vip_buckets: vipBuckets,
-      port_buckets: portBuckets,
-      pools: poolCount,
-      maglev: MAGLEV_SLOTS / WORDS_PER_VALUE,
-      members: Math.ceil(memberCount / WORDS_PER_VALUE),
-      generations: memberCount,
-    };
-    this.object = new BpfObject(
-      MUX_OBJECT,
-      structOf(constants, {
-        is_measured: options.isMeasured === true ? 1 : 0,
-        own_address: own[3]!,
-        own_address6: [...ownIpv6],
-        vip_count: vipCount,
-        dip_count: dipCount,
-        no_entry: entryCount - 1,
-        vip_bucket_mask: vipBuckets - 1,
-        port_bucket_mask: portBuckets - 1,
-        flow_bucket_mask: flowBuckets - 1,
-        queue_mask: queueCount - 1,
-        reorders_stores: process.arch === "x64" ? 0 : 1,
-      }),
-      new Map(inherited.map((name) => [name, predecessor!.object.map(name).fd])),
-      predecessor === undefined ? { ...sizes, flows4: flows, flows6: flows } : sizes,
-    );
-    const memoryOf = (name: string, bytes: number): ArrayBuffer =>
-      freedWhenUnused(mapMemory(bytes, this.object.map(name).fd)).bytes;
-    const table = (name: keyof typeof sizes): ArrayBuffer => memoryOf(name, sizes[name] * maps[name].valueBytes);
-    this.shared = memoryOf(".bss", SHARED.sizeof);
+    this.#options = options;
+    this.queueCount = Math.min(QUEUES, 2 ** Math.ceil(Math.log2(options.queueCount)));
+    this.largest = options.largest;
+    this.sizes = options.sizes ?? smallestSizes(options.largest);
+    this.object = new BpfObject(MUX_OBJECT, this.#constants(this.sizes), new Map(), this.#entries(this.sizes));
+    this.shared = freedWhenUnused(mapMemory(SHARED.sizeof, this.object.map(".bss").fd)).bytes;
     this.#shared = new DataView(this.shared);
-    this.hops = new HopTable(table("routes"));
-    this.vips = table("vips");
-    this.dips = table("dips");
-    this.dipTraffic = table("dip_traffic");
-    this.entries = table("entries");
-    this.newFlows = table("new_flows");
-    this.vipBuckets = table("vip_buckets");
-    this.portBuckets = table("port_buckets");
-    this.flowRecords = table("flow_records");
-    this.flowBuckets = table("flow_buckets");
-    this.pools = table("pools");
-    this.maglev = table("maglev");
-    this.members = table("members");
-    this.generations = table("generations");
-    this.youngFlows = this.object.map("young_flows");
-    this.#flows = this.object.map("flows4");
-    this.#flowsIpv6 = this.object.map("flows6");
-    this.#listed = this.object.map("listed");
-    if (predecessor !== undefined) this.#outdate(predecessor);
+    const bytes = mapBytes(this.sizes, this.queueCount);
+    for (const [name, most] of Object.entries(mapBytes(this.largest, this.queueCount)) as [MapName, number][]) {
+      const memory = freedWhenUnused(reserveMemory(most));
+      overlayMemory(memory, this.object.map(name).fd, bytes[name]);
+      this.#reserved.set(name, memory);
+    }
+    const arrays = [...this.#reserved].map(([name, memory]) => [name, memory.bytes]);
+    this.arrays = Object.fromEntries(arrays) as Record<MapName, ArrayBuffer>;
+    this.hops = new HopTable(this.arrays.routes);
   }
 
-  /** Begins with epochs that no flow of the predecessor has. */
-  #outdate(predecessor: MuxProgram): void {
-    const advance = (to: DataView, from: DataView, at: number): void =>
-      to.setInt32(at, from.getInt32(at, true) + EPOCH_STEP, true);
-    advance(this.#shared, predecessor.#shared, SHARED.changes);
-    const [dips, before] = [new DataView(this.dips), new DataView(predecessor.dips)];
-    for (let dip = 0; dip < this.dipCount; dip++) advance(dips, before, dip * DIP.sizeof + DIP.epoch);
+  /** Changes nothing yet. Throws FAILED_PRECONDITION if the kernel refuses, for example for want of memory. */
+  resized(sizes: TableSizes): Resized {
+    const [before, after] = [this.#entries(this.sizes), this.#entries(sizes)];
+    const changed = [...this.#reserved.keys()].filter((name) => before[name] !== after[name]);
+    const kept = new Map([...this.object.maps].filter(([name]) => !changed.includes(name as MapName)));
+    const entries = Object.fromEntries(changed.map((name) => [name, after[name]]));
+    return { sizes, changed, object: new BpfObject(MUX_OBJECT, this.#constants(sizes), kept, entries) };
+  }
+
+  /**
+   * Copies the tables to the new arrays, which the process writes from now on. Programs that are attached still read
+   * the old ones, and must be replaced in the same turn of the event loop. What they count until then is lost.
+   */
+  take({ sizes, changed, object }: Resized): void {
+    const bytes = mapBytes(sizes, this.queueCount);
+    for (const name of changed) {
+      const [memory, { fd }] = [this.#reserved.get(name)!, object.map(name)]; // each has its memory
+      const copy = mapMemory(bytes[name], fd);
+      new Uint8Array(copy.bytes).set(new Uint8Array(memory.bytes, 0, bytes[name]));
+      copy.free();
+      overlayMemory(memory, fd, bytes[name]);
+    }
+    this.object.close();
+    this.object = object;
+    this.sizes = sizes;
+  }
+
+  #entries(sizes: TableSizes): Readonly<Record<MapName, number>> {
+    return mapEntries(sizes, this.queueCount);
+  }
+
+  #constants(sizes: TableSizes): Uint32Array {
+    const { address, addressIpv6, isMeasured } = this.#options;
+    const wordsOf = (own: IpAddress): Uint32Array => new Uint32Array(addressBytes(own).buffer);
+    return structOf(constants, {
+      is_measured: isMeasured === true ? 1 : 0,
+      own_address: wordsOf(address)[3]!,
+      own_address6: [...wordsOf(addressIpv6 ?? ("::" as IpAddress))],
+      vip_address_mask: sizes.vipAddresses - 1,
+      port_bucket_mask: sizes.portBuckets - 1,
+      flow_bucket_mask: flowBucketsFor(sizes.flows) - 1,
+      young_bucket_mask: sizes.youngBuckets - 1,
+      queue_mask: this.queueCount - 1,
+      reorders_stores: process.arch === "x64" ? 0 : 1,
+    });
+  }
+
+  get #listed(): BpfMap {
+    return this.object.map("listed");
   }
 
   /** Passes all packets to this VIP to the process. */
@@ -223,30 +169,7 @@ export class MuxProgram {
   get failed(): number {
     return this.#shared.getUint32(SHARED.failed, true);
   }
-
-  /**
-   * Adds flows that the kernel forwards from now on, with one system call per family. Flows that it refuses, for
-   * example because memory is short, come again with a later packet.
-   */
-  note(ipv4: Notes, ipv6: Notes): void {
-    for (const [flows, notes, bytes] of [
-      [this.#flows, ipv4, maps.flows4],
-      [this.#flowsIpv6, ipv6, maps.flows6],
-    ] as const) {
-      if (notes.count > 0) flows.setBatch(notes.keys, notes.values, notes.count, bytes);
-      notes.count = 0;
-    }
-  }
 }
-
-/** Returns the maximum number of known flows per family for a server with this much memory: a power of two. */
-export function flowsFor(memoryBytes: number): number {
-  const fitting = 2 ** Math.floor(Math.log2((memoryBytes * MEMORY_PART) / BYTES_PER_FLOW));
-  return Math.min(FLOWS_MAX, Math.max(FLOWS_MIN, fitting));
-}
-
-/** Rounds a number of buckets up to a power of two. */
-const bucketsFor = (least: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(least)));
 
 /** Returns 16 bytes in network order; IPv4 as ::ffff:a.b.c.d. */
 function addressBytes(address: IpAddress): DataView {

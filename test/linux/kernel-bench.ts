@@ -1,11 +1,16 @@
 /** A MUX whose XDP program gets single packets by BPF_PROG_TEST_RUN, which needs root and no network. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
+import { MUX_LAYOUT, type MuxLayout } from "../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { runXdp, type TestRun } from "../../lib/linux/bpf/bpf.js";
+import { createPacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { parsePacket } from "../../lib/packet/parse.js";
+import { TCP_SYN } from "../../lib/packet/tcp.js";
 import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { largestSizes } from "../../mux/dataplane/table-sizes.js";
 import { dipItem, MUX_ADDRESS, MuxBench, ruleItem, SITE, SMALL_LAYOUT, vipItem } from "../mux/dataplane/mux-kit.js";
 import { VIP6 } from "./over-ipv6.js";
 
@@ -24,20 +29,13 @@ export class KernelBench extends MuxBench {
   readonly program: MuxProgram;
   readonly items: readonly MuxItem[];
 
-  constructor(locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`, predecessor?: MuxProgram) {
-    const program = new MuxProgram({
-      predecessor,
-      address: MUX_ADDRESS as IpAddress,
-      addressIpv6: MUX_IPV6,
-      queueCount: 1,
-      vipCount: SMALL_LAYOUT.vips,
-      dipCount: SMALL_LAYOUT.dips,
-      entryCount: SMALL_LAYOUT.trustedFlows + SMALL_LAYOUT.untrustedFlows + 1,
-      ruleCount: SMALL_LAYOUT.rules,
-      poolCount: SMALL_LAYOUT.pools,
-      memberCount: MUX_LAYOUT.members,
-      flows: 1_024,
-    });
+  constructor(
+    locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`,
+    changes: Partial<MuxLayout> = SMALL_LAYOUT,
+  ) {
+    const layout = { ...MUX_LAYOUT, ...changes };
+    const own = { address: MUX_ADDRESS as IpAddress, addressIpv6: MUX_IPV6 };
+    const program = new MuxProgram({ ...own, queueCount: 1, largest: largestSizes(layout) });
     const dips = [1, 2, 3, 4].map((dipId) => dipItem(dipId, locator(dipId)));
     const items = [
       ...SITE.filter(({ kind }) => kind !== "dip"),
@@ -46,7 +44,7 @@ export class KernelBench extends MuxBench {
       ruleItem(2, 80),
       ruleItem(2, 53, 17),
     ];
-    super(items, { addressIpv6: MUX_IPV6, kernel: program });
+    super(items, { addressIpv6: MUX_IPV6, kernel: program, layout });
     program.hops.set(NO_ROUTE, [TO_ROUTER]);
     this.items = items;
     this.program = program;
@@ -57,24 +55,18 @@ export class KernelBench extends MuxBench {
     return runXdp(this.program.object.program("take"), frame(packet));
   }
 
-  /** Sends the packet through the pipeline until the kernel knows its flow. Returns the pipeline's output. */
+  /** Lets the pipeline begin the packet's flow, and hand it over. Returns the pipeline's output for the packet. */
   learn(packet: Uint8Array): Uint8Array {
-    let sent: Uint8Array[] = [];
-    for (let count = 0; count < 6; count++) sent = this.send(packet);
-    this.flushNotes();
-    return sent[0]!;
+    const header = createPacketHeader();
+    const first = packet.slice();
+    parsePacket(new DataView(first.buffer), 0, first.length, header);
+    if (header.protocol === PROTOCOL_TCP) first[header.transportOffset + 13] = TCP_SYN;
+    this.send(first);
+    return this.send(packet)[0]!;
   }
 
-  /** Makes the program forward known flows only, as during a capture of other flows. */
+  /** Makes the program begin no flows, as during a capture of others. */
   pause(): void {
     this.mux.watch([{ isAll: false, dipIds: new Set(), locators: [], vip: null }]);
-  }
-
-  flushNotes(): number {
-    this.mux.known!.beforeWriting();
-    const { ipv4, ipv6 } = this.mux.known!;
-    const count = ipv4.count + ipv6.count;
-    this.program.note(ipv4, ipv6);
-    return count;
   }
 }

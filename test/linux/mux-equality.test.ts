@@ -18,6 +18,8 @@ import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { processorCount } from "../../mux/kernel/processors.js";
 import { KERNEL_DROPS, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { largestSizes } from "../../mux/dataplane/table-sizes.js";
+import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
 import {
   dipItem,
@@ -46,6 +48,7 @@ const MUX_IPV6 = "2001:db8::1" as IpAddress;
  * Room and time for all flows. Kernel and pipeline displace different ones, and end idle ones at slightly other times.
  */
 const LAYOUT = { ...SMALL_LAYOUT, members: 256, trustedFlows: 65_536, untrustedFlows: 131_072 };
+const SIZES = { ...largestSizes({ ...MUX_LAYOUT, ...LAYOUT }), youngBuckets: 2 ** 20 };
 const OPTIONS = { addressIpv6: MUX_IPV6, layout: LAYOUT, timeouts: { trustedMs: 7_200_000 } };
 const XDP_DROP = 1;
 const XDP_PASS = 2;
@@ -101,13 +104,8 @@ class KernelMux extends MuxBench {
       address: MUX_ADDRESS as IpAddress,
       addressIpv6: MUX_IPV6,
       queueCount: hook === "tc" ? processorCount() : 1,
-      vipCount: LAYOUT.vips,
-      dipCount: LAYOUT.dips,
-      entryCount: LAYOUT.trustedFlows + LAYOUT.untrustedFlows + 1,
-      ruleCount: LAYOUT.rules,
-      poolCount: LAYOUT.pools,
-      memberCount: LAYOUT.members,
-      flows: 65_536,
+      largest: SIZES,
+      sizes: SIZES,
     });
     super(ITEMS, { ...OPTIONS, kernel: program });
     for (const vip of [VIP, VIP6]) program.list(vip as IpAddress);
@@ -143,13 +141,6 @@ class KernelMux extends MuxBench {
     return this.#dropped > before ? [] : null;
   }
 
-  /** Ends a turn of the event loop: the kernel learns the flows that the pipeline has listed. */
-  endTurn(): void {
-    this.mux.known!.beforeWriting();
-    const { ipv4, ipv6 } = this.mux.known!;
-    this.#program.note(ipv4, ipv6);
-  }
-
   close(): void {
     this.#run.close();
     this.#program.object.close();
@@ -170,7 +161,6 @@ function payloadBytes(random: Random): number {
 
 interface RandomPacket {
   readonly bytes: Uint8Array;
-  readonly hasSyn: boolean;
   /** Its kind if it is forwarded. Null: it may be for the pipeline in any case. */
   readonly path: Path | null;
 }
@@ -203,7 +193,7 @@ function randomPacket(random: Random): RandomPacket {
   if (isDamaged) damage(random, whole);
   const bytes = random.below(200) === 0 ? whole.subarray(0, random.below(whole.length)) : whole;
   const isPlain = !isDamaged && bytes === whole && !isFromVip && bytes.length >= TC_BYTES_MIN && bytes.length < 1_000;
-  return { bytes, hasSyn: isDamaged || letters.includes("S"), path: isPlain ? path : null };
+  return { bytes, path: isPlain ? path : null };
 }
 
 /** Changes a byte of the headers. The IPv4 checksum stays valid: only the pipeline verifies it, and later the host. */
@@ -287,8 +277,7 @@ it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hoo
         const ms = 1 + random.below(200);
         for (const mux of muxes) mux.elapse(ms);
       }
-      const { bytes, hasSyn, path } = randomPacket(random);
-      if (hasSyn || random.below(20) === 0) kernel.endTurn();
+      const { bytes, path } = randomPacket(random);
       const dropsBefore = pipeline.mux.drops.slice();
       const [actual, expected] = [text(kernel.send(bytes)), text(pipeline.send(bytes))];
       if (actual !== expected) expect(actual, `packet ${sent}, ${text([bytes])}`).toBe(expected);

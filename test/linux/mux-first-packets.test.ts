@@ -68,8 +68,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
 
   it("drops no packet for a range that has found no room in its table", () => {
     const balancer = new KernelBalancer(bench.program); // the pipeline's tables would refuse so many
-    // The table has 16 buckets for seven records each.
-    const ranges = Array.from({ length: 100 }, (_, at) => 2_000 + at);
+    const ranges = Array.from({ length: 7 * bench.program.sizes.portBuckets }, (_, at) => 2_000 + at);
     const fates = (): Set<unknown> =>
       new Set(ranges.map((range) => fate(tcp(`${CLIENT}:443`, `${VIP}:${range * 8}`, "A"))));
     for (const range of [...ranges, ...ranges]) balancer.putRange(snatItem(1, range, 2) as MuxSnatItem);

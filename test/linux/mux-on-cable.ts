@@ -107,7 +107,7 @@ export class Wire {
     address.setUint16(2, ETH_P_ALL);
     address.setUint32(4, ifNameToIndex(interfaceName), true);
     checked("bind AF_PACKET", bind(this.#fd, address, 20));
-    this.#detach = takesXdp ? attachXdp(this.#program.program("take"), interfaceName) : () => undefined;
+    this.#detach = takesXdp ? attachXdp(this.#program.program("take"), interfaceName).detach : () => undefined;
   }
 
   send(packet: Uint8Array, from: Uint8Array = ROUTER_MAC, tag: readonly number[] = [], to = MUX_MAC): void {

@@ -3,8 +3,8 @@ import { afterEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
 import { MEMBER_ENDED, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
-import { flowsFor } from "../../mux/kernel/mux-program.js";
 import { KERNEL_LAYOUT } from "../../mux/dataplane/kernel-memory.js";
 import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import {
@@ -22,14 +22,7 @@ import {
 import { tcp, udp } from "../packet/packet-kit.js";
 import { frame, KernelBench, MUX_IPV6, MUX_MAC, ROUTER_MAC, TO_ROUTER, XDP } from "./kernel-bench.js";
 import { isRoot } from "./namespace.js";
-import { overIpv6 } from "./over-ipv6.js";
-
-it("the kernel stores as many flows as fit into a small part of the memory", () => {
-  const gib = 2 ** 30;
-  expect([0.5, 2, 8, 64, 1_024].map((size) => flowsFor(size * gib))).toEqual([
-    65_536, 262_144, 1_048_576, 1_048_576, 1_048_576,
-  ]);
-});
+import { overIpv6, VIP6 } from "./over-ipv6.js";
 
 describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   let bench: KernelBench;
@@ -60,18 +53,6 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     const other = Uint8Array.of(6, 5, 4, 3, 2, 1);
     const { packet } = runXdp(bench.program.object.program("take"), frame(SEGMENT, MUX_MAC, other));
     expect(packet.subarray(0, 12)).toEqual(Uint8Array.of(...ROUTER_MAC, ...MUX_MAC));
-  });
-
-  it("takes over the table of a predecessor, but none of its flows", () => {
-    const first = new KernelBench();
-    first.learn(SEGMENT);
-    expect(first.run(SEGMENT).verdict).toBe(XDP.tx);
-    bench = new KernelBench(ipv6Locator, first.program);
-    first.program.object.close();
-    bench.pause();
-    expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
-    const expected = bench.learn(SEGMENT);
-    expect(bench.run(SEGMENT).packet).toEqual(frame(expected, ROUTER_MAC, MUX_MAC));
   });
 
   it("divides connections among next hops by their weights", () => {
@@ -109,7 +90,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     };
     const tagged = Uint8Array.of(...MUX_MAC, ...ROUTER_MAC, 0x81, 0, 0, 5, 8, 0, ...SEGMENT);
     const verdicts = {
-      "another port": bench.run(tcp("198.51.100.7:40001", `${VIP}:80`, "A")).verdict,
+      "another port": bench.run(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).verdict,
       "UDP with the same ports": bench.run(udp("198.51.100.7:40000", `${VIP}:80`)).verdict,
       "a fragment": bench.run(changed((packet) => (packet[6] = 0x20))).verdict,
       "IP options": bench.run(changed((packet) => (packet[0] = 0x46))).verdict,
@@ -165,7 +146,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench.elapse(100);
     expect(bench.mux.telemetry.gauges().entries).toMatchObject({
       "flows-trusted": 0,
-      "flows-untrusted": SMALL_LAYOUT.untrustedFlows,
+      "flows-untrusted": SMALL_LAYOUT.untrustedFlows / 2,
     });
     expect(bench.mux.telemetry.counters().vips.get(1 as VipId)!.packets).toBe(3_000);
   });
@@ -179,7 +160,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.run(SYN).verdict).toBe(XDP.tx);
   });
 
-  it("sends a connection to its own DIP if an older one with its ports was about to become a known flow", () => {
+  it("sends a connection to its own DIP if an older one with its ports is a known flow", () => {
     bench = new KernelBench();
     bench.send(SYN);
     let older = 0;
@@ -188,7 +169,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench.change(upsert(poolItem(...others, { dipId: older as never, weight: 0 })));
     const begun = dipOf(segmentAt(70_000, "S"));
     expect(begun).not.toBe(older);
-    bench.flushNotes();
+    bench.elapse(1);
     expect(dipOf(segmentAt(70_001))).toBe(begun);
   });
 
@@ -210,7 +191,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench = new KernelBench();
     const own = dipOf(segmentAt(100, "S"));
     for (let count = 0; count < segments; count++) dipOf(segmentAt(101));
-    bench.flushNotes();
+    bench.elapse(1);
     bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== own)))));
     for (let time = 0; time < 3; time++) {
       expect(bench.run(segmentAt(syn, "S")).verdict).toBe(XDP.pass);
@@ -228,23 +209,26 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(dipOf(segmentAt(101))).toBe(own);
   });
 
-  it("forgets a known flow when a SYN begins it again", () => {
+  it("leaves the packets of a captured VIP or host to the pipeline, and only those", () => {
     bench = new KernelBench();
-    bench.learn(SEGMENT);
-    bench.pause();
-    expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
-    expect(bench.run(SYN).verdict).toBe(XDP.pass);
-    expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
+    const locator = `10.0.0.${bench.learn(SEGMENT)[19]}`;
+    const answer = tcp("198.51.100.7:443", `${VIP}:10321`, "A");
+    const verdictsWith = (vip: string | null, ...locators: readonly string[]): readonly number[] => {
+      const scope = {
+        vip: vip === null ? null : addressWords(vip),
+        locators: locators.map((each) => addressWords(each)!),
+      };
+      bench.mux.watch([{ isAll: false, dipIds: new Set(), ...scope }]);
+      return [SEGMENT, answer].map((packet) => bench.run(packet).verdict);
+    };
+    expect(verdictsWith(VIP)).toEqual([XDP.pass, XDP.pass]);
+    expect(verdictsWith(null, locator)[0]).toBe(XDP.pass);
+    expect(verdictsWith(VIP6, "10.9.9.9")).toEqual([XDP.tx, XDP.tx]);
   });
 
   it.each([
     { what: "its rule goes", change: remove("rule/1/6/80") },
     { what: "its VIP goes", change: remove("vip/1") },
-    { what: "a rule of its VIP comes", change: upsert(ruleItem(1, 443)) },
-    {
-      what: "all DIPs move to other hosts",
-      change: [1, 2, 3, 4].map((dipId) => upsert(dipItem(dipId, `10.9.0.${dipId}`))),
-    },
     {
       what: "all members end their drain",
       change: upsert(
@@ -261,33 +245,38 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     }
     bench.pause();
     expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
-    expect(bench.change(...[change].flat())).toBe("in-force");
+    expect(bench.change(change)).toBe("in-force");
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
   });
 
-  it("continues while SNAT ranges are granted, and while members of its pool change without affecting it", () => {
+  it("follows a DIP to its new host at once", () => {
+    bench = new KernelBench();
+    const dipId = bench.learn(SEGMENT)[19]!;
+    bench.change(upsert(dipItem(dipId, "10.9.0.77")));
+    expect(bench.run(SEGMENT).packet.subarray(14 + 16, 14 + 20)).toEqual(Uint8Array.of(10, 9, 0, 77));
+  });
+
+  it("continues while ranges and rules come, and while members of its pool change without affecting it", () => {
     bench = new KernelBench();
     bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "S"));
     bench.learn(SEGMENT);
     bench.pause();
-    bench.change(upsert(snatItem(1, 2_000, 2)));
+    bench.change(upsert(snatItem(1, 2_000, 2)), upsert(ruleItem(1, 443)));
     bench.change(upsert(poolItem(...equalMembers(1, 2, 3, 4), { dipId: 5 as never, weight: 1 })));
     expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
   });
 
-  it("forgets known flows that depend only on the pool's table when a pool changes", () => {
+  it("follows the pool's table with a flow that has no entry", () => {
     bench = new KernelBench();
-    bench.learn(SEGMENT); // first seen in mid-stream: no entry
-    bench.pause();
-    bench.change(upsert(poolItem(...equalMembers(1, 2, 3))));
-    expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
+    const own = dipOf(SEGMENT); // first seen in mid-stream
+    bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== own)))));
+    expect(bench.run(SEGMENT).packet[14 + 19]).toBe(bench.send(SEGMENT)[0]![19]);
+    expect(dipOf(SEGMENT)).not.toBe(own);
   });
 
-  it("ends known flows to a SNAT range when its owner releases it", () => {
+  it("ends flows to a SNAT range when its owner releases it", () => {
     bench = new KernelBench();
     const answer = tcp("198.51.100.7:443", `${VIP}:10321`, "A");
-    bench.pause();
-    bench.learn(answer);
     expect(bench.run(answer).verdict).toBe(XDP.tx);
     bench.change(remove("snat/1/6/1290"));
     expect(bench.run(answer).verdict).toBe(XDP.pass);
@@ -325,19 +314,11 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.mux.busiestClients(2, 1)).toEqual([{ vip: "203.0.113.10", client: "198.51.100.7", share: 1 }]);
   });
 
-  it("reports a flow after a few packets, and not again while the kernel has it", () => {
-    bench = new KernelBench();
-    for (let count = 0; count < 5; count++) bench.send(SEGMENT);
-    expect(bench.flushNotes()).toBe(0);
-    bench.send(SEGMENT);
-    expect(bench.flushNotes()).toBe(1);
-  });
-
   it("drops a VIP's packets above its fair share", () => {
     bench = new KernelBench();
     bench.learn(SEGMENT);
     const slot = 0; // the first VIP's
-    new Int32Array(bench.program.vips)[slot * KERNEL_LAYOUT.vip.words + KERNEL_LAYOUT.vip.drop] = 2 ** 30;
+    new Int32Array(bench.program.arrays.vips)[slot * KERNEL_LAYOUT.vip.words + KERNEL_LAYOUT.vip.drop] = 2 ** 30;
     let dropped = 0;
     for (let count = 0; count < 2_000; count++) if (bench.run(SEGMENT).verdict === XDP.drop) dropped++;
     expect(dropped).toBeGreaterThan(800); // half, within nine standard deviations

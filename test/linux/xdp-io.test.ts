@@ -213,7 +213,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
   it("does not start when the interface has another XDP program, and says how to remove it", () => {
     makeCable();
     const other = new BpfObject(MINIMAL_OBJECT, Uint32Array.of(0));
-    const detach = attachXdp(other.program("take"), "eth0");
+    const { detach } = attachXdp(other.program("take"), "eth0");
     expect(() => new MuxOnCable(ITEMS)).toThrow(/eth0 has an XDP program already; .*ip link set eth0 xdp off/);
     detach();
     other.close();

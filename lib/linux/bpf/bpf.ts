@@ -1,6 +1,6 @@
 /** Loads compiled BPF objects into the kernel, and attaches their programs. */
 import { fileURLToPath } from "node:url";
-import { checked, close, ifNameToIndex, mapMemory, type Pointer, SystemError } from "../system.js";
+import { checked, close, duplicate, ifNameToIndex, mapMemory, type Pointer, SystemError } from "../system.js";
 import { libbpf, lister, withWarnings } from "./libbpf.js";
 import { loadRefusal } from "./load-refusal.js";
 
@@ -33,6 +33,11 @@ const createLink = libbpf("int bpf_link_create(int, int, int, void*)") as (
   target: number,
   type: number,
   options: Uint8Array,
+) => number;
+const updateLink = libbpf("int bpf_link_update(int, int, void*)") as (
+  link: number,
+  program: number,
+  options: null,
 ) => number;
 const updateElement = libbpf("int bpf_map_update_elem(int, void*, void*, uint64_t)") as (
   map: number,
@@ -81,12 +86,9 @@ export class BpfObject {
   readonly programNames: readonly string[];
   readonly #path: string;
   readonly #constants: Uint32Array | undefined;
-  /** Descriptors of the maps by name. */
-  readonly #maps: ReadonlyMap<string, number>;
-  /** Descriptors of the loaded programs by name. */
+  /** Descriptors of the maps, and of the loaded programs, by name. */
+  readonly #maps = new Map<string, number>();
   readonly #programs = new Map<string, number>();
-  /** libbpf loads an object once. So there is one for the maps, and one for each program. */
-  readonly #objects: Pointer[] = [];
 
   /**
    * Creates the maps. `constants` are the values of the object's `const volatile` variables, in their order. `shared`
@@ -101,9 +103,10 @@ export class BpfObject {
   ) {
     this.#path = path;
     this.#constants = constants;
-    const { maps, programs } = this.#load(null, shared, sizes);
-    this.#maps = new Map([...maps].filter(([name]) => name !== CONSTANTS).map(([name, map]) => [name, mapFd(map)]));
-    this.programNames = [...programs.keys()];
+    this.programNames = this.#load(null, shared, sizes, ({ maps, programs }) => {
+      for (const [name, map] of maps) if (name !== CONSTANTS) this.#maps.set(name, duplicate(mapFd(map)));
+      return [...programs.keys()];
+    });
   }
 
   /**
@@ -111,7 +114,8 @@ export class BpfObject {
    * kernel's verifier, if the kernel refuses it.
    */
   program(name: string): number {
-    const fd = this.#programs.get(name) ?? programFd(this.#load(name, this.#maps, {}).programs.get(name)!);
+    const take = ({ programs }: Parts): number => duplicate(programFd(this.#named(programs, name)));
+    const fd = this.#programs.get(name) ?? this.#load(name, this.#maps, {}, take);
     this.#programs.set(name, fd);
     return fd;
   }
@@ -120,12 +124,28 @@ export class BpfObject {
     return new BpfMap(this.#named(this.#maps, name));
   }
 
-  close(): void {
-    for (const object of this.#objects.splice(0)) closeObject(object);
+  /** Descriptors of all maps by name. */
+  get maps(): ReadonlyMap<string, number> {
+    return this.#maps;
   }
 
-  /** Loads the file with one of its programs; null: with none. */
-  #load(wanted: string | null, shared: ReadonlyMap<string, number>, sizes: Readonly<Record<string, number>>): Parts {
+  close(): void {
+    for (const fds of [this.#maps, this.#programs]) {
+      for (const fd of fds.values()) close(fd);
+      fds.clear();
+    }
+  }
+
+  /**
+   * Loads the file with one of its programs; null: with none. libbpf loads an object only once, and keeps the whole file
+   * in memory. So `take` keeps the descriptors that it needs, and the object is closed.
+   */
+  #load<T>(
+    wanted: string | null,
+    shared: ReadonlyMap<string, number>,
+    sizes: Readonly<Record<string, number>>,
+    take: (parts: Parts) => T,
+  ): T {
     const opening = withWarnings(() => openFile(this.#path, null));
     const object = opening.result;
     if (object === null) throw new Error(`${this.#path}: no BPF object; ${opening.warnings.trim()}`);
@@ -141,11 +161,9 @@ export class BpfObject {
       if (wanted !== null) selectProgram(this.#named(programs, wanted));
       const { result, warnings } = withWarnings(() => (loadObject(object) < 0 ? new SystemError("bpf") : null));
       if (result !== null) throw loadRefusal({ path: this.#path, program: wanted, code: result.code, warnings });
-      this.#objects.push(object);
-      return { maps, programs };
-    } catch (caught) {
+      return take({ maps, programs });
+    } finally {
       closeObject(object);
-      throw caught;
     }
   }
 
@@ -262,23 +280,32 @@ export function runXdp(program: number, frame: Uint8Array, repeat = 1): TestRun 
   }
 }
 
-/** Attaches the program until the returned function is called or this process ends. */
-export const attachXdp = (program: number, interfaceName: string, mode?: XdpMode): (() => void) =>
+/** A program at an interface, until `detach` or the end of this process. */
+export interface BpfLink {
+  /** Puts another program in its place. Each packet meets one of the two. */
+  readonly replace: (program: number) => void;
+  readonly detach: () => void;
+}
+
+export const attachXdp = (program: number, interfaceName: string, mode?: XdpMode): BpfLink =>
   attach(program, interfaceName, BPF_XDP, mode === undefined ? 0 : XDP_FLAGS[mode]);
 
 /** As `attachXdp`, for a program that handles received packets before other tc programs. Needs Linux 6.6. */
-export const attachTcx = (program: number, interfaceName: string): (() => void) =>
+export const attachTcx = (program: number, interfaceName: string): BpfLink =>
   attach(program, interfaceName, BPF_TCX_INGRESS, BPF_F_BEFORE);
 
 /** As `attachTcx`, for a program that handles outgoing packets after other tc programs. */
-export const attachTcxEgress = (program: number, interfaceName: string): (() => void) =>
+export const attachTcxEgress = (program: number, interfaceName: string): BpfLink =>
   attach(program, interfaceName, BPF_TCX_EGRESS, 0);
 
-function attach(program: number, interfaceName: string, type: number, flags: number): () => void {
+function attach(program: number, interfaceName: string, type: number, flags: number): BpfLink {
   const options = new DataView(new ArrayBuffer(64)); // struct bpf_link_create_opts: size, flags
   options.setBigUint64(0, 64n, true);
   options.setUint32(8, flags, true);
   const link = createLink(program, ifNameToIndex(interfaceName), type, new Uint8Array(options.buffer));
   checked(`${type === BPF_XDP ? "XDP" : "tc program"} on ${interfaceName}`, link);
-  return () => void close(link);
+  return {
+    replace: (next) => void checked("bpf_link_update", updateLink(link, next, null)),
+    detach: () => void close(link),
+  };
 }

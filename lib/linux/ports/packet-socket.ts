@@ -86,7 +86,7 @@ export class PacketSocket {
   readonly #view: DataView;
   readonly #words: Int32Array;
   readonly #count: number;
-  readonly #releaseFilter: (() => void) | null = null;
+  #releaseFilter: (() => void) | null = null;
   #rx = 0;
   #tx = 0;
   #waiting = 0;
@@ -239,6 +239,13 @@ export class PacketSocket {
     const counts = new Uint32Array(2);
     checked("PACKET_STATISTICS", getsockopt(this.fd, SOL_PACKET, PACKET_STATISTICS, counts, new Uint32Array([8])));
     return { packets: counts[0]!, drops: counts[1]! };
+  }
+
+  /** Replaces the BPF program that says which packets come. */
+  set filter(program: number) {
+    const release = this.#releaseFilter;
+    this.#releaseFilter = attachSocketProgram(this.fd, program);
+    release?.();
   }
 
   close(): void {

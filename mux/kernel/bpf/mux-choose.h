@@ -1,32 +1,29 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Finds the DIP of a packet that has no known flow, as `mux/dataplane/dip-selector.ts` does and from the same tables.
+// Finds the DIP of a packet, as `mux/dataplane/dip-selector.ts` does and from the same tables.
 //
 //   SNAT range          -> its DIP, without any state
-//   rule, inbound NAT   -> the pipeline's flow table, then the young flows, then the Maglev table or the port's DIP
+//   rule, inbound NAT   -> the flow table, then the young flows, then the Maglev table or the port's DIP
 //   nothing             -> dropped
 //
 // A flow that the program begins is *young*. The pipeline reads later about its SYN and its second packet, gives it an
-// entry, and hands it over. The program then adds it to the known flows. No packet of it reaches the pipeline.
+// entry, and hands it over. No packet of it reaches the pipeline.
 //
 // Invariants
 // (C1) An entry of the flow table comes before a young flow.
-// (C2) A single packet takes no room from known flows. Unless it begins a connection, the pipeline does not hear of it.
+// (C2) A single packet takes no room from trusted flows. Unless it is a SYN, the pipeline does not hear of it.
 // (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer.
-// (C4) Tables in the middle of a change drop no packet, and make no flow known.
+// (C4) Tables in the middle of a change drop no packet.
 #pragma once
-#include "balance.h"
+#include "mux-young.h"
 
-#define RANGE_SHIFT 3  // `lib/dataplane/layouts.ts`
-#define REPORT_MS 1000 // time after which a report counts as lost; far below the lifetimes of flows
-#define UNTRUSTED 0    // index in `shared.lifetimes`
-#define NO_MEMBER 0xffffffff
+#define RANGE_SHIFT 3 // `lib/dataplane/layouts.ts`
 
-// `header_bytes`: length of the IP and the transport header. `ports`, `sequence`, `checksum`: in network order.
+// `header_bytes`: length of the IP and the transport header. `sequence`, `checksum`: in network order.
 struct inner {
-  __u32 bytes, ports, sequence;
+  __u32 bytes, sequence;
   __u16 header_bytes, checksum;
-  __u8 protocol, tcp_flags;
+  __u8 family, tcp_flags;
 };
 
 // The received packet. `available` is the length of the IP packet as received. `segment_bytes`: size of the pieces of a
@@ -38,36 +35,31 @@ struct received {
   bool is_xdp;
 };
 
-// UNKNOWN: for the pipeline. FOR_TC: only the tc program can reach the next hop. OUTDATED: a change concerns the known
-// flow. Nothing has been counted in these three cases.
-enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC, OUTDATED };
+// UNKNOWN: for the pipeline. FOR_TC: only the tc program can reach the next hop. Nothing has been counted in these two
+// cases.
+enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC };
 
-// What a packet means for its flow. REOPENS: a SYN for the ports of a flow, to the same DIP. RELAYED: it has no owner,
-// and goes to the pipeline.
-enum role { STATELESS, BEGINS, REOPENS, CONTINUES, RELAYED };
+// What a packet means for its flow. KNOWN: the flow has been handed over. REOPENS: a SYN for the ports of a flow, to
+// the same DIP. RELAYED: it has no owner, and goes to the pipeline.
+enum role { STATELESS, KNOWN, BEGINS, REOPENS, CONTINUES, RELAYED };
 
-// A packet without a known flow, and what was found out about it. The stack has no room for this. Global
-// functions look it up themselves: Linux 6.1 takes no key of a map from the memory of their arguments.
+// A packet with ports, and what was found out about it. The socket filter leaves it for the tc program.
 struct choice {
-  // The caller fills these. `is_known`: the table of known flows has the packet's flow, which may be outdated.
-  union flow_key key;
+  // The caller fills these, and the source, ports and protocol of the id.
+  struct flow_id id;
+  struct host_address destination;
   struct received from;
   struct inner inner;
-  __u8 family;
-  bool is_known;
   // True from the socket filter's choice until the tc program has used it.
   bool is_waiting;
-  bool has_entry;
   enum verdict verdict;
   enum drop_reason reason;
   enum role role;
   enum port_kind kind; // of `owner`; 0: the port has none
-  __u32 changes;       // `shared.changes` before the first look-up
-  struct address source, destination;
-  struct flow_id id;
+  __u32 vip, dip;      // slots
+  __u32 place;         // in the flow table
   struct owner owner;
-  struct young young;
-  struct flow flow;
+  struct binding binding;
 };
 PER_PROCESSOR(choices, struct choice);
 
@@ -76,43 +68,34 @@ static __always_inline bool is_first(const struct inner *inner) {
   return (inner->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
 }
 
-static __always_inline bool is_mapped(const struct address *address) {
-  return !(address->word[0] | address->word[1] | (address->word[2] ^ bpf_htonl(IPV4_MAPPED)));
+static __always_inline bool is_mapped(const __u32 *word) { return !(word[0] | word[1] | (word[2] ^ IPV4_MAPPED)); }
+
+static __always_inline bool is_from_vip(const struct choice *choice) {
+  return find_vip((const struct host_address *)choice->id.source);
 }
 
-// True if the checksum is only that of the pseudo header, see `mux/kernel/ports/unfinished-checksum.ts`.
+// True if the checksum is only that of the pseudo header, see `mux/kernel/ports/unfinished-checksum.ts`. The third word
+// of a mapped address is a zero in this arithmetic.
 static __always_inline bool is_unfinished(const struct choice *choice) {
   const struct inner *inner = &choice->inner;
-  __u64 sum = bpf_htons(inner->protocol) + bpf_htons(inner->bytes - ip_header_bytes(choice->family == 6));
-  for (int at = 0; at < (choice->family == 4 ? 2 : 8); at++) sum += choice->key.addresses[at];
+  __u64 sum = choice->id.protocol + inner->bytes - ip_header_bytes(inner->family == 6);
+  for (int at = 0; at < 4; at++) sum += (__u64)choice->id.source[at] + choice->destination.word[at];
   for (int fold = 0; fold < 4; fold++) sum = (sum & 0xffff) + (sum >> 16);
-  return sum == inner->checksum;
+  return sum == bpf_ntohs(inner->checksum);
 }
 
-// Fills the addresses, the VIP and the id of the flow. Returns false for packets that are not for this code.
-__noinline int identify(void) {
-  struct choice *choice = only_value(&choices);
-  if (!choice) return false;
-  const struct inner *inner = &choice->inner;
-  if (choice->family == 4) {
-    choice->source = mapped_ipv4(choice->key.ipv4.source);
-    choice->destination = mapped_ipv4(choice->key.ipv4.destination);
-  } else {
-    __builtin_memcpy(&choice->source, choice->key.ipv6.source, sizeof choice->source);
-    __builtin_memcpy(&choice->destination, choice->key.ipv6.destination, sizeof choice->destination);
-    if (is_mapped(&choice->source) || is_mapped(&choice->destination)) return false;
-  }
-  __u64 vip = find_vip(&choice->destination);
-  if (!vip || (choice->from.is_xdp && is_unfinished(choice))) return false;
-  struct flow_id *id = &choice->id;
-  id->ports = bpf_ntohl(inner->ports);
-  if (inner->protocol == IPPROTO_UDP && (__u16)id->ports == PATH_TEST_PORT) return false;
-  for (int at = 0; at < 4; at++) id->source[at] = bpf_ntohl(choice->source.word[at]);
-  id->protocol = inner->protocol;
-  id->vip_id = vip;
-  id->hash = flow_hash(&choice->key, choice->family, inner->ports, inner->protocol, BY_FIVE_TUPLE);
-  choice->flow = (struct flow){.protocol = inner->protocol, .vip = vip >> 32, .hash = id->hash};
-  return true;
+__noinline __u32 flow_hash(const struct choice *choice, __u32 distribution) {
+  if (!choice) return 0;
+  const struct flow_id *id = &choice->id;
+  struct sip s = begin_flow_hash(shared.hash_key[0], shared.hash_key[1]);
+  int family = choice->inner.family;
+  if (family == 6)
+    for (int at = 0; at < 3; at++) sip_word(&s, bpf_htonl(id->source[at]));
+  sip_word(&s, bpf_htonl(id->source[3]));
+  if (family == 6)
+    for (int at = 0; at < 3; at++) sip_word(&s, bpf_htonl(choice->destination.word[at]));
+  sip_word(&s, bpf_htonl(choice->destination.word[3]));
+  return end_flow_hash(&s, family, bpf_htonl(id->ports), id->protocol, distribution);
 }
 
 static __always_inline __s64 try_port(struct choice *choice, enum port_kind kind, __u32 service) {
@@ -135,10 +118,11 @@ static __always_inline bool find_owner(struct choice *choice) {
 }
 
 // Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
-__noinline int refuse(__u32 reason) {
-  struct choice *choice = only_value(&choices);
-  if (!choice || READ_ONCE(shared.is_changing)) return UNKNOWN; // (C4)
-  enum listing *what = bpf_map_lookup_elem(&listed, &choice->destination);
+__noinline int refuse(struct choice *choice, __u32 reason) {
+  if (!choice || READ_ONCE(shared.is_changing) || shared.is_capturing) return UNKNOWN; // (C4)
+  struct address vip;
+  for (int at = 0; at < 4; at++) vip.word[at] = bpf_htonl(choice->destination.word[at]);
+  enum listing *what = bpf_map_lookup_elem(&listed, &vip);
   if (!what || *what != ALL) return UNKNOWN;
   choice->reason = reason;
   return DROPPED;
@@ -146,46 +130,43 @@ __noinline int refuse(__u32 reason) {
 
 // `dip`: index in `dips`, ABSENT or UNSURE.
 static __always_inline enum verdict send_to(struct choice *choice, __s32 dip) {
-  if (dip < 0) return dip == UNSURE ? UNKNOWN : refuse(NO_DIP);
-  choice->flow.dip = dip;
+  if (dip < 0) return dip == UNSURE ? UNKNOWN : refuse(choice, NO_DIP);
+  choice->dip = dip;
   return FORWARDED;
 }
 
-static __always_inline struct young *find_young(const struct flow_id *id) {
-  struct young *young = bpf_map_lookup_elem(&young_flows, id);
-  return young && young->epoch == shared.young_epoch && shared.now - young->seen < young->lifetime ? young : 0;
-}
-
-// Fills the binding that the flow has so far (C1), and returns its index in `dips`, ABSENT or UNSURE.
-__noinline int find_binding(void) {
-  struct choice *choice = only_value(&choices);
-  if (!choice) return UNSURE;
-  struct binding *binding = &choice->young.binding;
-  __s32 index = find_entry(&choice->id);
-  if (index == UNSURE) return UNSURE;
-  if (index < 0) {
-    struct young *young = find_young(&choice->id);
-    if (!young) return ABSENT;
-    *binding = young->binding;
-    return dip_of(binding, choice->id.protocol);
-  }
-  choice->flow.entry = index;
-  struct entry *entry = bpf_map_lookup_elem(&entries, &choice->flow.entry);
-  struct flow_record *record = bpf_map_lookup_elem(&flow_records, &choice->flow.entry);
-  if (!entry || !record) return UNSURE;
-  choice->flow.entry_epoch = READ_ONCE(entry->epoch); // first, so that a later change invalidates the known flow
+// Fills the binding of the flow's entry, and returns its index in `dips`, ABSENT or UNSURE.
+static __always_inline __s32 follow_entry(struct choice *choice) {
+  choice->place = place_of(&choice->id);
+  __s32 entry = find_entry(&choice->id, choice->place);
+  if (entry < 0) return entry;
+  struct flow_record *record = bpf_map_lookup_elem(&flow_records, &entry);
+  if (!record) return UNSURE;
   __u32 member = READ_ONCE(record->member);
-  choice->has_entry = true;
-  *binding = (struct binding){member & MEMBER_BITS, record->generation, .idle_class = choice->owner.idle_class};
-  __s32 dip = member & HAS_SUCCESSOR ? UNSURE : dip_of(binding, choice->id.protocol);
+  struct binding binding = {member & MEMBER_BITS, record->generation, .idle_class = choice->owner.idle_class};
+  choice->binding = binding;
+  choice->id.hash = record->id.hash;
+  if (member & HANDED_OVER && !is_first(&choice->inner)) {
+    choice->role = KNOWN;
+    if (record->seen_by_kernel != shared.now) record->seen_by_kernel = shared.now;
+  }
+  __s32 dip = member & HAS_SUCCESSOR ? UNSURE : dip_of(&binding, choice->id.protocol);
   return dip < 0 ? UNSURE : dip; // (C3)
 }
 
+// Likewise for a young flow.
+static __always_inline __s32 follow_young(struct choice *choice) {
+  struct young young = {};
+  if (!find_young(&choice->id, choice->place, &young)) return ABSENT;
+  choice->binding = binding_of(&young);
+  return dip_of(&choice->binding, choice->id.protocol);
+}
+
 // Returns the member that the rule's pool selects, ABSENT or UNSURE. `is_open`: the flow has begun elsewhere.
-__noinline int select_member(bool is_open) {
-  struct choice *choice = only_value(&choices);
+__noinline int select_member(const struct choice *choice, bool is_open) {
   if (!choice) return UNSURE;
-  struct pool *pool = bpf_map_lookup_elem(&pools, &choice->owner.target);
+  __u32 at = choice->owner.target;
+  struct pool *pool = bpf_map_lookup_elem(&pools, &at);
   if (!pool) return UNSURE;
   enum pool_table table = READ_ONCE(pool->table);
   __u32 slots = pool->slots;
@@ -193,31 +174,29 @@ __noinline int select_member(bool is_open) {
   if (!slots || (table == RESTING_MEMBERS && !is_open)) return ABSENT;
   __u32 hash = choice->id.hash;
   __u32 distribution = choice->owner.distribution;
-  if (table == MAGLEV_TABLE && distribution != BY_FIVE_TUPLE)
-    hash = flow_hash(&choice->key, choice->family, 0, choice->id.protocol, distribution);
+  if (table == MAGLEV_TABLE && distribution != BY_FIVE_TUPLE) hash = flow_hash(choice, distribution);
   return word_at(&maglev, pool->first + hash % slots);
 }
 
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
 static __always_inline enum verdict choose_in_mid_stream(struct choice *choice) {
   if (!shared.second_chance) return UNKNOWN;
-  __s32 member = select_member(true);
+  __s32 member = select_member(choice, true);
   __s32 dip = member < 0 ? member : word_at(&members, member);
-  return dip >= 0 && choice->owner.is_moved ? refuse(RULE_MOVED) : send_to(choice, dip);
+  return dip >= 0 && choice->owner.is_moved ? refuse(choice, RULE_MOVED) : send_to(choice, dip);
 }
 
 // Gives the flow a new binding. `former`: index in `dips` of its present one; negative: it has none.
-__noinline int choose_anew(int former) {
-  struct choice *choice = only_value(&choices);
+__noinline int choose_anew(struct choice *choice, int former) {
   if (!choice) return UNKNOWN;
-  struct binding *binding = &choice->young.binding;
+  struct binding *binding = &choice->binding;
   __u32 former_member = binding->member;
   *binding =
       (struct binding){NO_MEMBER, .idle_class = choice->owner.idle_class, .opening = bpf_ntohl(choice->inner.sequence)};
   if (choice->kind == NAT_PORT) {
     binding->dip_id = choice->owner.target;
   } else {
-    __s32 member = select_member(false);
+    __s32 member = select_member(choice, false);
     if (former >= 0 && (member < 0 || member != former_member)) return UNKNOWN; // (C3)
     if (member < 0) return send_to(choice, member);
     binding->member = member;
@@ -229,31 +208,52 @@ __noinline int choose_anew(int former) {
   return send_to(choice, dip);
 }
 
-// Returns FORWARDED with `flow`, DROPPED with `reason`, or UNKNOWN. Changes nothing but the choice.
-__noinline int choose(void) {
-  struct choice *choice = only_value(&choices);
+// Decides about a SYN, and about any packet whose flow has not been handed over. `former`: as its entry says.
+__noinline int choose_unknown(struct choice *choice, int former) {
   if (!choice) return UNKNOWN;
-  choice->changes = READ_ONCE(shared.changes);
   choice->role = STATELESS;
-  choice->has_entry = false;
-  if (!shared.balances || !identify() || !find_owner(choice)) return UNKNOWN;
+  if (choice->from.is_xdp && is_unfinished(choice)) return UNKNOWN;
+  if (choice->id.protocol == IPPROTO_UDP && (__u16)choice->id.ports == PATH_TEST_PORT) return UNKNOWN;
+  if (shared.is_capturing && is_from_vip(choice)) return UNKNOWN; // a capture of a VIP has its outbound packets, too
+  if (choice->kind != SNAT_RANGE) prefetch_young(choice->place);
+  if (former < 0) choice->id.hash = flow_hash(choice, BY_FIVE_TUPLE);
   if (choice->kind == SNAT_RANGE) return send_to(choice, find_dip(choice->owner.target));
-  __s32 former = find_binding();
+  if (former < 0) former = follow_young(choice); // (C1)
   if (former == UNSURE) return UNKNOWN;
   if (!choice->kind) {
     if (former >= 0) return UNKNOWN; // its rule has been removed (C3)
-    if (shared.relay_credit <= 0) return refuse(NO_RULE);
+    if (shared.relay_credit <= 0) return refuse(choice, NO_RULE);
     choice->role = RELAYED;
     return UNKNOWN;
   }
   bool is_syn = is_first(&choice->inner);
   if (choice->kind == RULE_PORT && choice->id.protocol == IPPROTO_TCP) {
     if (!is_syn && former < 0) return choose_in_mid_stream(choice);
-    if (find_vip(&choice->source)) return UNKNOWN; // FastPath may redirect the connection
+    if (is_from_vip(choice)) return UNKNOWN; // FastPath may redirect the connection
   }
-  if (is_syn || former < 0) return choose_anew(former);
+  if (shared.is_capturing) return UNKNOWN;
+  if (is_syn || former < 0) return choose_anew(choice, former);
   choice->role = CONTINUES;
   return send_to(choice, former);
+}
+
+// Returns FORWARDED with `dip`, DROPPED with `reason`, or UNKNOWN. Changes only the choice, and a flow's time.
+__noinline int choose(struct choice *choice) {
+  if (!choice) return UNKNOWN;
+  choice->role = STATELESS;
+  if (!shared.balances) return UNKNOWN;
+  if (choice->inner.family == 6 && (is_mapped(choice->id.source) || is_mapped(choice->destination.word)))
+    return UNKNOWN;
+  __u64 vip = find_vip(&choice->destination);
+  if (!vip) return UNKNOWN;
+  choice->id.vip_id = vip;
+  choice->vip = vip >> 32;
+  if (!find_owner(choice)) return UNKNOWN;
+  __s32 former = choice->kind == SNAT_RANGE ? ABSENT : follow_entry(choice);
+  if (former == UNSURE) return UNKNOWN;
+  if (choice->role != KNOWN || !choice->kind) return choose_unknown(choice, former);
+  choice->dip = former;
+  return FORWARDED;
 }
 
 // ---- after the packet has been forwarded ----
@@ -265,82 +265,35 @@ static __noinline void report(const struct choice *choice, enum new_flow_kind ki
   struct new_flow *new = bpf_map_lookup_elem(&new_flows, &at);
   if (!new) return;
   new->id = choice->id;
-  new->binding = choice->young.binding;
+  new->binding = choice->binding;
   new->now = shared.now;
   new->tcp_flags = choice->inner.tcp_flags;
   new->is_end = is_end;
   publish(count);
 }
 
-static __always_inline __u32 idle_time(const struct binding *binding) {
-  return shared.lifetimes[binding->idle_class & (IDLE_CLASSES - 1)];
-}
-
-static __always_inline void store_young(struct choice *choice, __u32 lifetime, __u32 reported) {
-  struct young *young = &choice->young;
-  young->seen = shared.now;
-  young->lifetime = lifetime;
-  young->reported = reported;
-  young->epoch = shared.young_epoch;
-  bpf_map_update_elem(&young_flows, &choice->id, young, BPF_ANY);
-}
-
-// The first packet of a flow. As in the flow table, a datagram lingers for the idle time of its rule.
-static __always_inline void begin(struct choice *choice) {
-  bool is_tcp = choice->id.protocol == IPPROTO_TCP;
-  __u32 lifetime = shared.lifetimes[UNTRUSTED];
-  if (!is_tcp && idle_time(&choice->young.binding) > lifetime) lifetime = idle_time(&choice->young.binding);
-  store_young(choice, lifetime, shared.now - REPORT_MS);
-  if (is_tcp) report(choice, BEGUN, false); // (C2)
-}
-
 // A further packet of a flow that has not been handed over. The young flow limits the rate of reports.
-static __always_inline void confirm(struct choice *choice) {
-  const struct binding *binding = &choice->young.binding;
-  struct young *young = find_young(&choice->id);
-  __u32 now = shared.now;
-  if (young && young->binding.member == binding->member && young->binding.generation == binding->generation) {
-    young->seen = now;
-    if (now - young->reported < REPORT_MS) return;
-    young->reported = now;
-    young->lifetime = idle_time(binding);
-  } else {
-    store_young(choice, idle_time(binding), now);
+static __always_inline void confirm(const struct choice *choice) {
+  struct young young = {};
+  if (find_young(&choice->id, choice->place, &young) && young.member & IS_CONFIRMED) {
+    struct binding own = binding_of(&young);
+    bool is_same = own.member == choice->binding.member && own.generation == choice->binding.generation;
+    if (is_same && shared.now - young.seen < REPORT_MS) return;
   }
+  store_young(&choice->id, choice->place, &choice->binding, IS_CONFIRMED);
   report(choice, CONFIRMED, false);
 }
 
-// Adds a flow that has been handed over to the known flows.
-static __always_inline void promote(struct choice *choice) {
-  struct flow *flow = &choice->flow;
-  struct vip *vip = bpf_map_lookup_elem(&vips, &flow->vip); // all queues have the same epoch
-  struct dip *dip = bpf_map_lookup_elem(&dips, &flow->dip);
-  if (!vip || !dip) return;
-  flow->vip_epoch = READ_ONCE(vip->epoch);
-  flow->dip_epoch = READ_ONCE(dip->epoch);
-  if (READ_ONCE(shared.is_changing) || READ_ONCE(shared.changes) != choice->changes) return; // (C4)
-  if (choice->family == 4)
-    bpf_map_update_elem(&flows4, &choice->key.ipv4, flow, BPF_ANY);
-  else
-    bpf_map_update_elem(&flows6, &choice->key.ipv6, flow, BPF_ANY);
-  bpf_map_delete_elem(&young_flows, &choice->id);
-}
-
 // Stores and reports what a forwarded packet means for its flow.
-__noinline int remember(void) {
-  struct choice *choice = only_value(&choices);
+__noinline int remember(const struct choice *choice) {
   if (!choice) return 0;
-  if (choice->role == BEGINS) begin(choice);
-  if (choice->role == REOPENS) report(choice, BEGUN, false); // a SYN does not extend the life of its flow
-  if (choice->role != CONTINUES) return 0;
-  __u8 tcp_flags = choice->inner.tcp_flags;
-  if (tcp_flags & (TCP_FIN | TCP_RST)) report(choice, BEGUN, true);
-  if (!choice->has_entry || !(choice->flow.entry_epoch & 1)) {
-    confirm(choice);
+  enum role role = choice->role;
+  if (role == BEGINS) store_young(&choice->id, choice->place, &choice->binding, 0);
+  if (role == BEGINS || role == REOPENS) {
+    if (choice->id.protocol == IPPROTO_TCP) report(choice, BEGUN, false); // (C2); a SYN extends no life
     return 0;
   }
-  struct entry *entry = bpf_map_lookup_elem(&entries, &choice->flow.entry);
-  if (entry) entry->seen = shared.now;
-  if (!(tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) promote(choice);
+  if (choice->inner.tcp_flags & (TCP_FIN | TCP_RST)) report(choice, BEGUN, true);
+  if (role == CONTINUES) confirm(choice);
   return 0;
 }

@@ -74,23 +74,23 @@ static __always_inline int forward(struct xdp_md *ctx, enum verdict verdict, con
 }
 
 SEC("xdp") int take(struct xdp_md *ctx) {
+  struct choice *choice = only_value(&choices);
   __u16 queue = own_queue();
   void *eth = (void *)(long)ctx->data;
   void *end = (void *)(long)ctx->data_end;
   void *ip = eth + ETH_HLEN;
-  if (ip > end) return XDP_PASS;
+  if (!choice || ip > end) return XDP_PASS;
   // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
   if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
-  __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
-  struct received from = {.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE, .is_xdp = true};
-  struct target target = {};
-  enum verdict verdict;
-  if (type == bpf_htons(ETH_P_IP)) {
-    verdict = classify4(ip, end, &from, true, &target);
-    if (verdict != UNKNOWN) return forward(ctx, verdict, &target, 4);
-  } else if (type == bpf_htons(ETH_P_IPV6)) {
-    verdict = classify6(ip, end, &from, true, &target);
-    if (verdict != UNKNOWN) return forward(ctx, verdict, &target, 6);
+  choice->is_waiting = false;
+  choice->from =
+      (struct received){.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE, .is_xdp = true};
+  if (read_packet(*(__u16 *)(eth + ETHER_TYPE_AT), ip, end, choice)) {
+    struct target target = {};
+    choice->verdict = choose(choice);
+    enum verdict verdict = follow_choice(choice, true, &target);
+    if (verdict != UNKNOWN)
+      return choice->inner.family == 4 ? forward(ctx, verdict, &target, 4) : forward(ctx, verdict, &target, 6);
   }
   // reading the pointers again frees their registers above
   eth = (void *)(long)RELOAD(ctx, data);
@@ -106,17 +106,16 @@ static __always_inline bool is_ours(const struct __sk_buff *skb) {
   return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != DELIVERED && skb->mark != LIFTED;
 }
 
-static __always_inline enum verdict classify_skb(struct __sk_buff *skb, void *ip, void *end, __u16 type, bool commit,
-                                                 struct target *target) {
-  struct received from = {.available = skb->len - ETH_HLEN,
-                          .segment_bytes = skb->gso_size,
-                          .segments = skb->gso_segs ? skb->gso_segs : 1,
-                          .queue = own_queue(),
-                          .ways = ALL_WAYS};
+static __always_inline void choose_for(struct __sk_buff *skb, void *ip, void *end, __u16 type, struct choice *choice) {
+  choice->from = (struct received){.available = skb->len - ETH_HLEN,
+                                   .segment_bytes = skb->gso_size,
+                                   .segments = skb->gso_segs ? skb->gso_segs : 1,
+                                   .queue = own_queue(),
+                                   .ways = ALL_WAYS};
   // longer super-packets have no room for an outer header
-  if (from.available > PACKET_BYTES_MAX - overhead_bytes(true, true)) return UNKNOWN;
-  if (type == bpf_htons(ETH_P_IP)) return classify4(ip, end, &from, commit, target);
-  return type == bpf_htons(ETH_P_IPV6) ? classify6(ip, end, &from, commit, target) : UNKNOWN;
+  bool fits = choice->from.available <= PACKET_BYTES_MAX - overhead_bytes(true, true);
+  choice->role = STATELESS;
+  choice->verdict = fits && read_packet(type, ip, end, choice) ? choose(choice) : UNKNOWN;
 }
 
 // Adds the outer headers to a packet of `family`. Returns false if the kernel refuses. It is a function of its own, so
@@ -137,6 +136,11 @@ static __noinline bool encapsulate_skb(struct __sk_buff *skb, const struct targe
 }
 
 SEC("tc") int ananta_mux(struct __sk_buff *skb) {
+  struct choice *choice = only_value(&choices);
+  if (!choice) return TC_ACT_UNSPEC;
+  // The socket filter may just have chosen for this packet. If the two disagreed, it would be lost or sent twice.
+  bool is_chosen = choice->is_waiting && choice->from.available == skb->len - ETH_HLEN;
+  choice->is_waiting = false;
   if (!is_ours(skb)) return TC_ACT_UNSPEC;
   __u32 head_bytes = skb->len < ETH_HLEN + LONG_HEAD_BYTES ? skb->len : ETH_HLEN + LONG_HEAD_BYTES;
   if (skb->data_end - skb->data < head_bytes && bpf_skb_pull_data(skb, head_bytes)) return TC_ACT_UNSPEC;
@@ -146,7 +150,8 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   if (ip > end) return TC_ACT_UNSPEC;
   __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
   struct target target = {};
-  enum verdict verdict = classify_skb(skb, ip, end, type, true, &target);
+  if (!is_chosen) choose_for(skb, ip, end, type, choice);
+  enum verdict verdict = follow_choice(choice, true, &target);
   // reading the pointers again frees their registers above
   eth = (void *)(long)RELOAD(skb, data);
   end = (void *)(long)RELOAD(skb, data_end);
@@ -162,17 +167,19 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
 }
 
 SEC("socket") int hears_mux(struct __sk_buff *skb) {
-  if (!is_ours(skb) || skb->pkt_type == PACKET_OUTGOING) return IGNORE;
   struct choice *choice = only_value(&choices);
   struct head *head = only_value(&heads); // a filter cannot read the frame in place
   if (!choice || !head) return IGNORE;
   choice->is_waiting = false; // the tc program may not have got the last packet
+  if (!is_ours(skb) || skb->pkt_type == PACKET_OUTGOING) return IGNORE;
   struct target target = {};
   __u32 length = skb->len;
   if (length > ETH_HLEN + LONG_HEAD_BYTES) length = ETH_HLEN + LONG_HEAD_BYTES;
   if (length < ETH_HLEN + 1 || bpf_skb_load_bytes(skb, 0, head->macs, length)) return IGNORE;
   void *end = head->ip + length - ETH_HLEN;
-  if (classify_skb(skb, head->ip, end, head->type, false, &target) != UNKNOWN) return IGNORE;
+  choose_for(skb, head->ip, end, head->type, choice);
+  choice->is_waiting = true;
+  if (follow_choice(choice, false, &target) != UNKNOWN) return IGNORE;
   return receiver_of(head->macs, end) == KERNEL ? IGNORE : ACCEPT;
 }
 

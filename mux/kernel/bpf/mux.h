@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Tables that the pipeline of a MUX shares with its programs in the kernel. Most are arrays that the pipeline maps into
-// its memory. It reads counters and changes tables without a system call. A known flow is valid while its epochs equal
-// those of its VIP, its DIP, and its entry in the pipeline's flow table. They are compared only after something has
-// changed. A processor handles packets one after another, at both hooks. Each therefore has its own `queue` of counters
-// and records, which needs no lock.
+// Tables that the pipeline of a MUX shares with its programs in the kernel. They are arrays that the pipeline maps into
+// its memory, so it reads counters and changes tables without a system call. A processor handles packets one after
+// another, at both hooks. Each therefore has its own `queue` of counters and records, which needs no lock.
+//
+// The arrays begin small, and the pipeline may use indexes beyond their ends until they have grown
+// (`mux/kernel/table-growth.ts`). A look-up that fails therefore leaves the packet to the pipeline.
 //
 // `mux/dataplane/kernel-tables.ts` is the other side.
 #pragma once
@@ -16,31 +17,13 @@
 #define SAMPLE_ONE_IN 1024 // number of forwarded packets of a queue per sample; a power of two
 #define SAMPLES 64         // maximum number of samples that wait for the pipeline, per queue; a power of two
 #define NEW_FLOWS 1024     // maximum number of new flows that wait for the pipeline, per queue and kind; a power of two
-#define VIPS_IN_BUCKET 8
 #define PORTS_IN_BUCKET 7
+#define YOUNG_IN_BUCKET 3
+#define QUEUE_BLOCK 64   // number of slots whose counters of one queue lie side by side; a power of two
 #define IDLE_CLASSES 128 // more than the flow table has queues; a power of two
-#define YOUNG_FLOWS 131072
 
 // Reads a word that the pipeline may change at any time.
 #define READ_ONCE(word) (*(volatile typeof(word) *)&(word))
-
-// Key of a known flow, in network order. The protocol is in the value, because shorter keys are hashed faster. A TCP
-// and a UDP flow with equal addresses and ports therefore share an entry.
-struct flow_key4 {
-  __u32 source, destination, ports;
-};
-struct flow_key6 {
-  __u32 source[4], destination[4], ports;
-};
-
-struct flow {
-  __u32 protocol;
-  __u32 vip, dip, entry; // indexes into the tables
-  __u32 vip_epoch, dip_epoch, entry_epoch;
-  __u32 map_epoch; // 0: the flow has an entry. Otherwise a Maglev table selected its DIP; pool changes invalidate it
-  __u32 hash;      // selects the outer source port and flow label
-  __u32 checked;   // `shared.changes` when the epochs were last compared
-};
 
 // Key of a flow in the pipeline's flow table, in host order. `hash` is the flow hash.
 struct flow_id {
@@ -50,40 +33,41 @@ struct flow_id {
 // An entry of that table: one cache line. `mux/dataplane/flow-record.ts` explains the fields.
 struct flow_record {
   struct flow_id id;
-  __u32 member, generation, seen, next, previous, queue, packets, redirected;
+  __u32 member, generation, seen, next, previous, queue, packets, seen_by_kernel;
 };
 _Static_assert(sizeof(struct flow_record) == 64, "RECORD_SHIFT");
 #define MEMBER_BITS 0x3fffff
+#define CLASS_SHIFT 22
+#define CLASS_BITS 0x3f
 #define HAS_SUCCESSOR (1 << 29)
+#define HANDED_OVER (1 << 30)
 
 // Where a flow goes: to a member of a pool while that has this generation, or to the DIP of an inbound NAT port if
 // `dip_id` is not 0. `opening`: sequence number of its first segment.
 struct binding {
   __u32 member, generation, dip_id, idle_class, opening;
 };
-// A flow that the pipeline has not handed over, see `mux-choose.h`. It lives for `lifetime` after `seen`, and while
-// `epoch` is `shared.young_epoch`. Times are in ms of the pipeline's clock.
+// A flow that has not been handed over, see `mux-young.h`.
 struct young {
-  struct binding binding;
-  __u32 seen, lifetime, reported, epoch;
+  __u32 check, place, member, generation, seen;
+};
+struct young_bucket {
+  struct young flows[YOUNG_IN_BUCKET];
+  __u32 unused;
 };
 
-// The pipeline writes `epoch` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
+// The pipeline writes `is_watched` and `drop` (share of packets to drop, out of 2^31) into the copy of each queue.
 struct vip {
-  __u32 epoch, drop, unused[2];
+  __u32 is_watched, drop, unused[2];
   __u64 packets, bytes;
 };
 // The pipeline writes this, in host order. `longest` is the maximum length in bytes of an inner packet that fits the
 // path. Packets of up to `longest_udp` bytes take the tunnel in UDP, and longer ones IP-in-IP.
 struct dip {
-  __u32 locator[4], epoch, longest, is_ipv6, longest_udp, route, unused;
+  __u32 locator[4], is_watched, longest, is_ipv6, longest_udp, route, unused;
 };
 struct dip_traffic {
   __u64 packets, bytes;
-};
-struct entry {
-  __u32 epoch; // odd: the pipeline has handed the flow over, and need not hear of its packets
-  __u32 seen;  // the pipeline's clock at the flow's last packet
 };
 
 // How a packet leaves, see `hop-table.ts`. Packets of a hop without one of these bits are for the pipeline.
@@ -101,12 +85,10 @@ struct route {
 // Tables that select the DIP of a flow. Addresses are in host order.
 struct vip_address {
   __u32 address[4];
-  __u32 id; // 0: free
+  __u32 id; // 0: free; VIP_REMOVED: free, but a search goes on
   __u32 vip, unused[2];
 };
-struct vip_bucket {
-  struct vip_address vips[VIPS_IN_BUCKET];
-};
+#define VIP_REMOVED 0xffffffff
 // Kinds of records in the table of ports, with their `id`, the low bits of their `key`, and their `target`.
 enum port_kind {
   RULE_PORT = 1 << 24,  // VIP; protocol << 16 | port; index in `pools`
@@ -124,7 +106,7 @@ struct port {
   enum port_kind key; // 0: free
   struct owner owner;
 };
-// `spilled`: number of records that have found no room.
+// `spilled`: number of records that have found no room here, and lie in a later bucket or in none.
 struct port_bucket {
   __u32 spilled, unused[3];
   struct port ports[PORTS_IN_BUCKET];
@@ -163,57 +145,57 @@ struct queue {
   __u64 unused[5];                 // fills the cache line
 };
 struct sample {
-  __u32 source[4], destination[4], ports, protocol, vip, dip, bytes, tcp_flags, unused[2];
+  __u32 source[4], vip_id, unused;
 };
 
 struct shared {
   __u32 now;                 // the pipeline's clock, ms modulo 2^32
-  __u32 map_epoch;           // never 0
   __u32 socket_packet_bytes; // maximum length of an IP packet that fits the frame of an AF_XDP socket
   __u32 agent_interface;     // index of the interface at which the Host Agent of this server takes tunnel packets
-  __u32 balances;            // 0: the pipeline gets all packets that have no known flow
+  __u32 balances;            // 0: the pipeline gets all packets
   __u32 hash_key[2];         // of the flow hash
-  __u32 changes;             // the pipeline changes this after `now` or an epoch; never 0
+  __u32 is_capturing;        // 1: the pipeline gets the packets of watched VIPs and DIPs, and those that begin flows
   __u32 interface;           // index of the MUX's interface
   struct macs macs;          // its hardware address, twice
-  __u32 failed;              // number of packets to which the kernel could not add an outer header
   __u32 is_changing;         // 1: the pipeline is in the middle of a change of the tables
   __u32 second_chance;       // 1: hosts pass on segments that they do not know
   __u32 young_epoch;
+  __u32 unused[2];    // the fields below change under load, and get another cache line
+  __u32 failed;       // number of packets to which the kernel could not add an outer header
   __u32 moves;        // number of entries that have moved to another bucket of the flow table
   __s32 relay_credit; // number of packets without an owner that the pipeline would still relay to other MUXes
-  __u32 unused[14];
+  __u32 padding[13];
   __u32 lifetimes[IDLE_CLASSES]; // in ms; the first is that of untrusted flows
   struct queue queues[QUEUES];
-  struct sample samples[QUEUES][SAMPLES];
 } shared;
 
-// The process that loads the programs sets the sizes. It multiplies that of `new_flows` by the number of queues.
-SHARED_ARRAY(vips, struct vip, 1); // [queue * vip_count + vip]
+// The process that loads the programs sets the sizes. It multiplies the last two by the number of queues.
+SHARED_ARRAY(vips, struct vip, 1); // [of_queue(queue, vip)]
 SHARED_ARRAY(dips, struct dip, 1);
 SHARED_ARRAY(routes, struct route, 1);
-SHARED_ARRAY(dip_traffic, struct dip_traffic, 1); // [queue * dip_count + dip]
-SHARED_ARRAY(entries, struct entry, 1);
+SHARED_ARRAY(dip_traffic, struct dip_traffic, 1); // [of_queue(queue, dip)]
 SHARED_ARRAY(flow_records, struct flow_record, 1);
-SHARED_ARRAY(flow_buckets, struct two_words, 1); // record + 1; 0: empty
-SHARED_ARRAY(vip_buckets, struct vip_bucket, 1);
+SHARED_ARRAY(flow_buckets, struct two_words, 1); // 0: empty; else the high bits of the flow's place, and record + 1
+SHARED_ARRAY(young_buckets, struct young_bucket, 1);
+SHARED_ARRAY(vip_addresses, struct vip_address, 1);
 SHARED_ARRAY(port_buckets, struct port_bucket, 1);
 SHARED_ARRAY(pools, struct pool, 1);
 SHARED_ARRAY(maglev, struct two_words, 1);                    // the member of each slot of all tables
 SHARED_ARRAY(members, struct two_words, 1);                   // the index in `dips` of each member; -1: it has no host
 SHARED_ARRAY(generations, struct two_words, 1);               // of each member: for TCP, and for other protocols
 SHARED_ARRAY(new_flows, struct new_flow, NEW_FLOWS_OF_QUEUE); // [queue][kind][number % NEW_FLOWS]
-LRU_MAP(flows4, struct flow_key4, struct flow, 1);
-LRU_MAP(flows6, struct flow_key6, struct flow, 1);
-LRU_MAP(young_flows, struct flow_id, struct young, YOUNG_FLOWS);
+SHARED_ARRAY(samples, struct sample, SAMPLES);                // [queue][number % SAMPLES]
 
 volatile const __u32 own_address = 0;      // outer IPv4 source, in network order
 volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise
-volatile const __u32 vip_count = 1, dip_count = 1;
-volatile const __u32 no_entry = 0; // index in `entries` of flows without an entry
-volatile const __u32 vip_bucket_mask = 0, port_bucket_mask = 0, flow_bucket_mask = 0;
+volatile const __u32 vip_address_mask = 0, port_bucket_mask = 0, flow_bucket_mask = 0, young_bucket_mask = 0;
 volatile const __u32 queue_mask = 0;      // number of queues in use, less one
 volatile const __u32 reorders_stores = 0; // 1: other processors may see the stores of this one in another order
+
+// Index of a slot's copy for one queue. It does not depend on the number of slots, and queues share no cache line.
+static __always_inline __u32 of_queue(__u32 queue, __u32 slot) {
+  return (slot & -QUEUE_BLOCK) * (queue_mask + 1) + queue * QUEUE_BLOCK + (slot & (QUEUE_BLOCK - 1));
+}
 
 // Counts a record that has just been written. The pipeline must not see the count before the record.
 static __always_inline void publish(__u64 *count) {

@@ -32,6 +32,10 @@ export class TcPort implements MuxPort {
     this.#socket = new PacketSocket({ interface: link, frames: FRAMES, filter });
   }
 
+  set filter(program: number) {
+    this.#socket.filter = program;
+  }
+
   start(arrived: () => void): void {
     this.#stopWaiting = onReadable(this.#socket.fd, arrived);
   }

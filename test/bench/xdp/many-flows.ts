@@ -1,20 +1,19 @@
 /**
- * Runs the MUX's XDP program on packets of many flows in a scattered order, with tables of the default sizes. The
+ * Runs the MUX's XDP program on packets of many flows in a scattered order, beside a million open ones. The
  * program changes the source address of the packet with each repetition (`mux/kernel/bpf/measure.h`).
  */
 import { assert } from "../../../lib/core/assert.js";
-import type { DipId, IpAddress, Ipv4, LogIndex, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { Ipv4, LogIndex } from "../../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
-import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { runXdp } from "../../../lib/linux/bpf/bpf.js";
 import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { buildTcpPacket, buildUdpPacket } from "../../../lib/packet/build.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_SYN } from "../../../lib/packet/tcp.js";
 import { NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
 import { createMuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
-import { ETHERNET, MUX, REPEAT, TO_SENDER, VIP, XDP_TX } from "./programs.js";
+import { largestSizes, smallestSizes } from "../../../mux/dataplane/table-sizes.js";
+import { ETHERNET, ITEMS, MEASURED, MUX, REPEAT, SNAT_PORT, TO_SENDER, VIP, XDP_TX } from "./programs.js";
 
 const KNOWN_BITS = 20;
 const KNOWN_FLOWS = 2 ** KNOWN_BITS;
@@ -27,45 +26,20 @@ const BEGUN_AT_ONCE = 512;
 const IDENTIFICATION_AT = 18;
 const TCP_CHECKSUM_AT = 50;
 const UDP_CHECKSUM_AT = 40;
-const SNAT_PORT = 10_320;
-
-const [vipId, poolId] = [1 as VipId, 1 as PoolId];
-const DIPS = Array.from({ length: 100 }, (_, at) => (at + 1) as DipId);
-const ITEMS: readonly MuxItem[] = [
-  { kind: "site", hashKey: Uint8Array.of(0, 1, 2, 3, 4, 5, 6, 7) },
-  { kind: "vip", vipId, address: "203.0.113.10" as IpAddress, announced: true },
-  { kind: "rule", vipId, protocol: PROTOCOL_TCP, port: 80, poolId },
-  { kind: "rule", vipId, protocol: PROTOCOL_UDP, port: 53, poolId },
-  { kind: "snat", vipId, protocol: PROTOCOL_UDP, range: SNAT_PORT / 8, dipId: 1 as DipId },
-  { kind: "pool", poolId, maxMembers: DIPS.length, members: DIPS.map((dipId) => ({ dipId, weight: 1 })) },
-  ...DIPS.map((dipId): MuxItem => ({ kind: "dip", dipId, locator: `10.0.0.${dipId}` as IpAddress })),
-];
 
 /** Nanoseconds per packet for each run. All packets but the known ones come from a new source each. */
 export type FlowTimes = Readonly<Record<"known" | "syns" | "datagrams" | "answers", number[]>>;
 
 /** Needs root. */
 export function measureManyFlows(runs: number): FlowTimes {
-  const program = new MuxProgram({
-    address: MUX,
-    addressIpv6: null,
-    queueCount: 1,
-    isMeasured: true,
-    vipCount: LAYOUT.vips,
-    dipCount: LAYOUT.dips,
-    entryCount: LAYOUT.trustedFlows + LAYOUT.untrustedFlows + 1,
-    ruleCount: LAYOUT.rules,
-    rangeCount: LAYOUT.snatRanges,
-    poolCount: LAYOUT.pools,
-    memberCount: LAYOUT.members,
-    flows: KNOWN_FLOWS + 65_536, // the kernel displaces flows before its table is quite full
-  });
+  const largest = largestSizes(LAYOUT);
+  const program = new MuxProgram({ ...MEASURED, largest, sizes: { ...smallestSizes(largest), flows: largest.flows } });
   program.hops.set(NO_ROUTE, [TO_SENDER]);
   const mux = createMuxDataplane({ address: MUX, kernel: program, layout: LAYOUT });
   mux.tables.apply({ kind: "snapshot", items: ITEMS }, 1 as LogIndex);
   const nothing = new PacketBatch();
   let nowMs = 0;
-  /** Lets the pipeline read the records of new flows. Each known flow is then checked again, as in a running MUX. */
+  /** Lets the pipeline read the records of new flows. Its clock moves, as in a running MUX. */
   const elapse = (): void => mux.process(nothing, ++nowMs, nothing);
   /** Continues with the flow after the last one of this frame. */
   const run = (frame: Uint8Array, packets: number): number => {
@@ -89,7 +63,6 @@ export function measureManyFlows(runs: number): FlowTimes {
       elapse();
     }
     assert(mux.telemetry.gauges().entries["flows-trusted"] === KNOWN_FLOWS, "all connections are open");
-    run(frames.known, KNOWN_FLOWS); // their third packet makes them known flows
     for (let round = 0; round < runs; round++)
       for (const kind of Object.keys(frames) as (keyof FlowTimes)[]) {
         elapse();

@@ -2,58 +2,47 @@
 import { describe, expect, it } from "vitest";
 import type { PoolId, VipId } from "../../../lib/core/brands.js";
 import { PacketBatch, UNFINISHED_WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
-import type { MuxChange, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
+import type { MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
 import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
-import { flowMemory } from "../../../mux/dataplane/flow-record.js";
+import { MEMBER, SEEN_BY_KERNEL } from "../../../mux/dataplane/flow-record.js";
+import { HANDED_OVER } from "../../../mux/dataplane/flow-table.js";
+import { largestSizes, mapBytes, QUEUE_BLOCK, type TableSizes } from "../../../mux/dataplane/table-sizes.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
-import { KERNEL_LAYOUT, type KernelMemory, NEW_FLOWS_PER_QUEUE } from "../../../mux/dataplane/kernel-memory.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "../../../mux/dataplane/kernel-memory.js";
 import { KernelTables } from "../../../mux/dataplane/kernel-tables.js";
 import { BOTH_FORMATS, GRE_IN_UDP, IP_IN_IP } from "../../../lib/packet/tunnel.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { tcp } from "../../packet/packet-kit.js";
-import { dipItem, MuxBench, remove, ruleItem, SITE, SMALL_LAYOUT, snatItem, upsert, VIP, vipItem } from "./mux-kit.js";
+import { MuxBench, remove, ruleItem, SITE, SMALL_LAYOUT, upsert, VIP, vipItem } from "./mux-kit.js";
 
 const QUEUES = 2;
 const {
   vip: VIP_WORDS,
   dip: DIP_WORDS,
-  entry: ENTRY,
   queue: QUEUE,
   shared: SHARED,
   dip_traffic: TRAFFIC,
-  new_flow: NEW_FLOW,
-  vip_address: VIP_ADDRESS,
   pool: POOL,
 } = KERNEL_LAYOUT;
 
-function memory(): KernelMemory {
-  const entryCount = SMALL_LAYOUT.trustedFlows + SMALL_LAYOUT.untrustedFlows + 1;
-  const [vipCount, dipCount] = [SMALL_LAYOUT.vips, SMALL_LAYOUT.dips];
-  const words = (count: number): ArrayBuffer => new ArrayBuffer(count * 4);
+function memory(changes: Partial<TableSizes> = {}): KernelMemory {
+  const sizes = { ...largestSizes({ ...MUX_LAYOUT, ...SMALL_LAYOUT }), ...changes };
+  const arrays = Object.entries(mapBytes(sizes, QUEUES)).map(([name, bytes]) => [name, new ArrayBuffer(bytes)]);
+  const shared = new ArrayBuffer(SHARED.words * 4);
   return {
     queueCount: QUEUES,
-    vipCount,
-    dipCount,
-    entryCount,
-    shared: words(SHARED.words),
-    vips: words(VIP_WORDS.words * vipCount * QUEUES),
-    dips: words(DIP_WORDS.words * dipCount),
-    dipTraffic: words(TRAFFIC.words * dipCount * QUEUES),
-    entries: words(ENTRY.words * entryCount),
-    newFlows: words(NEW_FLOW.words * NEW_FLOWS_PER_QUEUE * 2 * QUEUES),
-    vipBuckets: words(VIP_ADDRESS.words * 8 * 8),
-    portBuckets: new ArrayBuffer(MUX_BPF.structs.port_bucket.sizeof * 8),
-    ...flowMemory(entryCount - 1),
-    pools: words(POOL.words * SMALL_LAYOUT.pools),
-    maglev: words(65_536),
-    members: words(MUX_LAYOUT.members),
-    generations: words(MUX_LAYOUT.members * 2),
-    youngFlows: { get: () => false, delete: () => undefined },
+    sizes,
+    shared,
+    arrays: Object.fromEntries(arrays) as KernelMemory["arrays"],
     ordered: Atomics,
   };
 }
+
+/** The first entry of the flow table. */
+const firstRecord = (kernel: KernelMemory): Int32Array => new Int32Array(kernel.arrays.flow_records);
+const isHandedOver = (kernel: KernelMemory): boolean => (firstRecord(kernel)[MEMBER]! & HANDED_OVER) !== 0;
 
 const count = (buffer: ArrayBuffer, word: number, value: bigint): void => {
   new BigUint64Array(buffer)[word / 2] = value;
@@ -63,10 +52,10 @@ describe("packets that the kernel has forwarded", () => {
   it("are in the counters of the MUX, its VIPs and its DIPs, over all queues and beyond 32 bits", () => {
     const kernel = memory();
     const bench = new MuxBench(SITE, { kernel });
-    const ofQueue1 = SMALL_LAYOUT.vips * VIP_WORDS.words;
-    count(kernel.vips, VIP_WORDS.packets, 5n);
-    count(kernel.vips, ofQueue1 + VIP_WORDS.packets, 2n ** 33n);
-    count(kernel.dipTraffic, TRAFFIC.packets, 7n);
+    const ofQueue1 = QUEUE_BLOCK * VIP_WORDS.words;
+    count(kernel.arrays.vips, VIP_WORDS.packets, 5n);
+    count(kernel.arrays.vips, ofQueue1 + VIP_WORDS.packets, 2n ** 33n);
+    count(kernel.arrays.dip_traffic, TRAFFIC.packets, 7n);
     count(kernel.shared, SHARED.queues + QUEUE.packets, 10n);
     count(kernel.shared, SHARED.queues + QUEUE.bytes, 1_000n);
     count(kernel.shared, SHARED.queues + QUEUE.outer_bytes, 260n);
@@ -81,42 +70,24 @@ describe("packets that the kernel has forwarded", () => {
   it("stay with their VIP when another one takes its place", () => {
     const kernel = memory();
     const bench = new MuxBench([vipItem(1, VIP)], { kernel });
-    count(kernel.vips, VIP_WORDS.packets, 5n);
+    count(kernel.arrays.vips, VIP_WORDS.packets, 5n);
     bench.change(remove("vip/1"));
     bench.change(upsert(vipItem(2, VIP)));
     expect(bench.mux.telemetry.counters().vips.get(2 as VipId)!.packets).toBe(0);
-    count(kernel.vips, VIP_WORDS.packets, 6n);
+    count(kernel.arrays.vips, VIP_WORDS.packets, 6n);
     expect(bench.mux.telemetry.counters().vips.get(2 as VipId)!.packets).toBe(1);
-  });
-
-  it("come back to the pipeline while their VIP is captured", () => {
-    const kernel = memory();
-    const bench = new MuxBench(SITE, { kernel });
-    const send = (): void => {
-      for (let packet = 0; packet < 12; packet++) bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "A"));
-    };
-    bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "S"));
-    const epoch = (): number => new Int32Array(kernel.vips)[VIP_WORDS.epoch]!;
-    const before = epoch();
-    bench.mux.watch([{ vip: addressWords(VIP), dipIds: new Set(), locators: [], isAll: false }]);
-    expect(epoch(), "the kernel's flows of the VIP are no longer valid").toBe(before + 1);
-    send();
-    expect(bench.mux.known!.ipv4.count).toBe(0);
-    bench.mux.watch([]);
-    send();
-    expect(bench.mux.known!.ipv4.count).toBeGreaterThan(0);
   });
 
   it("keep a flow in the flow table as long as the kernel sees its packets", () => {
     const kernel = memory();
     const bench = new MuxBench(SITE, { kernel });
     bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "S"));
-    for (let packet = 0; packet < 6; packet++) bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "A"));
-    expect(bench.mux.known!.ipv4.count).toBe(1);
+    bench.send(tcp("198.51.100.7:40000", `${VIP}:80`, "A"));
+    expect(isHandedOver(kernel)).toBe(true);
     const flows = (): number => bench.mux.telemetry.gauges().flows;
     for (let minute = 0; minute < 30; minute++) {
       bench.elapse(60_000);
-      new Int32Array(kernel.entries)[ENTRY.seen] = new Int32Array(kernel.shared)[SHARED.now]!;
+      firstRecord(kernel)[SEEN_BY_KERNEL] = new Int32Array(kernel.shared)[SHARED.now]!;
     }
     expect(flows()).toBe(1);
     bench.elapse(239_000);
@@ -126,34 +97,14 @@ describe("packets that the kernel has forwarded", () => {
   });
 });
 
-describe("flows for the kernel", () => {
-  it("exclude those with unfinished checksums", () => {
-    const bench = new MuxBench(SITE, { kernel: memory() });
-    const [batch, out] = [new PacketBatch(), new PacketBatch()];
-    for (let packet = 0; packet < 100; packet++)
-      batch.append(tcp("198.51.100.7:40000", `${VIP}:80`, "A"), UNFINISHED_WIRE_LINK);
-    bench.mux.process(batch, 1, out);
-    expect([out.count, bench.mux.known!.ipv4.count]).toEqual([100, 0]);
-  });
-
-  it("stay there until something that they depend on changes", () => {
-    const kernel = memory();
-    const bench = new MuxBench(SITE, { kernel });
-    const epochs = (): readonly number[] => [
-      new Int32Array(kernel.vips)[VIP_WORDS.epoch]!,
-      ...[0, 1, 2, 3].map((slot) => new Int32Array(kernel.dips)[slot * DIP_WORDS.words + DIP_WORDS.epoch]!),
-    ];
-    const changed = (...changes: readonly MuxChange[]): readonly boolean[] => {
-      const before = epochs();
-      bench.change(...changes);
-      return epochs().map((epoch, index) => epoch !== before[index]);
-    };
-    expect(changed(upsert(snatItem(1, 2_000, 2))), "a SNAT grant").toEqual([false, false, false, false, false]);
-    expect(changed(remove("snat/1/6/2000")), "its return").toEqual([false, false, true, false, false]);
-    expect(changed(upsert(dipItem(4, "10.9.9.9"))), "a DIP that moves").toEqual([false, false, false, false, true]);
-    expect(changed(upsert(ruleItem(1, 0))), "an all-port rule").toEqual([true, false, false, false, false]);
-    expect(changed(upsert(snatItem(1, 2_000, 2))), "a grant that it had").toEqual([true, false, false, false, false]);
-  });
+it("a flow with unfinished checksums is not handed over", () => {
+  const kernel = memory();
+  const bench = new MuxBench(SITE, { kernel });
+  const [batch, out] = [new PacketBatch(), new PacketBatch()];
+  for (const flags of ["S", "A", "A"])
+    batch.append(tcp("198.51.100.7:40000", `${VIP}:80`, flags), UNFINISHED_WIRE_LINK);
+  bench.mux.process(batch, 1, out);
+  expect([out.count, isHandedOver(kernel)]).toEqual([3, false]);
 });
 
 it("the kernel forwards packets up to the path MTU of each DIP", () => {
@@ -165,19 +116,21 @@ it("the kernel forwards packets up to the path MTU of each DIP", () => {
   tables.putDip(0, near, false, IP_IN_IP);
   tables.putDip(1, far, true, IP_IN_IP);
   const longest = (): number[] =>
-    [0, 1].map((slot) => new Int32Array(kernel.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest]!);
+    [0, 1].map((slot) => new Int32Array(kernel.arrays.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest]!);
   expect(longest()).toEqual([1_480, 1_460]);
   paths.onChange!(far[0]!, far[1]!, far[2]!, far[3]!, 1_400);
   expect(longest()).toEqual([1_480, 1_360]);
   tables.setFormats(0, BOTH_FORMATS);
   tables.setFormats(1, GRE_IN_UDP);
   expect(longest()).toEqual([1_480, 1_348]);
-  const inUdp = [0, 1].map((slot) => new Int32Array(kernel.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest_udp]);
+  const inUdp = [0, 1].map(
+    (slot) => new Int32Array(kernel.arrays.dips)[slot * DIP_WORDS.words + DIP_WORDS.longest_udp],
+  );
   expect(inUdp).toEqual([1_468, 1_348]);
 });
 
 it("a pool that found no room at first leaves with its rules", () => {
-  const kernel = { ...memory(), pools: new ArrayBuffer(POOL.words * 4) }; // room for one pool
+  const kernel = memory({ pools: 1 });
   const balancer = new KernelBalancer(kernel);
   const ofPool = (port: number, poolId: number): MuxRuleItem => ruleItem(1, port, 6, poolId) as MuxRuleItem;
   const pool = {
@@ -192,7 +145,7 @@ it("a pool that found no room at first leaves with its rules", () => {
   balancer.removeRule(ofPool(80, 1));
   balancer.putRule(ofPool(443, 2), 1, false);
   balancer.putPool(pool);
-  const record = new Int32Array(kernel.pools);
+  const record = new Int32Array(kernel.arrays.pools);
   const slots = (): number => (record[POOL.table] === MUX_BPF.enums.pool_table.NO_TABLE ? 0 : record[POOL.slots]!);
   expect(slots()).toBe(3);
   balancer.removePool(2);
@@ -210,7 +163,7 @@ it("a pool that found no room at first leaves with its rules", () => {
 });
 
 it("a pool whose table grows gets a new place, and leaves the tables of others as they are", () => {
-  const kernel = { ...memory(), maglev: new ArrayBuffer(4 * 300_000) };
+  const kernel = memory({ maglev: 300_000 });
   const balancer = new KernelBalancer(kernel);
   const put = (poolId: number, size: number, count: number): readonly number[] => {
     const slots = Uint16Array.from({ length: size }, (_, slot) => slot % count);
@@ -219,8 +172,8 @@ it("a pool whose table grows gets a new place, and leaves the tables of others a
     return Array.from(slots, (at) => members[at]!);
   };
   const table = (index: number): string => {
-    const record = new Int32Array(kernel.pools, index * POOL.words * 4);
-    return new Int32Array(kernel.maglev, record[POOL.first]! * 4, record[POOL.slots]).join();
+    const record = new Int32Array(kernel.arrays.pools, index * POOL.words * 4);
+    return new Int32Array(kernel.arrays.maglev, record[POOL.first]! * 4, record[POOL.slots]).join();
   };
   put(1, 16_381, 100);
   const [other, grown] = [put(2, 127, 1), put(1, 262_147, 5_000)];

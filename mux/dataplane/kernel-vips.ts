@@ -1,0 +1,83 @@
+/**
+ * The VIPs by address, for the kernel's program (`find_vip` in `mux/kernel/bpf/balance.h`): open addressing in shared
+ * memory. A record never moves and becomes valid with its id, so the program does not miss one that stays.
+ */
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
+
+const VIP = KERNEL_LAYOUT.vip_address;
+const PROBES_MAX = 32;
+/** Id of a record that is free, and at which a search goes on. */
+const REMOVED = -1;
+
+export class KernelVips {
+  readonly #ordered: KernelMemory["ordered"];
+  readonly #words: Int32Array;
+  #mask: number;
+  /** All VIPs by address, also those that have found no room. Their packets are for the pipeline. */
+  readonly #all = new Map<string, readonly [address: AddressWords, vipId: number, slot: number]>();
+
+  constructor({ arrays, sizes, ordered }: KernelMemory) {
+    this.#ordered = ordered;
+    this.#words = new Int32Array(arrays.vip_addresses);
+    this.#mask = sizes.vipAddresses - 1;
+  }
+
+  get size(): number {
+    return this.#all.size;
+  }
+
+  put(address: AddressWords, vipId: number, slot: number): void {
+    this.remove(address);
+    this.#all.set(address.join(), [address, vipId, slot]);
+    this.#add(address, vipId, slot);
+  }
+
+  remove(address: AddressWords): void {
+    if (!this.#all.delete(address.join())) return;
+    const hasAddress = (at: number): boolean => address.every((word, index) => this.#words[at + index] === word);
+    let place = this.#find(address, (each) => this.#isUsed(each) && hasAddress(this.#at(each) + VIP.address));
+    if (place === NOT_FOUND) return;
+    this.#words[this.#at(place) + VIP.id] = REMOVED;
+    for (; this.#idAt(place) === REMOVED && this.#idAt(place + 1) === 0; place--)
+      this.#words[this.#at(place) + VIP.id] = 0;
+  }
+
+  /** Writes the table again with this many places. The program must not read it meanwhile. */
+  resize(places: number): void {
+    if (places === this.#mask + 1) return;
+    this.#words.fill(0, 0, places * VIP.words);
+    this.#mask = places - 1;
+    for (const vip of this.#all.values()) this.#add(...vip);
+  }
+
+  #add(address: AddressWords, vipId: number, slot: number): void {
+    const place = this.#find(address, (each) => !this.#isUsed(each));
+    if (place === NOT_FOUND) return;
+    const at = this.#at(place);
+    this.#words.set(address, at + VIP.address);
+    this.#words[at + VIP.vip] = slot;
+    this.#ordered.store(this.#words, at + VIP.id, vipId);
+  }
+
+  /** Returns the first place in the search for this address that passes the test, or `NOT_FOUND`. */
+  #find(address: AddressWords, test: (place: number) => boolean): number {
+    const home = mixWords(address[0], address[1], address[2], address[3]) & this.#mask;
+    for (let place = home; place < home + PROBES_MAX; place++) if (test(place)) return place;
+    return NOT_FOUND;
+  }
+
+  #at(place: number): number {
+    return (place & this.#mask) * VIP.words;
+  }
+
+  #idAt(place: number): number {
+    return this.#words[this.#at(place) + VIP.id]!; // masked
+  }
+
+  #isUsed(place: number): boolean {
+    return this.#idAt(place) !== 0 && this.#idAt(place) !== REMOVED;
+  }
+}

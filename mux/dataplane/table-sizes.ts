@@ -1,0 +1,140 @@
+/**
+ * [pure] Sizes of the tables that a MUX shares with its programs in the kernel. The kernel commits all memory of a table
+ * at once, so each begins small and follows its use:
+ *
+ *     more than half in use, or less than a sixteenth -> four times its use, as a power of two
+ *
+ * The tables of the configuration grow up to the MUX's layout. The flow table gets the memory that they leave.
+ */
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { flowBucketsFor, type MuxLayout } from "../../lib/dataplane/layouts.js";
+
+/** Numbers of records. */
+export interface TableSizes {
+  readonly vips: number;
+  readonly dips: number;
+  readonly routes: number;
+  readonly pools: number;
+  readonly members: number;
+  /** Slots of all Maglev tables together. */
+  readonly maglev: number;
+  readonly vipAddresses: number;
+  readonly portBuckets: number;
+  readonly flows: number;
+  readonly youngBuckets: number;
+}
+
+type Table = keyof TableSizes;
+
+/** `QUEUE_BLOCK` in `mux.h`. */
+export const QUEUE_BLOCK = 64;
+/** Number of routes. */
+export const ROUTES = 16_384;
+/** Mean number of records in a bucket of ports at which their table is full. A bucket has room for seven. */
+export const PORTS_PER_BUCKET = 4;
+/** Number of places in `vipAddresses` that count as used for each VIP. Searches then stay short. */
+export const PLACES_PER_VIP = 2;
+
+/** Enough for a few dozen VIPs and 4,000 flows. The kernel remembers 98,304 young flows. */
+const SMALLEST: TableSizes = {
+  vips: 128,
+  dips: 256,
+  routes: 128,
+  pools: 256,
+  members: 1_024,
+  maglev: 131_072,
+  vipAddresses: 256,
+  portBuckets: 256,
+  flows: 8_192,
+  youngBuckets: 32_768,
+};
+const TABLES = Object.keys(SMALLEST) as readonly Table[];
+/** New flows to pools beyond these slots are left to the pipeline. */
+const MAGLEV_SLOTS = 4_194_304;
+
+const powerOfTwo = (least: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(least)));
+const inBlocks = (count: number): number => Math.ceil(count / QUEUE_BLOCK) * QUEUE_BLOCK;
+const each = (sizeOf: (table: Table) => number): TableSizes =>
+  Object.fromEntries(TABLES.map((table) => [table, sizeOf(table)])) as Record<Table, number>;
+
+export const largestSizes = (layout: MuxLayout): TableSizes => ({
+  vips: inBlocks(layout.vips),
+  dips: inBlocks(layout.dips),
+  routes: ROUTES,
+  pools: layout.pools,
+  members: layout.members,
+  maglev: MAGLEV_SLOTS,
+  vipAddresses: powerOfTwo(2 * PLACES_PER_VIP * layout.vips),
+  portBuckets: powerOfTwo((layout.rules + layout.nats + layout.snatRanges + layout.dips) / PORTS_PER_BUCKET),
+  flows: layout.trustedFlows + layout.untrustedFlows,
+  youngBuckets: SMALLEST.youngBuckets,
+});
+
+export const smallestSizes = (largest: TableSizes): TableSizes =>
+  each((table) => Math.min(SMALLEST[table], largest[table]));
+
+const { maps, lengths } = MUX_BPF;
+
+/** Numbers of entries of the BPF maps. */
+export function mapEntries(sizes: TableSizes, queueCount: number) {
+  const pairs = (words: number): number => Math.ceil(words / lengths.two_words.word);
+  return {
+    vips: sizes.vips * queueCount,
+    dips: sizes.dips,
+    dip_traffic: sizes.dips * queueCount,
+    routes: sizes.routes,
+    pools: sizes.pools,
+    members: pairs(sizes.members),
+    generations: sizes.members,
+    maglev: pairs(sizes.maglev),
+    vip_addresses: sizes.vipAddresses,
+    port_buckets: sizes.portBuckets,
+    flow_records: sizes.flows,
+    flow_buckets: pairs(flowBucketsFor(sizes.flows)),
+    young_buckets: sizes.youngBuckets,
+    new_flows: queueCount * maps.new_flows.entries,
+    samples: queueCount * maps.samples.entries,
+  } as const;
+}
+
+export type MapName = keyof ReturnType<typeof mapEntries>;
+
+/** Sizes of the BPF maps in bytes. */
+export function mapBytes(sizes: TableSizes, queueCount: number): Readonly<Record<MapName, number>> {
+  const all = Object.entries(mapEntries(sizes, queueCount)) as [MapName, number][];
+  const bytes = all.map(([name, entries]) => [name, entries * maps[name].valueBytes]);
+  return Object.fromEntries(bytes) as Record<MapName, number>;
+}
+
+export const totalBytes = (sizes: TableSizes, queueCount: number): number =>
+  Object.values(mapBytes(sizes, queueCount)).reduce((sum, bytes) => sum + bytes);
+
+export interface SizeLimits {
+  readonly largest: TableSizes;
+  readonly queueCount: number;
+  /** Maximum size of all tables together in bytes. It limits only the flow table. */
+  readonly bytesMax: number;
+}
+
+/** Returns the largest flow table that the limits allow beside the other tables of `sizes`. */
+export function flowsMax(sizes: TableSizes, { largest, queueCount, bytesMax }: SizeLimits): number {
+  let flows = largest.flows;
+  while (flows > SMALLEST.flows && totalBytes({ ...sizes, flows }, queueCount) > bytesMax)
+    flows = powerOfTwo(flows) / 2;
+  return flows;
+}
+
+/** Returns the sizes for this use. The flow table does not give up room that is in use. */
+export function fittingSizes(sizes: TableSizes, used: TableSizes, limits: SizeLimits): TableSizes {
+  const smallest = smallestSizes(limits.largest);
+  const fitting = each((table) => {
+    const fits = 2 * used[table] <= sizes[table] && 16 * used[table] >= sizes[table];
+    const size = Math.max(smallest[table], Math.min(powerOfTwo(4 * used[table]), limits.largest[table]));
+    return fits ? sizes[table] : size;
+  });
+  return { ...fitting, flows: Math.min(fitting.flows, Math.max(sizes.flows, flowsMax(fitting, limits))) };
+}
+
+/** True if no table that becomes smaller would be more than half full. */
+export const canResize = (from: TableSizes, to: TableSizes, used: TableSizes): boolean =>
+  TABLES.every((table) => to[table] >= from[table] || 2 * used[table] <= to[table]);

@@ -1,0 +1,62 @@
+/** The pipeline's access to the young flows of the kernel's program. `mux/kernel/bpf/mux-young.h` explains them. */
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { UNTRUSTED } from "./flow-queues.js";
+import { CLASS_BITS, CLASS_SHIFT, MEMBER_BITS } from "./flow-record.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
+
+const { young: YOUNG, shared: SHARED, new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;
+const BUCKET = inWords(MUX_BPF.structs.young_bucket);
+const IS_CONFIRMED = 1 << 28;
+const IS_PINNED = 1 << 29;
+
+export class YoungFlows {
+  readonly #words: Int32Array;
+  readonly #shared: Int32Array;
+  readonly #mask: number;
+
+  constructor({ arrays, shared, sizes }: KernelMemory) {
+    this.#words = new Int32Array(arrays.young_buckets);
+    this.#shared = new Int32Array(shared);
+    this.#mask = sizes.youngBuckets - 1;
+  }
+
+  forgetAll(): void {
+    this.#shared[SHARED.young_epoch]!++;
+  }
+
+  forget(place: number): void {
+    const at = this.#find(place);
+    if (at !== NOT_FOUND) this.#words[at + YOUNG.place] = ~place;
+  }
+
+  /** Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such young flow. */
+  readDatagrams(place: number, record: Int32Array): boolean {
+    const at = this.#find(place);
+    if (at === NOT_FOUND) return false;
+    const words = this.#words;
+    const shared = this.#shared;
+    const member = words[at + YOUNG.member]!;
+    const generation = words[at + YOUNG.generation]!;
+    const mixed = shared[SHARED.young_epoch]! ^ member ^ ((generation << 16) | (generation >>> 16));
+    if ((words[at + YOUNG.check]! ^ mixed) !== record[NEW_FLOW.id + ID.hash]) return false;
+    const idleClass = (member >>> CLASS_SHIFT) & CLASS_BITS;
+    const isPinned = (member & IS_PINNED) !== 0;
+    record[NEW_FLOW.binding + BINDING.member] = member & MEMBER_BITS;
+    record[NEW_FLOW.binding + BINDING.generation] = generation;
+    record[NEW_FLOW.binding + BINDING.dip_id] = isPinned ? generation : 0;
+    record[NEW_FLOW.binding + BINDING.idle_class] = idleClass;
+    record[NEW_FLOW.now] = shared[SHARED.now]!;
+    const leastMs = (member & IS_CONFIRMED) === 0 ? shared[SHARED.lifetimes + UNTRUSTED]! : 0;
+    const lifetimeMs = Math.max(leastMs, shared[SHARED.lifetimes + idleClass]!);
+    return (shared[SHARED.now]! - words[at + YOUNG.seen]!) >>> 0 < lifetimeMs;
+  }
+
+  #find(place: number): number {
+    const first = (place & this.#mask) * BUCKET.words;
+    for (let at = first; at + YOUNG.words <= first + BUCKET.words; at += YOUNG.words)
+      if (this.#words[at + YOUNG.place] === place) return at;
+    return NOT_FOUND;
+  }
+}

@@ -1,0 +1,139 @@
+/**
+ * Makes the tables of a MUX in the kernel follow their use (`mux/dataplane/table-sizes.ts`). A change takes a few turns
+ * of the event loop, because the kernel verifies each program again:
+ *
+ *     new arrays -> one program after another -> copy the tables, and replace the programs at the interface
+ *
+ * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows wait as young ones.
+ */
+import { isEqual } from "../../lib/core/equal.js";
+import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
+import type { ResizableTables } from "../dataplane/mux-dataplane.js";
+import {
+  canResize,
+  fittingSizes,
+  flowsMax,
+  type SizeLimits,
+  type TableSizes,
+  totalBytes,
+} from "../dataplane/table-sizes.js";
+import type { MuxProgram, Resized } from "./mux-program.js";
+
+const MIB = 2 ** 20;
+/** Time in ms after a change of the sizes before tables may shrink, and before another attempt if it has failed. */
+const SHRINK_AFTER_MS = 10_000;
+const RETRY_MS = 10_000;
+
+/** The programs at the interface. */
+export interface Balancers {
+  /** Their names. */
+  readonly balancers: readonly string[];
+  use(object: BpfObject): void;
+}
+
+export interface GrowthOptions {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly program: MuxProgram;
+  readonly tables: ResizableTables;
+  /** Null: the MUX has no interface at present. */
+  readonly attached: () => Balancers | null;
+  /** Maximum size of all tables in bytes. */
+  readonly bytesMax: number;
+}
+
+export class TableGrowth {
+  readonly #options: GrowthOptions;
+  readonly #limits: SizeLimits;
+  #next: { readonly resized: Resized; readonly timer: Timer } | null = null;
+  #changedAtMs = -Infinity;
+  /** Why the last attempt has failed; null: it has not. */
+  #refusal: string | null = null;
+
+  constructor(options: GrowthOptions) {
+    const { program, bytesMax } = options;
+    this.#options = options;
+    this.#limits = { largest: program.largest, queueCount: program.queueCount, bytesMax };
+  }
+
+  /** Size of all tables in bytes. */
+  get bytes(): number {
+    return totalBytes(this.#options.program.sizes, this.#limits.queueCount);
+  }
+
+  /** Says what is short, if the tables cannot grow as they should. */
+  get warnings(): readonly string[] {
+    const { program, tables, bytesMax } = this.#options;
+    if (this.#refusal !== null) return [`its tables cannot get another size: ${this.#refusal}`];
+    if (!tables.isFull() || program.sizes.flows < flowsMax(program.sizes, this.#limits)) return [];
+    const isCapped = program.sizes.flows < program.largest.flows;
+    const remedy = isCapped ? `raise tableMegabytes, which is ${Math.floor(bytesMax / MIB)}` : "add a MUX";
+    return [
+      `its flow table is full with ${tables.used().flows} flows: further ones may move when a pool changes; ${remedy}`,
+    ];
+  }
+
+  /** Call it with every tick. */
+  look(): void {
+    const { clock, program } = this.#options;
+    if (this.#next !== null) return;
+    const sizes = fittingSizes(program.sizes, this.#used(), this.#limits);
+    if (isEqual(sizes, program.sizes)) {
+      this.#refusal = null;
+      return;
+    }
+    const grows = Object.entries(sizes).some(([table, size]) => size > program.sizes[table as keyof TableSizes]);
+    const pauseMs = this.#refusal === null ? (grows ? 0 : SHRINK_AFTER_MS) : RETRY_MS;
+    if (clock.nowMs() - this.#changedAtMs >= pauseMs) this.#attempt(() => this.#goOn(program.resized(sizes), []));
+  }
+
+  stop(): void {
+    this.#next?.timer.cancel();
+    this.#next?.resized.object.close();
+    this.#next = null;
+  }
+
+  #used(): TableSizes {
+    const { program, tables } = this.#options;
+    return { ...tables.used(), routes: program.hops.end, youngBuckets: program.sizes.youngBuckets / 2 };
+  }
+
+  /** Loads the next program in another turn. `loaded`: names of those that have been loaded. */
+  #goOn(resized: Resized, loaded: readonly string[]): void {
+    const step = (): void => {
+      const name = this.#options.attached()?.balancers.find((each) => !loaded.includes(each));
+      if (name === undefined) return this.#finish(resized);
+      this.#attempt(() => {
+        resized.object.program(name);
+        this.#goOn(resized, [...loaded, name]);
+      });
+    };
+    this.#next = { resized, timer: this.#options.clock.setTimer(0, step) };
+  }
+
+  #attempt(step: () => void): void {
+    try {
+      step();
+    } catch (caught) {
+      this.stop();
+      this.#changedAtMs = this.#options.clock.nowMs();
+      this.#refusal = caught instanceof Error ? caught.message : String(caught);
+      this.#options.log.warn("the tables cannot get another size", { reason: this.#refusal });
+    }
+  }
+
+  /** A failure ends the process, because its tables would no longer be those of the programs. */
+  #finish(resized: Resized): void {
+    const { clock, log, program, tables, attached } = this.#options;
+    if (!canResize(program.sizes, resized.sizes, this.#used())) return this.stop();
+    tables.resize(resized.sizes, () => program.take(resized));
+    attached()?.use(resized.object);
+    this.#next = this.#refusal = null;
+    this.#changedAtMs = clock.nowMs();
+    log.info("the tables have another size", {
+      megabytes: Math.ceil(this.bytes / MIB),
+      changed: resized.changed.join(),
+    });
+  }
+}

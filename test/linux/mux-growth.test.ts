@@ -1,0 +1,151 @@
+/** The tables of a MUX in the kernel follow their use, and no flow notices it. */
+import { afterEach, describe, expect, it } from "vitest";
+import type { IpAddress, PoolId } from "../../lib/core/brands.js";
+import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { TableGrowth } from "../../mux/kernel/table-growth.js";
+import { VirtualWorld } from "../kit/virtual-world.js";
+import {
+  dipItem,
+  equalMembers,
+  poolItem,
+  remove,
+  ruleItem,
+  snatItem,
+  upsert,
+  VIP,
+  vipItem,
+} from "../mux/dataplane/mux-kit.js";
+import { tcp } from "../packet/packet-kit.js";
+import { KernelBench, XDP } from "./kernel-bench.js";
+import { isRoot } from "./namespace.js";
+import { ProgramRun } from "./run-program.js";
+
+const MIB = 2 ** 20;
+const numbers = (count: number, first = 0): readonly number[] => Array.from({ length: count }, (_, at) => first + at);
+const client = (number: number): string => `198.18.${number >> 8}.${number & 255}:40000`;
+
+describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
+  let bench: KernelBench;
+  let growth: TableGrowth;
+  let world: VirtualWorld;
+  let run: ProgramRun;
+
+  function begin(bytesMax = 1_024 * MIB): void {
+    bench = new KernelBench(undefined, MUX_LAYOUT);
+    bench.program.list(VIP as IpAddress);
+    world = new VirtualWorld({ seed: 1 });
+    run = new ProgramRun(bench.program.object.program("take"));
+    const use = (): void => {
+      run.close();
+      run = new ProgramRun(bench.program.object.program("take"));
+    };
+    const { clock, log } = world.env("mux");
+    const tables = bench.mux.kernelTables!;
+    const attached = () => ({ balancers: ["take"], use });
+    growth = new TableGrowth({ clock, log, program: bench.program, tables, attached, bytesMax });
+  }
+  afterEach(() => {
+    run.close();
+    bench.program.object.close();
+  });
+
+  async function elapse(ms: number): Promise<void> {
+    for (let left = ms; left > 0; left -= 100) bench.elapse(Math.min(left, 100));
+    await world.advance(ms);
+    growth.look();
+    await world.advance(1);
+  }
+
+  /** Returns the last byte of the locator to which the program sends the packet, or its verdict as text. */
+  function fate(sent: Uint8Array): number | string {
+    const { verdict, packet } = run.xdp(sent);
+    return verdict === XDP.tx ? packet[19]! : `verdict ${verdict}`;
+  }
+  const segments = (clients: readonly number[], flags = "A"): readonly (number | string)[] =>
+    clients.map((number) => fate(tcp(client(number), `${VIP}:80`, flags)));
+
+  /** Returns their DIPs. */
+  async function connect(clients: readonly number[]): Promise<readonly (number | string)[]> {
+    const dips: (number | string)[] = [];
+    for (let at = 0; at < clients.length; at += 500) {
+      dips.push(...segments(clients.slice(at, at + 500), "S"));
+      segments(clients.slice(at, at + 500));
+      await elapse(10);
+    }
+    return dips;
+  }
+  const trusted = (): number | undefined => bench.mux.telemetry.gauges().entries["flows-trusted"];
+
+  it("grow with the flows and shrink after them, while each stays at its DIP", async () => {
+    begin();
+    const idleBytes = growth.bytes;
+    expect(idleBytes).toBeLessThan(4 * MIB);
+    const clients = numbers(20_000);
+    const dips = await connect(clients);
+    expect([trusted(), bench.program.sizes.flows]).toEqual([20_000, 131_072]);
+    bench.change(upsert(dipItem(5)), upsert(poolItem(...equalMembers(5))));
+    expect(segments(clients)).toEqual(dips);
+    const staying = clients.filter((number) => number % 200 === 199);
+    for (let time = 0; time < 30; time++) {
+      await elapse(10_000);
+      expect(segments(staying)).toEqual(staying.map((number) => dips[number]));
+    }
+    expect([trusted(), growth.bytes, growth.warnings]).toEqual([100, idleBytes, []]);
+    expect(await connect(numbers(3_000, 20_000))).toEqual(numbers(3_000).map(() => 5));
+    expect([trusted(), segments(staying)]).toEqual([3_100, staying.map((number) => dips[number])]);
+  });
+
+  it("do not grow in a flood, and still take real connections", async () => {
+    begin();
+    const idleBytes = growth.bytes;
+    for (let at = 0; at < 30_000; at += 500) {
+      segments(numbers(500, at), "S");
+      await elapse(10);
+    }
+    await connect(numbers(500, 30_000));
+    expect([growth.bytes, trusted()]).toEqual([idleBytes, 500]);
+  });
+
+  it("grow with 2,000 VIPs and 20,000 ranges, drop none of their packets meanwhile, and shrink again", async () => {
+    begin();
+    const idleBytes = growth.bytes;
+    const open = await connect(numbers(100));
+    const [ids, ranges] = [numbers(2_000, 10), numbers(10, 2_000)];
+    const addressOf = (id: number): string => `203.1.${id >> 8}.${id & 255}`;
+    const items = ids.flatMap((id): readonly MuxItem[] => [
+      vipItem(id, addressOf(id)),
+      dipItem(id, `10.1.${id >> 8}.${id & 255}`),
+      { ...poolItem(...equalMembers(id)), poolId: id as PoolId } as MuxItem,
+      ruleItem(id, 80, 6, id),
+      ...ranges.map((range) => snatItem(id, range, id)),
+    ]);
+    expect(bench.change(...items.map(upsert))).toBe("in-force");
+    for (const id of ids) bench.program.list(addressOf(id) as IpAddress);
+    const fates = (): readonly (number | string)[] =>
+      ids.flatMap((id) => [80, 16_001].map((port) => fate(tcp(client(1), `${addressOf(id)}:${port}`, "S"))));
+    const wanted = ids.flatMap((id) => [id & 255, id & 255]);
+    expect(fates().filter((each, at) => each !== wanted[at] && each !== `verdict ${XDP.pass}`)).toEqual([]);
+    await elapse(10);
+    expect([fates(), segments(numbers(100))]).toEqual([wanted, open]);
+    const keys = (id: number): readonly string[] => [
+      ...ranges.map((range) => `snat/${id}/6/${range}`),
+      ...[`rule/${id}/6/80`, `pool/${id}`, `dip/${id}`, `vip/${id}`],
+    ];
+    bench.change(...ids.flatMap(keys).map(remove));
+    await elapse(10_000);
+    expect(segments(numbers(100))).toEqual(open);
+    expect(growth.bytes - idleBytes).toBeLessThan(MIB);
+  });
+
+  it("stop at their limit and say so, while new connections still work", async () => {
+    begin(4 * MIB);
+    const dips = await connect(numbers(14_000));
+    expect(dips.filter((dip) => typeof dip !== "number")).toEqual([]);
+    expect(segments(numbers(14_000))).toEqual(dips);
+    expect(growth.bytes).toBeLessThanOrEqual(4 * MIB);
+    expect(growth.warnings).toEqual([
+      "its flow table is full with 12288 flows: further ones may move when a pool changes; raise tableMegabytes, which is 4",
+    ]);
+  });
+});
