@@ -121,11 +121,19 @@ export function readLayouts(path) {
     if (section === ".bss") add(type);
     if (section !== ".maps") continue;
     // Each field of a map's declaration is a pointer: to a type, or to an array whose length is a number.
-    const map = Object.fromEntries(type.fields.map((field) => [field.name, typeOf(typeOf(field))]));
-    if (map.type.length === BPF_MAP_TYPE_PERCPU_ARRAY) continue; // scratch memory of the programs
+    const declared = ({ fields }) => Object.fromEntries(fields.map((field) => [field.name, typeOf(typeOf(field))]));
+    const outer = declared(type);
+    if (outer.type.length === BPF_MAP_TYPE_PERCPU_ARRAY) continue; // scratch memory of the programs
+    const map = outer.values === undefined ? outer : declared(typeOf(outer.values));
     add(map.key);
     add(map.value);
     layouts.maps[name] = { keyBytes: sizeOf(map.key), valueBytes: sizeOf(map.value), entries: map.max_entries.length };
+    if (map !== outer)
+      Object.assign(layouts.maps[name], {
+        count: outer.max_entries.length,
+        kind: map.type.length,
+        flags: map.map_flags.length,
+      });
   }
   layouts.constants.sizeof = all.find(({ name }) => name === ".rodata")?.view.byteLength ?? 0;
   return layouts;

@@ -93,7 +93,8 @@ const LAYOUTS_HEADER = `/**
  *     structs     offsets of fields in bytes, and the size of the struct as \`sizeof\`
  *     lengths     numbers of elements of the fields that are arrays, in all dimensions together
  *     enums       values by name
- *     maps        sizes of keys and values, and the number of entries unless the loader sets it
+ *     maps        sizes of keys and values, and the number of entries unless the loader sets it. Of maps on
+ *                 demand also their \`count\`, \`kind\` and \`flags\`
  *     constants   offsets in bytes of the \`volatile const\` variables
  *
  * \`LOCAL_BPF\` and \`BRIDGE_BPF\` leave out what they share with \`HOST_BPF\`.

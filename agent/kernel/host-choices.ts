@@ -1,7 +1,7 @@
 /** The tables by which the kernel chooses among machines that share a locator (`host-choices.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelChoice } from "../../lib/dataplane/known-flow.js";
-import { mapMemory } from "../../lib/linux/system.js";
+import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { nameOfKey } from "./host-programs.js";
 
@@ -16,7 +16,7 @@ export interface ChoiceRecord {
 
 export class HostChoices {
   readonly #choices: BpfMap;
-  readonly #ownersFd: number;
+  readonly #slotOwners: BpfMap;
   /** Null until there is a choice: most hosts never need it. */
   #owners: Uint16Array | null = null;
   /** Keys in the kernel with the names of their values, by their own names. */
@@ -25,7 +25,7 @@ export class HostChoices {
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
     this.#choices = new BpfMap(maps.get("choices")!); // both are there
-    this.#ownersFd = maps.get("slot_owners")!;
+    this.#slotOwners = new BpfMap(maps.get("slot_owners")!);
   }
 
   /**
@@ -38,9 +38,7 @@ export class HostChoices {
     const firstSlots = new Map<Uint16Array, number>();
     let usedSlots = 0;
     for (const [name, { key, choice }] of wanted) {
-      const owners = (this.#owners ??= new Uint16Array(
-        mapMemory(OWNERS.entries * OWNERS.valueBytes, this.#ownersFd).bytes,
-      ));
+      const owners = (this.#owners ??= new Uint16Array(createShared(this.#slotOwners, 0, OWNERS)));
       if (!firstSlots.has(choice.owners) && usedSlots + choice.owners.length <= owners.length) {
         owners.set(choice.owners, usedSlots);
         firstSlots.set(choice.owners, usedSlots);

@@ -12,6 +12,7 @@ import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js"
 import { readMap } from "./bpf-batch.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { type HookKind, hookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { entriesFor } from "./table-share.js";
 import { kernelFeatures } from "./features.js";
 
 /**
@@ -137,7 +138,9 @@ export const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap
 export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BPF_F_IPV6 : 0);
 
 export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()): BpfObject {
-  return new BpfObject(HOST_OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), shared);
+  return new BpfObject(HOST_OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), shared, {
+    young_flows: entriesFor(HOST_BPF.maps.young_flows),
+  });
 }
 
 /** Key of an address in the maps, in network order. */

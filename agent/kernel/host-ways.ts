@@ -8,12 +8,14 @@ import { addressWords } from "../../lib/packet/address-words.js";
 import { interfaceIndex, interfaceNames } from "./network/interfaces.js";
 import { close } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { demandMap } from "../../lib/linux/bpf/on-demand.js";
+import { entriesFor } from "./table-share.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
-const KEPT_MAPS = ["connections", "callers", "fragments"];
+const KEPT_MAPS = ["connections", "direct_callers", "fragments"];
 const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
 /** Number of the scope without entries. */
 const EVERYWHERE = 1;
@@ -61,7 +63,9 @@ export class WayPrograms {
 
   constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
     const load = (more: Iterable<readonly [string, number]>): BpfObject =>
-      new BpfObject(file, constants, new Map([...maps, ...more]));
+      new BpfObject(file, constants, new Map([...maps, ...more]), {
+        connections: entriesFor(LOCAL_BPF.maps.connections),
+      });
     const found = before === undefined ? [...attachedMaps(family, interfaceNames().map(interfaceIndex))] : [];
     try {
       this.object = load(
@@ -130,6 +134,7 @@ export class LocalMaps {
   readonly #scopes: NumberMap;
   readonly #vips: NumberMap;
   readonly #inside: NumberMap;
+  readonly #callers: BpfMap;
   /** Numbers of the scopes in force, by their content. */
   #numbers = new Map<string, number>();
   #lastNumber = EVERYWHERE;
@@ -140,9 +145,11 @@ export class LocalMaps {
     this.#scopes = new NumberMap(object.map("scopes"), scopeKey);
     this.#vips = new NumberMap(object.map("vips"), keyOfAddress);
     this.#inside = new NumberMap(object.map("inside"), prefixKey);
+    this.#callers = object.map("direct_callers");
   }
 
   replace({ outbound, scopes = new Map(), vips, inside }: LocalRules): void {
+    if (outbound.size > 0) demandMap(this.#callers, LOCAL_BPF.maps.direct_callers);
     const numbers = this.#number(new Set(scopes.values()));
     const entries = new Map<string, number>();
     for (const [scope, number] of numbers)

@@ -1,18 +1,13 @@
 /** Busy destinations in the kernel's maps, and the memory of their port tables (`host-outbound.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import {
-  type KernelDestination,
-  type KernelPorts,
-  PORT_TABLES,
-  type PortTable,
-} from "../../lib/dataplane/kernel-ports.js";
-import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
+import { type KernelDestination, type KernelPorts, type PortTable } from "../../lib/dataplane/kernel-ports.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { nameOfKey } from "./host-programs.js";
 import type { FlowEntry, FlowMaps, MachineInterfaces } from "./flow-maps.js";
 import { SharedPortTable } from "./port-table.js";
 import { seenNow } from "./seen-clock.js";
-import { mapMemory } from "../../lib/linux/system.js";
+import { createShared } from "../../lib/linux/bpf/on-demand.js";
 
 const { destination: DESTINATION } = HOST_BPF.structs;
 const TABLE = inWords(HOST_BPF.structs.port_table);
@@ -26,16 +21,16 @@ interface OpenTable {
 
 export class PortTables implements KernelPorts {
   readonly #destinations: BpfMap;
-  readonly #tables: number;
+  readonly #tables: BpfMap;
   readonly #flows: Pick<FlowMaps, "machine" | "entriesOf">;
   readonly #open = new Map<number, OpenTable>();
-  /** Null until the first table is opened: most hosts never need it. */
-  #memory: ArrayBuffer | null = null;
+  /** Memory of the tables that have ever been opened, by index. Most hosts never need one. */
+  readonly #memory: Uint32Array[] = [];
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, flows: Pick<FlowMaps, "machine" | "entriesOf">) {
     this.#destinations = new BpfMap(maps.get("destinations")!);
-    this.#tables = maps.get("port_tables")!;
+    this.#tables = new BpfMap(maps.get("port_tables")!);
     this.#flows = flows;
   }
 
@@ -45,9 +40,9 @@ export class PortTables implements KernelPorts {
     // Answers to machines that share locator, VIP and destination have one key, which leads to one table.
     const taken = new Set([...this.#open.values()].flatMap((table) => table.entries.map(({ key }) => nameOfKey(key))));
     if (entries.length === 0 || entries.some(({ key }) => taken.has(nameOfKey(key)))) return null;
-    const tableBytes = TABLE.words * WORD_BYTES;
-    this.#memory ??= mapMemory(PORT_TABLES * tableBytes, this.#tables).bytes;
-    const words = new Uint32Array(this.#memory, index * tableBytes, TABLE.words);
+    const words = (this.#memory[index] ??= new Uint32Array(
+      createShared(this.#tables, index, HOST_BPF.maps.port_tables),
+    ));
     for (const { key, value } of entries) {
       value.setUint32(DESTINATION.table, index, true);
       value.setUint32(DESTINATION.mss, mssBytes, true);

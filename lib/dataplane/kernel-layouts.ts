@@ -4,7 +4,8 @@
  *     structs     offsets of fields in bytes, and the size of the struct as `sizeof`
  *     lengths     numbers of elements of the fields that are arrays, in all dimensions together
  *     enums       values by name
- *     maps        sizes of keys and values, and the number of entries unless the loader sets it
+ *     maps        sizes of keys and values, and the number of entries unless the loader sets it. Of maps on
+ *                 demand also their `count`, `kind` and `flags`
  *     constants   offsets in bytes of the `volatile const` variables
  *
  * `LOCAL_BPF` and `BRIDGE_BPF` leave out what they share with `HOST_BPF`.
@@ -219,7 +220,7 @@ export const HOST_BPF = {
     muxes: { keyBytes: 16, valueBytes: 4, entries: 1024 },
     leases: { keyBytes: 20, valueBytes: 8, entries: 16384 },
     choices: { keyBytes: 36, valueBytes: 20, entries: 8192 },
-    slot_owners: { keyBytes: 4, valueBytes: 2048, entries: 2048 },
+    slot_owners: { keyBytes: 4, valueBytes: 2048, entries: 2048, count: 1, kind: 2, flags: 1024 },
     tallies: { keyBytes: 4, valueBytes: 32, entries: 16384 },
     guards: { keyBytes: 24, valueBytes: 4, entries: 65536 },
     routes: { keyBytes: 20, valueBytes: 68, entries: 16384 },
@@ -234,7 +235,7 @@ export const HOST_BPF = {
     served_ports: { keyBytes: 4, valueBytes: 65536, entries: 1 },
     young_flows: { keyBytes: 56, valueBytes: 48, entries: 65536 },
     destinations: { keyBytes: 56, valueBytes: 56, entries: 32 },
-    port_tables: { keyBytes: 4, valueBytes: 1064968, entries: 16 },
+    port_tables: { keyBytes: 4, valueBytes: 1064968, entries: 1, count: 16, kind: 2, flags: 1024 },
   },
   constants: { ipv6_flag: 0, sizeof: 8 },
 } as const;
@@ -250,7 +251,7 @@ export const LOCAL_BPF = {
   enums: {},
   maps: {
     connections: { keyBytes: 40, valueBytes: 4, entries: 262144 },
-    callers: { keyBytes: 40, valueBytes: 4, entries: 65536 },
+    direct_callers: { keyBytes: 40, valueBytes: 4, entries: 65536, count: 1, kind: 9, flags: 0 },
     fragments: { keyBytes: 20, valueBytes: 4, entries: 4096 },
     outbound: { keyBytes: 16, valueBytes: 4, entries: 1024 },
     scopes: { keyBytes: 24, valueBytes: 4, entries: 65536 },
@@ -273,7 +274,7 @@ export const BRIDGE_BPF = {
   maps: {
     bridges: { keyBytes: 4, valueBytes: 12, entries: 16384 },
     connections: { keyBytes: 40, valueBytes: 4, entries: 262144 },
-    callers: { keyBytes: 40, valueBytes: 4, entries: 65536 },
+    direct_callers: { keyBytes: 40, valueBytes: 4, entries: 65536, count: 1, kind: 9, flags: 0 },
     fragments: { keyBytes: 20, valueBytes: 4, entries: 4096 },
     outbound: { keyBytes: 16, valueBytes: 4, entries: 1024 },
     scopes: { keyBytes: 24, valueBytes: 4, entries: 65536 },

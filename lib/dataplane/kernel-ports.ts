@@ -10,7 +10,7 @@ import type { AddressWords } from "../packet/ipv6.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 
 /** Number of tables. */
-export const PORT_TABLES: number = HOST_BPF.maps.port_tables.entries;
+export const PORT_TABLES: number = HOST_BPF.maps.port_tables.count;
 
 export const NO_TICKET = 0;
 export const tableOfTicket = (ticket: number): number => ticket >>> 16;

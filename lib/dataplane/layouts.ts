@@ -1,5 +1,5 @@
 /**
- * Capacities and lifetimes of both data planes. Tables get their size when a data plane is created, and never grow. A
+ * Capacities and lifetimes of both data planes. Tables take memory only as far as they are used, up to these sizes. A
  * full table is reported ("full", "nat_table_full") and does not slow down the others. The comments state the memory
  * per record, from which a capacity can be chosen.
  */

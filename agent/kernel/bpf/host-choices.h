@@ -27,7 +27,7 @@ struct owner_page {
 
 // The key has the locator.
 HASH_MAP(choices, struct endpoint_key, struct choice, CHOICES_MAX);
-SHARED_ARRAY(slot_owners, struct owner_page, OWNER_PAGES);
+SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
 
 static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {
   for (int at = 0; is_ipv6 && at < 3; at++) sip_word(sip, address->word[at]);
@@ -43,6 +43,7 @@ static __noinline __u32 choose_machine(const struct choice *choice, const struct
   __u32 hash = end_flow_hash(&sip, is_ipv6 ? 6 : 4, ports, (__u8)flow->protocol, choice->distribution);
   __u32 slot = choice->first + hash % choice->size;
   __u32 number = slot / PAGE_SLOTS;
-  struct owner_page *page = bpf_map_lookup_elem(&slot_owners, &number);
+  void *pages = only_value(&slot_owners);
+  struct owner_page *page = pages ? bpf_map_lookup_elem(pages, &number) : 0;
   return page ? page->machines[slot % PAGE_SLOTS] : 0;
 }

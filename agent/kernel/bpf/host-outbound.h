@@ -80,7 +80,7 @@ struct outbound_scratch {
 
 // Two keys for each destination: those of its packets, with 0 as the port of the machine or of the VIP.
 HASH_MAP(destinations, struct flow_key, struct destination, 2 * DESTINATIONS_MAX);
-SHARED_ARRAY(port_tables, struct port_table, DESTINATIONS_MAX);
+SHARED_ON_DEMAND(port_tables, DESTINATIONS_MAX, struct port_table, 1);
 PER_PROCESSOR(outbound_room, struct outbound_scratch);
 
 // Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
@@ -193,7 +193,8 @@ static __always_inline struct port_table *table_of(struct __sk_buff *skb, enum s
   scratch->key = hit->key;
   *(side == WIRE ? &scratch->key.destination_port : &scratch->key.source_port) = 0;
   struct destination *destination = bpf_map_lookup_elem(&destinations, &scratch->key);
-  struct port_table *table = destination ? bpf_map_lookup_elem(&port_tables, &destination->table) : 0;
+  void *array = destination ? bpf_map_lookup_elem(&port_tables, &destination->table) : 0;
+  struct port_table *table = array ? only_value(array) : 0;
   if (!table || !is_renewed(table) || !log_with_room() || !is_usual(skb, hit)) return 0;
   scratch->flow = destination->flow;
   translate_by(hit, &scratch->flow, destination->mss);

@@ -48,8 +48,8 @@ struct scope {
 
 LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
 // Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
-// connections of a VIP.
-LRU_MAP(callers, struct connection, __u32, 65536);
+// connections of a VIP. Older agents take over a map with the name `callers`, and expect another kind.
+ON_DEMAND(direct_callers, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, __u32, 65536, 0);
 // Packets whose first fragment was sent to the agent.
 LRU_MAP(fragments, struct fragment, __u32, 4096);
 // DIPs whose flows to the outside use a VIP as source, each with the number of its scope.
@@ -214,8 +214,10 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     struct record *record = known(&connection, interface);
     if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
     ways->way = DIRECT;            // (W2)
-  } else if (bpf_map_lookup_elem(&outbound, &packet->destination) && !bpf_map_lookup_elem(&callers, &connection))
-    note(&callers, &connection, DIRECT, 0);
+  } else if (bpf_map_lookup_elem(&outbound, &packet->destination)) {
+    void *callers = only_value(&direct_callers);
+    if (callers && !bpf_map_lookup_elem(callers, &connection)) note(callers, &connection, DIRECT, 0);
+  }
 }
 
 // True if a packet that would reach the machine directly is a reset for a connection of a VIP (W3).
@@ -261,7 +263,8 @@ static __always_inline bool has_outbound_vip(const struct packet *packet) {
 // True if the packet begins a flow of the machine that must use a VIP as source. For routed machines nftables decides.
 static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
   if ((!may_call(packet) && !is_echo(packet)) || is_of_mux(packet)) return false;
-  if (packet->protocol == IPPROTO_UDP && bpf_map_lookup_elem(&callers, connection)) return false; // an answer
+  void *callers = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
+  if (callers && bpf_map_lookup_elem(callers, connection)) return false; // an answer
   bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
                 !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))

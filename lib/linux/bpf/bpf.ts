@@ -156,7 +156,7 @@ export class BpfObject {
         throw new Error(`${this.#path}: other constants`);
       for (const [name, map] of maps) if (shared.has(name)) checked(`map ${name}`, reuseMap(map, shared.get(name)!));
       for (const [name, entries] of Object.entries(sizes))
-        checked(`entries of map ${name}`, setMaxEntries(this.#named(maps, name), entries));
+        if (!shared.has(name)) checked(`entries of map ${name}`, setMaxEntries(this.#named(maps, name), entries));
       for (const program of programs.values()) setAutoload(program, false);
       if (wanted !== null) selectProgram(this.#named(programs, wanted));
       const { result, warnings } = withWarnings(() => (loadObject(object) < 0 ? new SystemError("bpf") : null));

@@ -139,6 +139,24 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 // One value for each processor.
 #define PER_PROCESSOR(name, value) MAP(name, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, value, 1, 0)
 #define PROGRAM_ARRAY(name, entries) MAP(name, BPF_MAP_TYPE_PROG_ARRAY, __u32, __u32, entries, 0)
+// Places for `count` maps that the process creates when it needs them (`on-demand.ts`). They take no memory until then.
+#define ON_DEMAND(name, count, kind, key_type, value_type, entries, flags)                    \
+  const value_type *value_of_##name; /* clang describes the type only if a variable has it */ \
+  struct {                                                                                    \
+    __uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);                                                 \
+    __uint(max_entries, count);                                                               \
+    __uint(key_size, sizeof(__u32));                                                          \
+    __array(                                                                                  \
+        values, struct {                                                                      \
+          __uint(type, kind);                                                                 \
+          __uint(max_entries, entries);                                                       \
+          __uint(map_flags, flags);                                                           \
+          __type(key, key_type);                                                              \
+          __type(value, value_type);                                                          \
+        });                                                                                   \
+  } name SEC(".maps")
+#define SHARED_ON_DEMAND(name, count, value, entries) \
+  ON_DEMAND(name, count, BPF_MAP_TYPE_ARRAY, __u32, value, entries, BPF_F_MMAPABLE)
 
 // Returns the value of an array that has only one. The verifier demands a test for null nevertheless.
 static __always_inline void *only_value(void *array) {

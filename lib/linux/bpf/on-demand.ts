@@ -1,0 +1,41 @@
+/** Maps that take memory only from their first use on (`ON_DEMAND` in `common.h`). */
+import koffi from "koffi";
+import { checked, close, mapMemory } from "../system.js";
+import type { BpfMap, EntryBytes } from "./bpf.js";
+
+export interface MapOnDemand extends EntryBytes {
+  readonly kind: number;
+  readonly entries: number;
+  readonly flags: number;
+}
+
+/** libbpf before 0.7 has no function for it that later versions have too. */
+const bpf = koffi.load(null).func("long syscall(long, long, void*, long)") as (
+  number: number,
+  command: number,
+  attributes: Uint32Array,
+  bytes: number,
+) => number;
+const SYS_BPF = process.arch === "x64" ? 321 : 280;
+const BPF_MAP_CREATE = 0;
+
+/** Creates the map at this place, and passes its descriptor to `use`. The kernel waits some ms for running programs. */
+function create<T>(places: BpfMap, place: number, map: MapOnDemand, use: (fd: number) => T): T {
+  const attributes = Uint32Array.of(map.kind, map.keyBytes, map.valueBytes, map.entries, map.flags);
+  const fd = checked("BPF_MAP_CREATE", bpf(SYS_BPF, BPF_MAP_CREATE, attributes, attributes.byteLength));
+  try {
+    places.set(Uint32Array.of(place), Uint32Array.of(fd));
+    return use(fd);
+  } finally {
+    close(fd);
+  }
+}
+
+/** Creates the map unless it is there. */
+export function demandMap(places: BpfMap, map: MapOnDemand): void {
+  if (!places.get(Uint32Array.of(0), new Uint32Array(1))) create(places, 0, map, () => undefined);
+}
+
+/** Creates a shared array, and returns its memory. */
+export const createShared = (places: BpfMap, place: number, map: MapOnDemand): ArrayBuffer =>
+  create(places, place, map, (fd) => mapMemory(map.entries * map.valueBytes, fd).bytes);
