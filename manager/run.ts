@@ -3,6 +3,8 @@ import "../lib/runtime/node/compile-early.js";
 import { readFileSync } from "node:fs";
 import { HealthServer } from "../lib/runtime/health-http.js";
 import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
+import { releaseMemoryWhenIdle } from "../lib/runtime/node/idle-memory.js";
+import { LocalAuthority } from "../lib/runtime/node/enrolment/local-authority.js";
 import { Renewal } from "../lib/runtime/node/enrolment/renewal.js";
 import { createNodeEnv, type NodeEnv } from "../lib/runtime/node/env.js";
 import { serverTlsMetrics } from "../lib/runtime/node/tls/metrics.js";
@@ -40,8 +42,6 @@ function build(): string {
 /** Opens the authority in the folder of a joined server, and keeps the server's own certificates valid with it. */
 async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<SiteAuthority | undefined> {
   if (folder === undefined || env.tls === null) return undefined;
-  // Loaded on demand: the library for X.509 would slow the start of every other Manager.
-  const { LocalAuthority } = await import("../lib/runtime/node/enrolment/local-authority.js");
   const { store } = env.tls;
   const authority = new LocalAuthority(folder, env.clock);
   await new Renewal(env, { folder, store, issue: () => authority.issue(authority.own) }).run();
@@ -55,6 +55,7 @@ export const runManager = (): Promise<void> =>
       const { dataFolder, logLevel, insecure } = settings;
       const env = createNodeEnv({ name: `manager-${settings.nodeId}`, dataFolder, logLevel, insecure, tls: settings });
       const config = configOf(settings);
+      if (settings.serverFolder !== undefined) releaseMemoryWhenIdle();
       const manager = createManager(env, config, {
         version: version(),
         build: build(),

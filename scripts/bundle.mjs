@@ -1,6 +1,7 @@
 // Last step of the build: joins the modules of each program into few files. Node needs 1 to 2 ms for each module that
 // it loads, and a Manager has 500. `dist/manager/main.js` and the others then only load `dist/bundle/`. All modules
 // stay in dist/, too, for programs that import them, and for worker threads.
+import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -62,7 +63,8 @@ const { output } = await build.write({
   format: "esm",
   sourcemap: true,
   sourcemapExcludeSources: true,
-  keepNames: true,
+  // V8 keeps the text of each module in memory. Lines and names stay, so that stack traces can be read.
+  comments: false,
   // Entries were read from their sources.
   sourcemapPathTransform: (path) => path.replace(/^\.\.\/([\w/]+\/main)\.js$/, "../../$1.ts"),
 });
@@ -77,3 +79,23 @@ for (const name of Object.keys(PROGRAMS)) {
   const first = SERVERS.includes(name) ? 'import "../lib/runtime/node/compile-early.js";\n' : "";
   writeFileSync(join(dist, name, "main.js"), `#!/usr/bin/env node\n${first}import "../bundle/${name}.js";\n`);
 }
+
+// The list of all commands loads each of them, so it is stored. A narrower terminal gets it wrapped anew.
+const cli = join(dist, "cli", "main.js");
+const help = execFileSync(process.execPath, [cli, "--help"], { encoding: "utf8" });
+writeFileSync(
+  cli,
+  `#!/usr/bin/env node
+import { writeFileSync } from "node:fs";
+const isHelp = ["--help", "-h", "help"].includes(process.argv.slice(2).join(" ")) && !(process.stdout.columns < 80);
+try {
+  if (isHelp) {
+    writeFileSync(1, ${JSON.stringify(help)});
+    process.exit();
+  }
+} catch {
+  // The program reports why the output is lost.
+}
+await import("../bundle/cli.js");
+`,
+);

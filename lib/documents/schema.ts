@@ -65,9 +65,17 @@ function document(kind: ObjectKind) {
 
 type DocumentSchema = ReturnType<typeof document>;
 
-export const SCHEMAS = Object.fromEntries(KINDS.map((kind) => [kind, document(kind)])) as Readonly<
-  Record<ObjectKind, DocumentSchema>
->;
+const built: Partial<Record<ObjectKind, DocumentSchema>> = {};
+const onDemand = (kind: ObjectKind): PropertyDescriptor => ({
+  enumerable: true,
+  get: () => (built[kind] ??= document(kind)),
+});
+
+/** Each is built when it is first read. All together take 25 ms, and most commands need none. */
+export const SCHEMAS = Object.defineProperties(
+  {},
+  Object.fromEntries(KINDS.map((kind) => [kind, onDemand(kind)])),
+) as Readonly<Record<ObjectKind, DocumentSchema>>;
 
 export type Validated = { readonly ok: ApplyObject } | { readonly problems: readonly Problem[] };
 

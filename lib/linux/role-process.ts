@@ -87,6 +87,7 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     });
     process.exit(printFindings(findings, isJson));
   }
+  server?.saveMemory();
   const { config, env, use } = prepare();
   // The process does not wait for a certificate: it serves with what it has kept.
   if (settings.serverFolder !== undefined && env.tls !== null)

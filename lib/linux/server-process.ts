@@ -3,6 +3,7 @@
  */
 import { AnantaError } from "../core/errors.js";
 import type { Log } from "../runtime/env.js";
+import { releaseMemoryWhenIdle } from "../runtime/node/idle-memory.js";
 import { refuseUnfit } from "./check/refuse.js";
 import { type Finding, obstacle } from "./check/finding.js";
 import { type Listener, listenerFindings, programsFinding } from "./check/rehearsal.js";
@@ -10,6 +11,7 @@ import type { Server } from "./check/server-facts.js";
 import { checkOthers, thisServer } from "./check/server.js";
 import { HostNetwork } from "./network/host-network.js";
 import { claimServer, isRunning } from "./instance.js";
+import { mapLargeBlocks, trimMemory } from "./malloc.js";
 import type { Removal } from "./removal.js";
 import { type Uplink, uplinkOf, type UplinkSettings } from "./network/uplink.js";
 
@@ -79,4 +81,10 @@ export const neighbourRemoval: Removal = {
 /** Rejects with FAILED_PRECONDITION while a process of this `role` runs. For `--remove`. */
 export async function checkStopped(role: string): Promise<void> {
   (await claimServer(role))();
+}
+
+/** Call it before the tables are created. */
+export function saveMemory(): void {
+  mapLargeBlocks();
+  releaseMemoryWhenIdle(trimMemory);
 }

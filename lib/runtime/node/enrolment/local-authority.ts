@@ -4,7 +4,6 @@ import { AnantaError } from "../../../core/errors.js";
 import type { ServerRole } from "../../../core/join-token.js";
 import type { Clock } from "../../env.js";
 import { keyText, pinOf } from "../../key-proof.js";
-import { certify } from "../tls/issue.js";
 import { readServer, requireServerFile, SERVER_FILES, type ServerRecord } from "./server-folder.js";
 
 type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & { readonly publicKey: string };
@@ -60,6 +59,7 @@ export class LocalAuthority {
       // Clients of the HTTP API compare the host with these names.
       const hosts = role === "manager" ? [...new Set([server.address, server.name, ...LOOPBACK])] : [];
       const publicKey = Buffer.from(server.publicKey, "base64");
+      const { certify } = await import("../tls/issue.js"); // its library takes 3 MB, and most Managers rarely need it
       return { role, pem: await certify(this, identity, { publicKey, hosts, ...validity }) };
     });
     return Promise.all(issued);
