@@ -439,9 +439,11 @@ export class DualStream<Out, In> {
 
   #scheduleCheck(): void {
     const { clock, timings } = this.#options;
-    // One sixth of the limit, so that silence is noticed at most 17 % late.
-    const periodMs = timings.silenceMs / 6;
-    const waitMs = untilNext(clock, periodMs);
+    // Checks share the wake-ups of the process, unless a stream will be silent for too long before the next one.
+    const periodMs = timings.silenceMs / 3;
+    const heardAtMs = Math.min(...this.#slots.map((slot) => (slot.kind === "ready" ? slot.line.heardAtMs : Infinity)));
+    const leftMs = heardAtMs + this.#silence.limitMs(clock.nowMs()) - clock.nowMs();
+    const waitMs = Math.min(untilNext(clock, periodMs), leftMs > 0 ? leftMs : Infinity);
     this.#check = clock.setTimer(waitMs, () => {
       const nowMs = clock.nowMs();
       const lateMs = nowMs - this.#checkedAtMs - waitMs;
@@ -450,7 +452,7 @@ export class DualStream<Out, In> {
       for (const index of [0, 1] as const) {
         const slot = this.#slots[index];
         if (slot.kind !== "ready") continue;
-        if (lateMs > periodMs) slot.line.heardAtMs += lateMs; // (S4)
+        if (lateMs > periodMs / 2) slot.line.heardAtMs += lateMs; // (S4)
         const silenceMs = this.#silence.limitMs(nowMs);
         if (nowMs - slot.line.heardAtMs < silenceMs) continue;
         if (slot.line === this.#active && this.standby === null) this.#silence.waited(silenceMs, nowMs); // (S6)

@@ -29,7 +29,7 @@ export interface Metric {
  * Interval in ms of the timer that measures event-loop delays. It wakes an idle process. The minimum, mean and
  * percentiles of `nodejs_eventloop_lag` include the interval.
  */
-const LAG_INTERVAL_MS = 50;
+const LAG_INTERVAL_MS = 250;
 
 export class Metrics {
   readonly #registry = new Registry();

@@ -8,6 +8,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MessageStream, Timer } from "../../lib/runtime/env.js";
+import { untilNext } from "../../lib/runtime/periodic.js";
 import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
 import type { ReplicaView } from "../replica-view.js";
 import { newEpoch } from "./identity.js";
@@ -92,7 +93,10 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
   }
 
   startBeats(): void {
-    this.#beat ??= this.#options.replica.env.clock.setTimer(this.#options.beatMs, () => {
+    const { replica, beatMs } = this.#options;
+    // Frequent beats share the wake-ups of the process. Rare ones have many receivers, and stay scattered.
+    const waitMs = beatMs < 1_000 ? untilNext(replica.env.clock, beatMs) : beatMs;
+    this.#beat ??= replica.env.clock.setTimer(waitMs, () => {
       this.#beat = null;
       this.startBeats();
       this.#options.beat();

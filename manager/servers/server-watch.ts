@@ -14,6 +14,7 @@ import { endpointText } from "../../lib/core/address.js";
 import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Timer } from "../../lib/runtime/env.js";
+import { untilNext } from "../../lib/runtime/periodic.js";
 import { ManagerListChanges } from "../projection/manager-list.js";
 import type { MembershipChange, RaftStatus } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -72,7 +73,8 @@ export class ServerWatch {
   }
 
   start(): void {
-    this.#timer = this.#replica.env.clock.setTimer(CHECK_MS, () => this.start());
+    const { clock } = this.#replica.env;
+    this.#timer = clock.setTimer(untilNext(clock, CHECK_MS), () => this.start());
     this.#check();
   }
 

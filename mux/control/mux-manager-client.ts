@@ -38,7 +38,7 @@ type Stream = ReplicaStream<ToManager>;
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.MuxService, "follow", ananta.v1);
 
 /** Interval in ms of the checks of lease and membership while nothing happens. */
-const STEP_MS = 50;
+const STEP_MS = 100;
 const COUNTERS_MS = 1_000;
 /** Time in ms after the start from which the view on disk is used, if no Manager has answered. */
 const STORED_VIEW_MS = 1_000;

@@ -47,6 +47,8 @@ export class TableGrowth {
   readonly #options: GrowthOptions;
   readonly #limits: SizeLimits;
   #next: { readonly resized: Resized; readonly timer: Timer } | null = null;
+  /** Use for which the present sizes were found right. */
+  #fitting: TableSizes | null = null;
   #changedAtMs = -Infinity;
   /** Why the last attempt has failed; null: it has not. */
   #refusal: string | null = null;
@@ -78,8 +80,11 @@ export class TableGrowth {
   look(): void {
     const { clock, program } = this.#options;
     if (this.#next !== null) return;
-    const sizes = fittingSizes(program.sizes, this.#used(), this.#limits);
-    if (isEqual(sizes, program.sizes)) {
+    const used = this.#used();
+    if (isEqual(used, this.#fitting)) return;
+    const sizes = fittingSizes(program.sizes, used, this.#limits);
+    this.#fitting = isEqual(sizes, program.sizes) ? used : null;
+    if (this.#fitting !== null) {
       this.#refusal = null;
       return;
     }
@@ -103,11 +108,12 @@ export class TableGrowth {
   #goOn(resized: Resized, loaded: readonly string[]): void {
     const step = (): void => {
       const name = this.#options.attached()?.balancers.find((each) => !loaded.includes(each));
-      if (name === undefined) return this.#finish(resized);
-      this.#attempt(() => {
-        resized.object.program(name);
-        this.#goOn(resized, [...loaded, name]);
-      });
+      if (name === undefined) this.#finish(resized);
+      else
+        this.#attempt(() => {
+          resized.object.program(name);
+          this.#goOn(resized, [...loaded, name]);
+        });
     };
     this.#next = { resized, timer: this.#options.clock.setTimer(0, step) };
   }
@@ -126,7 +132,10 @@ export class TableGrowth {
   /** A failure ends the process, because its tables would no longer be those of the programs. */
   #finish(resized: Resized): void {
     const { clock, log, program, tables, attached } = this.#options;
-    if (!canResize(program.sizes, resized.sizes, this.#used())) return this.stop();
+    if (!canResize(program.sizes, resized.sizes, this.#used())) {
+      this.stop();
+      return;
+    }
     tables.resize(resized.sizes, () => program.take(resized));
     attached()?.use(resized.object);
     this.#next = this.#refusal = null;

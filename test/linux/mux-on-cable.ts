@@ -149,7 +149,7 @@ export class MuxOnCable {
     const write = (event: string, fields?: LogFields): void =>
       void this.problems.push(`${event} ${JSON.stringify(fields ?? {})}`);
     const log: Log = { debug: () => {}, info: () => {}, warn: write, error: write, with: () => log };
-    const layout = { ...MUX_LAYOUT, ...SMALL_LAYOUT };
+    const layout = { ...MUX_LAYOUT, ...SMALL_LAYOUT, snatRanges: 4_096 };
     const address = "10.9.0.2" as IpAddress;
     const addressIpv6 = "fd00:9::2" as IpAddress;
     const io: XdpIoConfig = {
@@ -186,6 +186,7 @@ export class MuxOnCable {
     });
     this.#ticking = setInterval(() => {
       this.dataplane.tick(nodeClock.nowMs(), out);
+      this.io.tick();
       flush();
     }, 20);
   }

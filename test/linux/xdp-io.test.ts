@@ -4,10 +4,12 @@ import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
-import { dipItem, remove, ruleItem, SITE, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
+import { dipItem, remove, ruleItem, SITE, snatItem, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
 import {
   addRouter,
@@ -23,7 +25,6 @@ import { overIpv6, VIP6 } from "./over-ipv6.js";
 
 const ITEMS: readonly MuxItem[] = [...SITE, vipItem(2, VIP6), ruleItem(2, 80)];
 const ETHERNET_BYTES = 14;
-const NOTED_AFTER = 6;
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
 const RUN_TS = new URL("../../scripts/run-ts.mjs", import.meta.url).href;
@@ -65,28 +66,56 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
       packets: ports.map((port) => segment(port)),
       dips: [1, 2, 3, 4].map((id) => dipItem(id, `fd00:1::${id}`)),
     },
-  ])("handles packets of all receive queues, and leaves known flows to the kernel: $description", async (given) => {
-    start({ queues: 4 });
-    // During a capture, new flows pass the process.
-    mux!.dataplane.watch([{ isAll: false, dipIds: new Set(), locators: [], vip: null }]);
-    if (given.dips !== undefined) mux!.change(...given.dips.map((item) => ({ op: "upsert" as const, item })));
-    for (let round = 0; round < NOTED_AFTER; round++) {
-      const frames = await exchange(given.packets);
-      expect(frames[0]!.subarray(0, 12)).toEqual(Uint8Array.of(...ROUTER_MAC, ...MUX_MAC));
-      const inner = frames.map((frame) => readEncapsulated(frame.subarray(ETHERNET_BYTES)).inner.bytes);
-      expect(new Set(inner.map(String))).toEqual(new Set(given.packets.map(String)));
-    }
-    expect(mux!.dataplane.forwardedByKernel().packets).toBe(0);
-    await exchange(given.packets);
-    await exchange(given.packets);
-    // Flows are hashed to slots, and two may share one. So most flows are known, not all.
-    expect(mux!.dataplane.forwardedByKernel().packets).toBeGreaterThan(given.packets.length);
-    expect(mux!.dataplane.telemetry.counters().received.packets).toBe((NOTED_AFTER + 2) * given.packets.length);
-    mux!.change(remove("rule/1/6/80"), remove("rule/2/6/80"));
-    const before = mux!.dataplane.forwardedByKernel().packets;
-    for (const packet of given.packets) wire!.send(packet);
-    await until(() => (mux!.dataplane.telemetry.counters().drops.no_rule ?? 0) === given.packets.length);
-    expect(mux!.dataplane.forwardedByKernel().packets).toBe(before);
+  ])(
+    "handles packets of all receive queues, and leaves them to the kernel after a capture: $description",
+    async (given) => {
+      start({ queues: 4 });
+      mux!.dataplane.watch(
+        [VIP, VIP6].map((vip) => ({ isAll: false, dipIds: new Set(), locators: [], vip: addressWords(vip) })),
+      );
+      if (given.dips !== undefined) mux!.change(...given.dips.map((item) => ({ op: "upsert" as const, item })));
+      for (const byKernel of [0, given.packets.length]) {
+        const frames = await exchange(given.packets);
+        expect(frames[0]!.subarray(0, 12)).toEqual(Uint8Array.of(...ROUTER_MAC, ...MUX_MAC));
+        const inner = frames.map((frame) => readEncapsulated(frame.subarray(ETHERNET_BYTES)).inner.bytes);
+        expect(new Set(inner.map(String))).toEqual(new Set(given.packets.map(String)));
+        expect(mux!.dataplane.forwardedByKernel().packets).toBe(byKernel);
+        mux!.dataplane.watch([]);
+      }
+      expect(mux!.dataplane.telemetry.counters().received.packets).toBe(2 * given.packets.length);
+      mux!.change(remove("rule/1/6/80"), remove("rule/2/6/80"));
+      const before = mux!.dataplane.forwardedByKernel().packets;
+      for (const packet of given.packets) wire!.send(packet);
+      await until(() => (mux!.dataplane.telemetry.counters().drops.no_rule ?? 0) === given.packets.length);
+      expect(mux!.dataplane.forwardedByKernel().packets).toBe(before);
+    },
+  );
+
+  it.each([
+    { hook: "xdp", hooks: hookKind() },
+    { hook: "tc", hooks: hookKind() },
+    { hook: "tc", hooks: "classic" },
+  ] as const)("forwards each packet once while its tables grow: $hook, $hooks", async ({ hook, hooks }) => {
+    makeCable({});
+    addRouter();
+    mux = new MuxOnCable(ITEMS, { hook }, hooks);
+    wire = new Wire();
+    const { program } = mux.io;
+    const before = program.sizes.portBuckets;
+    const ranges = Array.from({ length: 3_000 }, (_, at) => 2_000 + at);
+    mux.change(...ranges.map((range) => upsert(snatItem(1, range, 1))));
+    const answers = ranges
+      .filter((range) => range % 50 === 0)
+      .map((range) => tcp("198.51.100.7:443", `${VIP}:${range * 8}`, "A"));
+    let rounds = 0;
+    for (; program.sizes.portBuckets === before; rounds++) expect(await exchange(answers)).toHaveLength(answers.length);
+    const byKernel = mux.dataplane.forwardedByKernel().packets;
+    await exchange(answers);
+    expect(mux.dataplane.forwardedByKernel().packets - byKernel).toBe(answers.length);
+    expect([mux.dataplane.telemetry.counters().sent.packets, mux.problems]).toEqual([
+      (rounds + 1) * answers.length,
+      [],
+    ]);
   });
 
   it.each(["xdp", "tc"] as const)("handles each first packet once, in the kernel: %s", async (hook) => {

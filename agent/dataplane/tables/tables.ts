@@ -248,7 +248,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   }
 
   dipSlots(): readonly number[] {
-    return Array.from({ length: this.#dips.capacity }, (_, slot) => slot).filter((slot) => this.#dips.isUsed(slot));
+    return Array.from({ length: this.#dips.end }, (_, slot) => slot).filter((slot) => this.#dips.isUsed(slot));
   }
 
   // ---- Tables ----

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../../core/brands.js";
 import { nodeClock } from "../../runtime/node/env.js";
 import type { Clock, Timer } from "../../runtime/env.js";
-import { NEIGHBOUR_TICK_MS, NeighbourKeeper } from "./neighbour-keeper.js";
+import { NeighbourKeeper } from "./neighbour-keeper.js";
 import {
   NLM_F_DUMP,
   type NeighbourRequest,
@@ -37,6 +37,8 @@ const ROUTE_GROUPS = groups(7, 8, 11, 19, 32);
 /** Delay in ms between a notification and the look-ups. It joins the steps of one change, such as delete and add. */
 const SETTLE_MS = 10;
 const REVIEW_MS = 1_000;
+/** Time in ms by which such a review may be early, so that it comes with a tick of the neighbours. */
+const EARLY_MS = 100;
 /** Pause in ms between two rounds of look-ups, and its increase for each followed path. */
 const PAUSE_MS = 50;
 const PAUSE_MS_PER_PATH = 0.25;
@@ -73,6 +75,7 @@ export class HostNetwork {
   readonly #neighbours: NeighbourKeeper;
   #view: NetworkView;
   #tickTimer: Timer | null = null;
+  #tickDueMs = Infinity;
   #reviewTimer: Timer | null = null;
   #reviewedMs = -Infinity;
   /** True if something has changed since the last round of look-ups began. */
@@ -192,16 +195,21 @@ export class HostNetwork {
   }
 
   #changed(): void {
+    this.#tickSoon();
     this.#reviewSoon();
     for (const listener of [...this.#listeners]) listener();
   }
 
   #tickSoon(): void {
     if (this.#isClosed || (this.#neighbours.isEmpty && this.#followers.size === 0)) return;
-    this.#tickTimer ??= this.#clock.setTimer(NEIGHBOUR_TICK_MS, () => {
-      this.#tickTimer = null;
+    const dueMs = this.#clock.nowMs() + this.#neighbours.pauseMs;
+    if (dueMs >= this.#tickDueMs) return;
+    this.#tickDueMs = dueMs;
+    this.#tickTimer?.cancel();
+    this.#tickTimer = this.#clock.setTimer(this.#neighbours.pauseMs, () => {
+      this.#tickDueMs = Infinity;
       this.#takeEvents(); // after a pause of this process, answers wait here
-      if (this.#neighbours.tick() || this.#clock.nowMs() - this.#reviewedMs >= REVIEW_MS) this.#reviewSoon();
+      if (this.#neighbours.tick() || this.#clock.nowMs() - this.#reviewedMs >= REVIEW_MS - EARLY_MS) this.#reviewSoon();
       this.#tickSoon();
     });
   }

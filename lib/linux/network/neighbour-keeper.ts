@@ -10,8 +10,8 @@ import type { IpAddress } from "../../core/brands.js";
 import type { NeighbourRequest } from "./netlink-messages.js";
 import type { NetworkView } from "./network-view.js";
 
-/** Interval in ms at which `tick` must be called. */
-export const NEIGHBOUR_TICK_MS = 125;
+/** Interval in ms of `tick` while a neighbour is in doubt. */
+const TICK_MS = 125;
 /** Time in ms between two confirmations of a router, and of other neighbours while they are few. */
 const CONFIRM_MS = 1_000;
 /** Neighbours that are no routers share 50 confirmations a second. */
@@ -57,6 +57,21 @@ export class NeighbourKeeper {
 
   get isEmpty(): boolean {
     return this.#kept.size === 0;
+  }
+
+  /** Time in ms until the next `tick`. It may be shorter after a change of the view. */
+  get pauseMs(): number {
+    const nowMs = this.#kernel.nowMs();
+    let pauseMs = CONFIRM_MS;
+    for (const kept of this.#kept.values()) {
+      const isSettled = kept.phase === "confirmed" && this.#kernel.view().neighbour(kept.link, kept.address)?.mac;
+      pauseMs = Math.min(pauseMs, isSettled ? kept.sinceMs + this.#intervalMs(kept) - nowMs : 0);
+    }
+    return Math.max(TICK_MS, pauseMs);
+  }
+
+  #intervalMs({ isRouter }: Kept): number {
+    return isRouter ? CONFIRM_MS : Math.max(CONFIRM_MS, this.#kept.size * CONFIRM_MS_PER_HOST);
   }
 
   /** Returns a function that ends this and removes the entry. Entries that an operator created are not changed. */
@@ -111,12 +126,10 @@ export class NeighbourKeeper {
     }
     const ageMs = this.#kernel.nowMs() - kept.sinceMs;
     switch (kept.phase) {
-      case "confirmed": {
-        const intervalMs = kept.isRouter ? CONFIRM_MS : Math.max(CONFIRM_MS, this.#kept.size * CONFIRM_MS_PER_HOST);
+      case "confirmed":
         if (mac === null) this.#enter(kept, "resolving", "use");
-        else if (ageMs >= intervalMs) this.#enter(kept, "probing", "probe");
+        else if (ageMs >= this.#intervalMs(kept)) this.#enter(kept, "probing", "probe");
         return;
-      }
       case "probing":
         if (entry?.isConfirmed === true) kept.phase = "confirmed";
         else if (ageMs >= PROBE_MS) this.#enter(kept, "resolving", "fail", "use");

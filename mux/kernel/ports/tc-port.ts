@@ -11,7 +11,7 @@ import type { Segmentation } from "../../../lib/linux/ports/port.js";
 import { onReadable } from "../../../lib/linux/system.js";
 
 /** Number of packets of up to 2 KiB that wait for this process, and of packets to send. */
-const FRAMES = 4_096;
+const FRAMES = 2_048;
 /** Enough for a super-packet of 64 KiB in small segments. */
 const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 const BATCH = { packets: 1_024, bytes: 1 << 20 };
