@@ -25,7 +25,7 @@ export async function installAnanta(): Promise<void> {
      cp ${process.execPath} ${USR_LOCAL}/bin/node
      packages=$(npm ls --omit=dev --all --parseable | tail -n +2 | xargs realpath --no-symlinks --relative-to=.)
      cp -r --parents package.json dist proto $packages ${folder}
-     for role in mux agent; do
+     for role in manager mux agent; do
        chmod +x ${folder}/dist/$role/main.js
        ln -s ${PACKAGE}/dist/$role/main.js ${USR_LOCAL}/bin/ananta-$role
      done

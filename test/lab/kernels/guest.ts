@@ -1,5 +1,5 @@
 /** A virtual machine in qemu with software emulation, whose cards lead to tap devices of the router. */
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { CommandError, Program, sleep } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
@@ -31,21 +31,23 @@ export class Guest {
   #commandCount = 0;
 
   /** Resolves when the guest takes commands. The tap devices are then in the router's namespace, and down. */
-  static async boot(kernel: Kernel, cards: readonly Card[]): Promise<Guest> {
-    const guest = new Guest(kernel, await makeInitrd(kernel), cards);
+  static async boot(kernel: Kernel, cards: readonly Card[], megabytes = 3_072): Promise<Guest> {
+    const guest = new Guest(kernel, await makeInitrd(kernel), cards, megabytes);
     await guest.#answer(/^ready$/m, "the start of the guest");
     const names = cards.map(({ name }, index) => `ip link set eth${index} name ${name}`);
     await guest.run(["/etc/modprobe --all virtio_net tun", ...names].join("\n"));
     return guest;
   }
 
-  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[]) {
+  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[], megabytes: number) {
     this.share = inFolder(kernel.release);
+    rmSync(this.share, { recursive: true, force: true });
     mkdirSync(this.share, { recursive: true });
     const folder = (tag: string, path: string, options: string): string =>
       `-virtfs local,mount_tag=${tag},path=${path},security_model=none,multidevs=remap,${options}`;
     const words = [
-      "qemu-system-x86_64 -accel tcg -smp 2 -m 3072 -nodefaults -display none -no-reboot -device virtio-rng-pci",
+      `qemu-system-x86_64 -accel tcg -smp 2 -m ${megabytes}`,
+      "-nodefaults -display none -no-reboot -device virtio-rng-pci",
       `-kernel ${kernel.image} -initrd ${initrd} -append "${KERNEL_WORDS.join(" ")}"`,
       `-serial file:${join(this.share, "console.log")} -serial stdio`,
       folder("usr", "/usr", "id=usr,readonly=on"),

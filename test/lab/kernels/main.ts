@@ -16,6 +16,7 @@ import { GuestSite } from "./guest-site.js";
 import { cardsOf, LAYOUTS, makeRouterAndClient, SERVERS } from "./layouts.js";
 import { PAGE_CARD, pageCheck } from "./page.js";
 import { missingPackages, whyNot } from "./requirements.js";
+import { smallMachine } from "./small-machine.js";
 import { trafficChecks } from "./traffic.js";
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
@@ -103,6 +104,8 @@ for (const series of named.length > 0 ? named : SERIES) {
   try {
     const guest = await boot(series);
     if (guest !== null) await checkGuest(series, guest);
+    await down();
+    await run(series, [smallMachine(series)].filter(isAsked));
   } catch (caught) {
     total.failed++;
     print(`FAIL  Linux ${series}: ${(caught as Error).message}`);
