@@ -19,6 +19,7 @@ import type { StateMachine } from "../../manager/state/state-machine.js";
 import type { MuxTables } from "../../mux/dataplane/tables.js";
 import type { Mux } from "../../mux/mux.js";
 import { RST } from "../../sandbox/endpoints/mini-tcp.js";
+import { WINDOW_BYTES } from "../../sandbox/endpoints/tcp-connection.js";
 import { readPacket } from "../../sandbox/endpoints/packets.js";
 import { DEMO_VIP } from "../../sandbox/site.js";
 import type { FaultKind } from "./fault-script.js";
@@ -84,11 +85,12 @@ export class PoolWatch {
       if (isFenced && epoch !== this.#terms.at(-1)?.epoch) this.#terms = [...this.#terms, { epoch, dipId }];
   }
 
-  /** (P1) Resets do not count, because hosts send them in the name of clients. */
+  /** (P1) Resets do not count, and neither does the keepalive after one: hosts send them in the name of clients. */
   hostDelivers(bytes: Uint8Array): void {
     const frame = decodeFrame(bytes);
     const packet = frame?.kind === "packet" ? readPacket(frame.packet) : null;
     if (packet?.kind !== "tcp" || (packet.segment.flags & RST) !== 0) return;
+    if (packet.segment.payload.length === 0 && packet.segment.window !== WINDOW_BYTES) return; // no client has made it
     const { source, destination, destinationPort } = packet.tuple;
     if (destinationPort !== this.#pools.named("fenced").port || !this.#site.layout.clients.includes(source)) return;
     this.counts.fencedPackets++;
