@@ -143,10 +143,28 @@ export function mapMemory(length: number, fd: number | null = null, offset: numb
 export const reserveMemory = (length: number): SharedMemory =>
   memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null, 0), length);
 
-/** Replaces the contents of reserved memory by the first `length` bytes of a file, and zeros. Its views stay valid. */
-export function overlayMemory({ pointer, bytes }: SharedMemory, fd: number, length: number): void {
-  mapped(pointer, bytes.byteLength, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED, null, 0);
-  mapped(pointer, length, MAP_SHARED | MAP_FIXED, fd, 0);
+const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
+const inPages = (length: number): number => Math.ceil(length / PAGE_BYTES) * PAGE_BYTES;
+
+/**
+ * Copies the first `length` bytes of reserved memory to a file, and maps that in their place. Views stay valid. The rest
+ * stays as it is, but for the part of a longer file that was there before, which becomes zeros.
+ */
+export function overlayMemory(
+  { pointer, bytes }: SharedMemory,
+  fd: number,
+  length: number,
+  lengthBefore: number,
+): void {
+  const [end, endBefore] = [inPages(length), inPages(lengthBefore)];
+  if (endBefore > 0) {
+    const copy = mapMemory(end, fd);
+    new Uint8Array(copy.bytes).set(new Uint8Array(bytes, 0, Math.min(end, bytes.byteLength)));
+    copy.free();
+  }
+  mapped(pointer, end, MAP_SHARED | MAP_FIXED, fd, 0);
+  const zeros = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED;
+  if (endBefore > end) mapped(pointer + BigInt(end), endBefore - end, zeros, null, 0);
 }
 
 function mapped(

@@ -179,6 +179,8 @@ export class Fastpath {
     const { members, dips, snat, vips, rules } = this.#tables;
     const flows = this.#flows;
     const at = flows.redirectedAt(entry);
+    // FastPath may have been allowed since the kernel has the flow.
+    if (at === 0 && this.#tables.muxKey !== null && flows.protocol(entry) === PROTOCOL_TCP) flows.takeBack(entry);
     if (at === 0 || at === NEVER || ((now - at) | 0) > REDIRECT_LIFETIME_MS) return;
     const { source, ports, vipId } = flows.key(entry);
     const member = flows.member(entry);

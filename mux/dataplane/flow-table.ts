@@ -217,6 +217,11 @@ export class FlowTable {
     this.mark(entry, HANDED_OVER);
   }
 
+  /** The entry's time is then that of the last `#refresh`, at most a few seconds before its last packet. */
+  takeBack(entry: number): void {
+    this.#words[(entry << RECORD_SHIFT) + MEMBER]! &= ~HANDED_OVER;
+  }
+
   /** Returns the sequence number of the flow's SYN; 0: unknown. */
   opening(entry: number): number {
     return this.#openings[entry]!;
@@ -419,7 +424,10 @@ export class FlowTable {
     return { source, ports: word(PORTS), protocol: this.protocol(entry), vipId: word(VIP) };
   }
 
-  /** Returns true if the quota has room. Removes an entry that has expired or lingers for that. */
+  /**
+   * Returns true if the quota has room. Removes an entry that has expired or lingers for that. A few hundred flows a
+   * second fill the quota of a small table, so there the oldest one gives way.
+   */
   #hasUntrustedRoom(nowMs: number): boolean {
     const quota = this.#quotas[UNTRUSTED];
     if (this.sizeOf(UNTRUSTED) >= quota) this.#expireOldest(UNTRUSTED, nowMs);
@@ -430,7 +438,9 @@ export class FlowTable {
       this.remove(entry);
       return true;
     }
-    return false;
+    if (quota === this.#largest[UNTRUSTED]) return false;
+    this.remove(this.#queues.oldest(UNTRUSTED));
+    return true;
   }
 
   /** Returns true if the quota has room. Removes an entry that has expired for that. */

@@ -243,7 +243,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);
         const rule = this.rules.put(item, this.pools, idleClass);
         this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule));
-        if (item.fastpath === false && before?.kind === "rule" && before.fastpath !== false) this.endsGeneration++;
+        if (before?.kind === "rule" && before.fastpath !== item.fastpath) this.endsGeneration++;
         return;
       case "nat":
         this.nats.put(item.vipId, item.protocol, item.port, item.dipId);
@@ -278,6 +278,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
           this.#flows.clear(item.hashKey);
         this.balancer?.setKey(item.hashKey);
         this.muxKey = item.muxKey ?? null;
+        this.endsGeneration++;
         return;
       default:
         assertNever(item);

@@ -11,6 +11,7 @@ import type { MuxProgram } from "../kernel/mux-program.js";
 import type { BpfLink, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { SystemError } from "../../lib/linux/system.js";
 import { EthernetPort, receiveQueues } from "../kernel/ports/ethernet-port.js";
 import { type FrameMemory, longestPacket } from "../kernel/ports/frame-memory.js";
 import type { MuxPort } from "../kernel/ports/mux-port.js";
@@ -38,6 +39,7 @@ export class Attachment {
   readonly ports: readonly MuxPort[];
   readonly #programs: Attached[] = [];
   #take: BpfLink | null = null;
+  #failure: string | null = null;
   readonly #undo: (() => void)[] = [];
 
   /** Throws FAILED_PRECONDITION, with a remedy, or a `SystemError`. */
@@ -73,6 +75,7 @@ export class Attachment {
   /** Returns why the interface must be opened again; null: it need not. */
   outdated(link: Link, plan: IoPlan): string | null {
     if (link.index !== this.link) return "it has been made again";
+    if (this.#failure !== null) return this.#failure;
     if (plan.mode !== this.plan.mode || plan.usesSockets !== this.plan.usesSockets) return "it needs another hook";
     if (this.xdp !== null && receiveQueues(link.name) !== this.xdp.queues) return "its number of queues has changed";
     return this.#programs.every(({ isThere }) => isThere()) ? null : "other software has removed a tc filter";
@@ -83,11 +86,16 @@ export class Attachment {
     return [...(this.#take === null ? [] : ["take"]), "ananta_mux", "hears_mux"];
   }
 
-  /** Replaces these by the programs of another object. */
+  /** Replaces these by the programs of another object. If that fails, as when the interface is gone, it is outdated. */
   use(object: BpfObject): void {
-    this.#take?.replace(object.program("take"));
-    this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
-    this.tc.filter = object.program("hears_mux");
+    try {
+      this.#take?.replace(object.program("take"));
+      this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
+      this.tc.filter = object.program("hears_mux");
+    } catch (caught) {
+      if (!(caught instanceof SystemError)) throw caught;
+      this.#failure = `its programs cannot be replaced: ${caught.message}`;
+    }
   }
 
   close(): void {

@@ -73,7 +73,7 @@ export class MuxProgram implements KernelMemory {
     const bytes = mapBytes(this.sizes, this.queueCount);
     for (const [name, most] of Object.entries(mapBytes(this.largest, this.queueCount)) as [MapName, number][]) {
       const memory = freedWhenUnused(reserveMemory(most));
-      overlayMemory(memory, this.object.map(name).fd, bytes[name]);
+      overlayMemory(memory, this.object.map(name).fd, bytes[name], 0);
       this.#reserved.set(name, memory);
     }
     const arrays = [...this.#reserved].map(([name, memory]) => [name, memory.bytes]);
@@ -95,14 +95,9 @@ export class MuxProgram implements KernelMemory {
    * the old ones, and must be replaced in the same turn of the event loop. What they count until then is lost.
    */
   take({ sizes, changed, object }: Resized): void {
-    const bytes = mapBytes(sizes, this.queueCount);
-    for (const name of changed) {
-      const [memory, { fd }] = [this.#reserved.get(name)!, object.map(name)]; // each has its memory
-      const copy = mapMemory(bytes[name], fd);
-      new Uint8Array(copy.bytes).set(new Uint8Array(memory.bytes, 0, bytes[name]));
-      copy.free();
-      overlayMemory(memory, fd, bytes[name]);
-    }
+    const [bytes, before] = [mapBytes(sizes, this.queueCount), mapBytes(this.sizes, this.queueCount)];
+    for (const [name, memory] of this.#reserved)
+      if (changed.includes(name)) overlayMemory(memory, object.map(name).fd, bytes[name], before[name]);
     this.object.close();
     this.object = object;
     this.sizes = sizes;

@@ -93,6 +93,18 @@ export class TableGrowth {
     if (clock.nowMs() - this.#changedAtMs >= pauseMs) this.#attempt(() => this.#goOn(program.resized(sizes), []));
   }
 
+  /** Does all steps of a change at once. For the time before the MUX attracts packets. */
+  fitNow(): void {
+    const { attached } = this.#options;
+    this.stop();
+    this.look();
+    const next = this.#next;
+    if (next === null) return;
+    next.timer.cancel();
+    this.#attempt(() => attached()?.balancers.forEach((name) => next.resized.object.program(name)));
+    if (this.#next !== null) this.#finish(next.resized);
+  }
+
   stop(): void {
     this.#next?.timer.cancel();
     this.#next?.resized.object.close();

@@ -16,7 +16,7 @@ import {
   VIP,
   vipItem,
 } from "../mux/dataplane/mux-kit.js";
-import { tcp } from "../packet/packet-kit.js";
+import { tcp, udp } from "../packet/packet-kit.js";
 import { KernelBench, XDP } from "./kernel-bench.js";
 import { isRoot } from "./namespace.js";
 import { ProgramRun } from "./run-program.js";
@@ -107,6 +107,21 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     expect([growth.bytes, trusted()]).toEqual([idleBytes, 500]);
   });
 
+  it("take real connections while first packets through the pipeline fill the untrusted quota", async () => {
+    begin();
+    for (const number of numbers(3_000)) bench.send(udp(client(number), `${VIP}:53`));
+    await connect(numbers(500, 30_000));
+    expect(trusted()).toBe(500);
+  });
+
+  it("fit at once before the MUX attracts packets", () => {
+    begin();
+    const ranges = numbers(5_000, 2_000);
+    bench.change(...ranges.map((range) => upsert(snatItem(1, range, 2))));
+    growth.fitNow();
+    expect(new Set(ranges.map((range) => fate(tcp(client(1), `${VIP}:${range * 8}`, "A"))))).toEqual(new Set([2]));
+  });
+
   it("grow with 2,000 VIPs and 20,000 ranges, drop none of their packets meanwhile, and shrink again", async () => {
     begin();
     const idleBytes = growth.bytes;
@@ -120,7 +135,11 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
       ruleItem(id, 80, 6, id),
       ...ranges.map((range) => snatItem(id, range, id)),
     ]);
-    expect(bench.change(...items.map(upsert))).toBe("in-force");
+    // The second part arrives while the programs for the first one are loaded.
+    expect(bench.change(...items.slice(0, 2_800).map(upsert))).toBe("in-force");
+    growth.look();
+    expect(bench.change(...items.slice(2_800).map(upsert))).toBe("in-force");
+    await world.advance(1);
     for (const id of ids) bench.program.list(addressOf(id) as IpAddress);
     const fates = (): readonly (number | string)[] =>
       ids.flatMap((id) => [80, 16_001].map((port) => fate(tcp(client(1), `${addressOf(id)}:${port}`, "S"))));

@@ -1,7 +1,7 @@
 /** The MUX's XDP program: known flows, and the beginning of connections. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
-import { MEMBER_ENDED, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { MEMBER_ENDED, type MuxItem, type MuxPoolMember, type MuxRuleItem } from "../../lib/dataplane/mux-items.js";
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
@@ -14,6 +14,7 @@ import {
   poolItem,
   remove,
   ruleItem,
+  siteItem,
   SMALL_LAYOUT,
   snatItem,
   upsert,
@@ -247,6 +248,19 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.run(SEGMENT).verdict).toBe(XDP.tx);
     expect(bench.change(change)).toBe("in-force");
     expect(bench.run(SEGMENT).verdict).toBe(XDP.pass);
+  });
+
+  it("returns a connection between VIPs to the pipeline when its rule allows FastPath", () => {
+    bench = new KernelBench();
+    const rule = ruleItem(1, 80) as MuxRuleItem;
+    bench.change(upsert({ ...siteItem, muxKey: new Uint8Array(16) } as MuxItem), upsert({ ...rule, fastpath: false }));
+    bench.elapse(100);
+    const segment = tcp(`${VIP}:10321`, `${VIP}:80`, "A");
+    bench.learn(segment);
+    expect(bench.run(segment).verdict).toBe(XDP.tx);
+    bench.change(upsert(rule));
+    bench.elapse(100);
+    expect(bench.run(segment).verdict).toBe(XDP.pass);
   });
 
   it("follows a DIP to its new host at once", () => {

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../../core/brands.js";
 import { nodeClock } from "../../runtime/node/env.js";
 import type { Clock, Timer } from "../../runtime/env.js";
-import { NeighbourKeeper } from "./neighbour-keeper.js";
+import { NEIGHBOUR_TICK_MS, NeighbourKeeper } from "./neighbour-keeper.js";
 import {
   NLM_F_DUMP,
   type NeighbourRequest,
@@ -200,17 +200,17 @@ export class HostNetwork {
     for (const listener of [...this.#listeners]) listener();
   }
 
-  #tickSoon(): void {
+  #tickSoon(pauseMs = NEIGHBOUR_TICK_MS): void {
     if (this.#isClosed || (this.#neighbours.isEmpty && this.#followers.size === 0)) return;
-    const dueMs = this.#clock.nowMs() + this.#neighbours.pauseMs;
+    const dueMs = this.#clock.nowMs() + pauseMs;
     if (dueMs >= this.#tickDueMs) return;
     this.#tickDueMs = dueMs;
     this.#tickTimer?.cancel();
-    this.#tickTimer = this.#clock.setTimer(this.#neighbours.pauseMs, () => {
+    this.#tickTimer = this.#clock.setTimer(pauseMs, () => {
       this.#tickDueMs = Infinity;
       this.#takeEvents(); // after a pause of this process, answers wait here
       if (this.#neighbours.tick() || this.#clock.nowMs() - this.#reviewedMs >= REVIEW_MS - EARLY_MS) this.#reviewSoon();
-      this.#tickSoon();
+      this.#tickSoon(this.#neighbours.pauseMs);
     });
   }
 
@@ -239,6 +239,7 @@ export class HostNetwork {
       return;
     }
     this.#reviewTimer = null;
+    this.#tickSoon(this.#neighbours.pauseMs); // a path may have a new neighbour
     if (this.#isOutdated) this.#reviewSoon();
     if (!this.#haveRoutesChanged) return;
     this.#haveRoutesChanged = false;

@@ -11,7 +11,7 @@ import type { NeighbourRequest } from "./netlink-messages.js";
 import type { NetworkView } from "./network-view.js";
 
 /** Interval in ms of `tick` while a neighbour is in doubt. */
-const TICK_MS = 125;
+export const NEIGHBOUR_TICK_MS = 125;
 /** Time in ms between two confirmations of a router, and of other neighbours while they are few. */
 const CONFIRM_MS = 1_000;
 /** Neighbours that are no routers share 50 confirmations a second. */
@@ -67,7 +67,7 @@ export class NeighbourKeeper {
       const isSettled = kept.phase === "confirmed" && this.#kernel.view().neighbour(kept.link, kept.address)?.mac;
       pauseMs = Math.min(pauseMs, isSettled ? kept.sinceMs + this.#intervalMs(kept) - nowMs : 0);
     }
-    return Math.max(TICK_MS, pauseMs);
+    return Math.max(NEIGHBOUR_TICK_MS, pauseMs);
   }
 
   #intervalMs({ isRouter }: Kept): number {
