@@ -7,7 +7,8 @@ import { managerMetrics } from "../../manager/metrics.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
 it("a machine is reported before its ports run out, while its connections find no SNAT port, and for 20 s afterwards", async () => {
-  const outbound = { pools: ["crawler"], maxPorts: 8 };
+  // A SYN is repeated after 3 s. If it crossed the reset at the end of its wait, it would count as another connection.
+  const outbound = { pools: ["crawler"], maxPorts: 8, queueSeconds: 2 };
   const site = await WholeSite.start(
     { name: "without ports", hosts: [["10.0.1.1"], ["10.0.2.1"]], muxes: 2, clients: 1 },
     poolObject("crawler", ["10.0.1.1", "10.0.2.1"]),
