@@ -9,7 +9,7 @@ it("the probes of MUXes do not keep an agent at the pace of a busy one", async (
     poolObject("web", ["10.0.1.1"]),
     vipObject("web", "203.0.113.10", { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
   );
-  await site.advance(5_000);
+  await site.advance(15_000); // its view has settled
   const { dataplane } = site.agents[0]!;
   const [tick, probesBefore] = [vi.spyOn(dataplane, "tick"), dataplane.hostProbes().answered];
   await site.advance(10_000);
