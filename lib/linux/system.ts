@@ -147,8 +147,8 @@ const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
 const inPages = (length: number): number => Math.ceil(length / PAGE_BYTES) * PAGE_BYTES;
 
 /**
- * Copies the first `length` bytes of reserved memory to a file, and maps that in their place. Views stay valid. The rest
- * stays as it is, but for the part of a longer file that was there before, which becomes zeros.
+ * Copies the first `length` bytes of reserved memory to a file, and maps that in their place. Views stay valid. The
+ * rest stays as it is, but for the part of a longer file that was there before, which becomes zeros.
  */
 export function overlayMemory(
   { pointer, bytes }: SharedMemory,

@@ -1,6 +1,6 @@
 /**
- * [pure] Sizes of the tables that a MUX shares with its programs in the kernel. The kernel commits all memory of a table
- * at once, so each begins small and follows its use:
+ * [pure] Sizes of the tables that a MUX shares with its programs in the kernel. The kernel commits all memory of a
+ * table at once, so each begins small and follows its use:
  *
  *     more than half in use, or less than a sixteenth -> four times its use, as a power of two
  *
