@@ -9,6 +9,7 @@ import type { Client } from "../../lib/client/client.js";
 import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
+import { useOf } from "../objects/member-notes.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
@@ -125,7 +126,7 @@ async function describeVip(
         member.dip,
         backendPool?.members?.[at] === undefined ? "left" : (backendPool.members[at].weight ?? 100),
         member.host,
-        memberText(member),
+        memberText(member, poolStatus?.members ?? []),
       ]),
     );
   const owners = new Map<string, { readonly cells: readonly string[]; ranges: number }>();
@@ -241,7 +242,7 @@ async function describePool(
     port ? port : "the rule's",
     weight ?? 100,
     known.get(dip)?.host ?? "",
-    memberText(known.get(dip)),
+    memberText(known.get(dip) ?? {}, status.members),
   ]);
   const listed = new Set(backendPool.members.map(({ dip }) => dip));
   const left = status.members
@@ -386,8 +387,10 @@ function conditions(context: Context, object: DecodedObject): string {
 
 const healthText = (health = "", reason = ""): string => (reason === "" ? health : `${health}: ${reason}`);
 
-function memberText({ health, reason, standby, activeEpoch }: ananta.v1.MemberStatus.$Properties = {}): string {
-  return healthText(standby ? "standby" : (health ?? ""), activeEpoch ? reason || "active" : (reason ?? ""));
+function memberText(member: ananta.v1.MemberStatus.$Properties, all: readonly ananta.v1.MemberStatus.$Properties[]) {
+  const { health, reason, standby, activeEpoch } = member;
+  const notes = [reason || (activeEpoch ? "active" : ""), useOf(member, all)].filter((note) => note !== "");
+  return healthText(standby ? "standby" : (health ?? ""), notes.join("; "));
 }
 
 function probeText(spec: ananta.v1.HealthProbe.$Properties): string {

@@ -9,7 +9,7 @@ import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
+import { failingOpen, isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
 import { parseProbe } from "../expose/probe-url.js";
@@ -116,17 +116,25 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
   if (warning !== null) context.notify(`${context.paintError("warning:")} ${warning}`);
   if (services.every(isWhole)) return EXIT.ok;
-  context.notify(wayBack(exposure, done));
+  for (const way of waysBack(exposure, done)) context.notify(way);
   return EXIT.unhealthy;
 }
 
-/** Says that a failed check undoes nothing, and which command does. */
-function wayBack({ vip: { tenant, name } }: Exposure, { changes }: Update): string {
-  const target = `vip ${name}${tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`}`;
-  const change = changes[1]?.change;
-  if (change === "created") return `vip/${name} stays; to take it away: ananta delete ${target}`;
-  if (change === "unchanged") return `the rules of vip/${name} stay; to remove one: ananta edit ${target}`;
-  return `the change of vip/${name} stays; to take it back: ananta rollback ${target}`;
+/** Says that a failed check undoes nothing, and which commands do. */
+function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Update): readonly string[] {
+  const [ofPool, ofVip] = changes.map(({ change }) => change); // see `planOf`
+  const poolName = changes[0]!.wanted.ref.name;
+  const inTenant = tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`;
+  const [vip, pool] = [`vip ${name}${inTenant}`, `pool ${poolName}${inTenant}`];
+  const ways: string[] = [];
+  if (ofVip === "created") ways.push(`vip/${name} stays; to take it away: ananta delete ${vip}`);
+  else if (ofVip !== "unchanged") ways.push(`the change of vip/${name} stays; to take it back: ananta rollback ${vip}`);
+  if (ofPool !== "created" && ofPool !== "unchanged")
+    ways.push(`the change of backendpool/${poolName} stays; to take it back: ananta rollback ${pool}`);
+  if (ways.length > 0) return ways;
+  return probe === null || probe === "none"
+    ? [`the rules of vip/${name} stay; to remove one: ananta edit ${vip}`]
+    : [`the probe of backendpool/${poolName} stays; to change it: ananta edit ${pool}`];
 }
 
 function exposureOf(name: string, options: ExposeOptions): Exposure {
@@ -194,7 +202,8 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     const services: Service[] = [];
     for (const port of [...exposure.ports, ...(exposure.isOutbound ? [null] : [])]) {
       const machines = await machinesAt(client, view, pool, { address, port });
-      services.push({ ...common, url: port ? urlOf(address, port) : address, isOutbound: port === null, machines });
+      const url = port ? urlOf(address, port) : address;
+      services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
     }
     const isOver = isProbed && services.every(isSettled);
     return { services, isProbed, featureLevel, awaited: isOver ? null : "checking the address and the machines" };

@@ -8,7 +8,7 @@ import type { PoolMember } from "../../lib/objects/backend-pool.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { type Place, waitDrained } from "../objects/draining.js";
-import { machinesOf } from "../objects/machines.js";
+import { asTyped, machinesOf } from "../objects/machines.js";
 import { finish, type Stored, update, withUpdateOptions } from "../objects/updating.js";
 import { objectOf, poolSpecIn } from "../objects/written.js";
 import { wholeNumber } from "../scope/arguments.js";
@@ -82,9 +82,9 @@ function adding({ weight, port, backup }: MemberOptions): MemberChange {
   return (present, { dip }) => ({ ...present, dip, ...fields });
 }
 
-function memberOf(present: PoolMember | null, { pool, dip }: Place): PoolMember {
+function memberOf(present: PoolMember | null, { pool, shown }: Place): PoolMember {
   if (present !== null) return present;
-  throw new AnantaError("NOT_FOUND", `${dip} is no member of pool "${pool.name}"; ananta pool health lists them`);
+  throw new AnantaError("NOT_FOUND", `${shown} is no member of pool "${pool.name}"; ananta pool health lists them`);
 }
 
 async function drain(context: Context, command: Command): Promise<ExitCode> {
@@ -108,10 +108,10 @@ async function changeMember(context: Context, command: Command, change: MemberCh
     const near = old.map((one) => one.dip);
     const withoutHost = stored.status.members.filter(({ health }) => health === "no-host").map((one) => one.dip);
     const [dip] = await machinesOf(context.client(command), [machine], { tenant, near, withoutHost });
-    place = { pool, dip: dip! }; // one for each word
+    place = { pool, dip: dip!, shown: asTyped(machine, dip!) }; // one for each word
     const present = old.find((one) => one.dip === dip) ?? null;
     const wanted = await change(present, place);
-    if (present === null && wanted === null) context.notify(`${place.dip} is no member of pool "${name}"`);
+    if (present === null && wanted === null) context.notify(`${place.shown} is no member of pool "${name}"`);
     if (present !== null && (wanted?.weight ?? 0) === 0 && !force) checkOthersAreUp(stored, place);
     const members = present === null ? [...old, wanted] : old.map((one) => (one === present ? wanted : one));
     return [objectOf(pool, stored, { ...spec, members: members.filter((one) => one !== null) })];
@@ -120,15 +120,15 @@ async function changeMember(context: Context, command: Command, change: MemberCh
 }
 
 /** The write depends on the generation, so two operators cannot each take out one of the last two members. */
-function checkOthersAreUp({ status }: Stored, { pool, dip }: Place): void {
+function checkOthersAreUp({ status }: Stored, { pool, dip, shown }: Place): void {
   const up = status.members.filter(({ health }) => health === "up");
   if (up.length !== 1 || up[0]?.dip !== dip) return;
-  const message = `${dip} is the last member of pool "${pool.name}" that is up; add another one first, or use --force`;
+  const message = `${shown} is the last member of pool "${pool.name}" that is up; add another one first, or use --force`;
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 
 /** Reads the weight before the drain from the history of changes. */
-async function formerWeight(context: Context, client: Client, { pool, dip }: Place): Promise<number> {
+async function formerWeight(context: Context, client: Client, { pool, dip, shown }: Place): Promise<number> {
   const member = `spec.members[${dip}]`;
   let page = "";
   search: do {
@@ -140,6 +140,6 @@ async function formerWeight(context: Context, client: Client, { pool, dip }: Pla
     }
     page = response.nextPage;
   } while (page !== "");
-  context.notify(`warning: no earlier weight of ${dip} is recorded; ananta pool weight sets another one`);
+  context.notify(`warning: no earlier weight of ${shown} is recorded; ananta pool weight sets another one`);
   return WEIGHT_DEFAULT;
 }

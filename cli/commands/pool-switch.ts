@@ -3,7 +3,7 @@ import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { machinesOf } from "../objects/machines.js";
+import { asTyped, machinesOf } from "../objects/machines.js";
 import { readStored } from "../objects/updating.js";
 import { poolSpecIn } from "../objects/written.js";
 import { EXIT } from "../terminal/exit-codes.js";
@@ -28,9 +28,10 @@ async function switchPool(context: Context, command: Command) {
     [dip = ""] = await machinesOf(client, [machine], { tenant, near });
   }
   const { response } = await client.change(operator.switchPool, { tenant, name, dip });
-  const what = response.changed ? `switched to ${response.dip}` : `has ${response.dip} active already`;
+  const member = asTyped(machine ?? response.dip, response.dip);
+  const what = response.changed ? `switched to ${member}` : `has ${member} active already`;
   context.print(`backendpool/${name} ${what}, epoch ${response.epoch}\n`);
   if (response.inForce) return EXIT.ok;
-  context.notify(`${response.dip} does not serve yet; "ananta pool health ${name}" shows its state`);
+  context.notify(`${member} does not serve yet; "ananta pool health ${name}" shows its state`);
   return EXIT.unhealthy;
 }

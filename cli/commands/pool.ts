@@ -11,6 +11,7 @@ import { formatOption, isStructured, listDocument, type ReadAt, serialize } from
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
+import { useOf } from "../objects/member-notes.js";
 import { addMemberCommands } from "./pool-members.js";
 import { switchCommand } from "./pool-switch.js";
 
@@ -57,12 +58,13 @@ async function health(context: Context, names: readonly string[], options: ReadO
   else {
     const ofAll = options.allTenants === true;
     const header = ["POOL", "DIP", "HOST", "HEALTH", "REASON", ...(ofAll ? ["TENANT"] : [])];
-    const rows = members.map((member) => [
+    const notes = pools.flatMap(notesOf);
+    const rows = members.map((member, at) => [
       member.pool,
       member.dip,
       member.host,
       stateCell(member.standby ? "standby" : member.health),
-      noteOn(member),
+      notes[at] || (ofAll ? "" : " "), // an empty cell reads "<none>", which only a column before another one needs
       ...(ofAll ? [member.tenant] : []),
     ]);
     context.print(createTable(header, context.paint).render(rows));
@@ -88,11 +90,11 @@ interface MemberHealth {
   readonly standby?: true;
 }
 
-function noteOn({ health: is, reason, serving, activeEpoch }: MemberHealth): string {
-  const active = activeEpoch === undefined ? "" : `active, epoch ${activeEpoch}`;
-  const use = serving === undefined || serving === (is === "up") ? "" : serving ? "serves anyway" : "does not serve";
-  return [reason, active, use].filter((part) => part !== "").join("; ");
-}
+const notesOf = (pool: DecodedObject): readonly string[] =>
+  statusOf(pool).members.map((member, _, all) => {
+    const active = member.activeEpoch ? `active, epoch ${member.activeEpoch}` : "";
+    return [member.reason, active, useOf(member, all)].filter((part) => part !== "").join("; ");
+  });
 
 const membersOf = (pool: DecodedObject): readonly MemberHealth[] =>
   statusOf(pool).members.map(({ dip, host, health: is, reason, serving, activeEpoch, standby }) => ({

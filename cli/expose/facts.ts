@@ -29,8 +29,10 @@ export interface Machine {
    *   unsettled    its first probe is under way, or MUXes and host disagree, as before a probe has noticed a failure
    */
   readonly state: "serving" | "unchecked" | "standby" | "draining" | "out" | "unsettled";
-  /** Empty if it gets new flows. */
+  /** Empty if it is "serving" or "unchecked". */
   readonly reason: string;
+  /** True if it is not up, and serves all the same: its pool fails open, and its service was seen to take new flows. */
+  readonly servesAnyway?: boolean;
 }
 
 /** Answer of a host about its machine. */
@@ -60,13 +62,22 @@ export async function machinesAt(
       if (trouble !== "") return is("unsettled", trouble);
       if (findings === null) return is("serving");
       if (health === "draining" || health === "drained" || setDown.has(dip)) return is("draining", reason);
-      if (health === "pending") return is("unsettled", reason);
       const finding = findings.get(dip) ?? "unchecked";
-      if (health !== "up" && !standby) return is(finding === "serving" ? "unsettled" : "out", reason);
+      if (health !== "up" && !standby) {
+        const state = health === "pending" || finding === "serving" ? "unsettled" : "out";
+        return { ...is(state, reason), servesAnyway: serving === true && finding === "serving" };
+      }
       if (typeof finding === "object") return is(spec?.probe && !standby ? "unsettled" : "out", finding.fault);
       // Managers of older builds do not say who serves.
       return serving === false ? is("standby", reason === "" ? "stands by" : `stands by (${reason})`) : is(finding);
     });
+}
+
+/** Says that the pool fails open, with the likely cause if the Managers name one; null: it does not. */
+export function failingOpen({ status }: Stored): string | null {
+  if (!status.members.some(({ health, serving }) => serving === true && ["down", "pending"].includes(health)))
+    return null;
+  return status.conditions.find(({ reason }) => reason === "AllDown")?.message ?? "no member is up; it fails open";
 }
 
 /** `dip`: a machine that needs SNAT ports, or null. */

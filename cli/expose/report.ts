@@ -12,6 +12,8 @@ export interface Service {
   /** Reason why no packet arrives; null: they do. */
   readonly unreachable: string | null;
   readonly machines: readonly Machine[];
+  /** Sentence that says why its pool fails open; null: it does not. */
+  readonly failingOpen: string | null;
   /** Servers with the only MUX that announces. */
   readonly onlyMuxes: readonly string[];
 }
@@ -35,7 +37,7 @@ export const isSettled = ({ unreachable, machines }: Service): boolean =>
 const nameOf = ({ dip, host }: Machine): string => (host === "" ? dip : `${dip} on ${host}`);
 
 export function serviceLines(service: Service): readonly string[] {
-  const { url, unreachable, machines } = service;
+  const { url, unreachable, machines, failingOpen } = service;
   if (unreachable !== null) return [`${url} is not reachable: ${unreachable}`];
   const others = machines.filter((one) => !works(one));
   const details = others.slice(0, MACHINES_NAMED_MAX).map((one) => `${nameOf(one)}: ${one.reason}`);
@@ -44,9 +46,12 @@ export function serviceLines(service: Service): readonly string[] {
   if (first && !second && machines.some(standsBy)) details.unshift(`${nameOf(first)}: serves`);
   const unchecked = machines.filter(({ state }) => state === "unchecked").map(({ dip }) => dip);
   if (unchecked.length > 0) details.push(`not checked whether the service runs: ${listed(unchecked)}`);
+  if (failingOpen !== null) details.unshift(failingOpen);
+  const anyway = others.filter(({ servesAnyway }) => servesAnyway === true).length;
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";
-  const count = `${machines.length - others.length} of ${machines.length} machine${machines.length === 1 ? "" : "s"}`;
-  return [`${url} ${verb} ${count}${survivalText(service)}`, ...details.map((line) => `  ${line}`)];
+  const count = `${machines.length - others.length + anyway} of ${machines.length} machine${machines.length === 1 ? "" : "s"}`;
+  const end = anyway > 0 ? ", but only because its pool fails open" : survivalText(service);
+  return [`${url} ${verb} ${count}${end}`, ...details.map((line) => `  ${line}`)];
 }
 
 function survivalText({ machines, onlyMuxes }: Service): string {

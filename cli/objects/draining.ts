@@ -20,6 +20,8 @@ const ROWS_MAX = 10_000;
 export interface Place {
   readonly pool: ObjectRef;
   readonly dip: IpAddress;
+  /** Its name in answers. */
+  readonly shown: string;
 }
 
 export async function waitDrained(
@@ -29,7 +31,7 @@ export async function waitDrained(
   withinMs: number,
 ): Promise<ExitCode> {
   const client = context.client(command);
-  const { dip } = place;
+  const { dip, shown } = place;
   const { problem } = await poll(context, { withinMs, everyMs: LOOK_MS }, async () => {
     const open = await openConnections(client, place);
     const weight = poolSpecIn(await readStored(client, place.pool))?.members.find((one) => one.dip === dip)?.weight;
@@ -37,8 +39,8 @@ export async function waitDrained(
     const awaited = open === 0 ? null : openText(open);
     return { awaited, problem: awaited };
   }).catch(afterChange(context));
-  if (problem === null) new ChangeOutput(context, command).say(`${dip} is drained: no connection is open`);
-  else context.notify(`${dip} is not drained: ${problem}`);
+  if (problem === null) new ChangeOutput(context, command).say(`${shown} is drained: no connection is open`);
+  else context.notify(`${shown} is not drained: ${problem}`);
   return problem === null ? EXIT.ok : EXIT.unhealthy;
 }
 

@@ -27,6 +27,10 @@ export async function machinesOf(
   return words.map((word) => parseIpAddress(word) ?? machineOf(word, hosts, choice));
 }
 
+/** Names a machine in an answer as the user has: "web1 (10.0.0.11)", or only by its address. */
+export const asTyped = (word: string, dip: string): string =>
+  parseIpAddress(word) === null ? `${word} (${dip})` : dip;
+
 function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], choice: MachineChoice): IpAddress {
   const { tenant, near, withoutHost = [] } = choice;
   const host = hosts.find((one) => one.name === name);

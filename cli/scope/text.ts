@@ -94,7 +94,7 @@ function membersTable({ facts }: ScopeResult, paint: Paint): string {
     member.dip,
     member.host,
     member.port,
-    stateCell(member.health),
+    stateCell(member.isStandby && member.health === "down" ? "standby" : member.health),
     member.ports[0]?.result ?? "",
     memberCause(member)?.text ?? "",
   ]);

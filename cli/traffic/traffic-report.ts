@@ -2,6 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { listed } from "../../lib/core/listed.js";
+import { given } from "../../lib/core/present.js";
 import { type Counts, countsOf } from "../../lib/dataplane/traffic-counts.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { timeText } from "../terminal/times.js";
@@ -29,6 +30,8 @@ export interface CountedFlows extends Flows {
 export interface VipTraffic extends CountedFlows {
   /** Number of members by health. */
   readonly members: Readonly<Record<string, number>>;
+  /** Number of those that are "down" only because another member is the primary. Absent: none. */
+  readonly standbys?: number;
 }
 
 export interface MemberTraffic extends CountedFlows {
@@ -36,6 +39,8 @@ export interface MemberTraffic extends CountedFlows {
   readonly host: string;
   readonly health: string;
   readonly reason: string;
+  /** Present if it is "down" only because another member is the primary. */
+  readonly standby?: true;
 }
 
 export interface ClientTraffic extends Flows {
@@ -62,10 +67,14 @@ export async function readTraffic(
   return {
     at: timeText(client.clock.wallMs()),
     windowMs: response.windowMs,
-    vips: response.vips.map((row) => ({ ...countedFlows(row), members: { ...row.memberHealth } })),
+    vips: response.vips.map((row) => ({
+      ...countedFlows(row),
+      members: { ...row.memberHealth },
+      ...given({ standbys: row.standbys || undefined }),
+    })),
     members: response.members.map((row) => {
       const { dip, host, health, reason } = row;
-      return { ...countedFlows(row), dip, host, health, reason };
+      return { ...countedFlows(row), dip, host, health, reason, ...given({ standby: row.standby || undefined }) };
     }),
     clients: response.clients.map((row) => ({ ...flowsOf(row), remote: row.remote })),
     hasMore: response.hasMore,

@@ -4,7 +4,14 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { type Counts, resetsOf } from "../../lib/dataplane/traffic-counts.js";
 import { stateCell } from "../terminal/style.js";
 import { type Cell, createTable, indent, type Paint } from "../terminal/table.js";
-import { type CountedFlows, type Flows, missingTexts, readTraffic, type TrafficReport } from "./traffic-report.js";
+import {
+  type CountedFlows,
+  type Flows,
+  missingTexts,
+  readTraffic,
+  type TrafficReport,
+  type VipTraffic,
+} from "./traffic-report.js";
 
 export type List = "vips" | "members" | "clients";
 type Row = Flows & { readonly missingHosts?: number };
@@ -47,7 +54,7 @@ export function rateTable(report: TrafficReport, list: List, layout: RateLayout,
   if (list === "vips")
     return render(
       ["VIP", "UP"],
-      report.vips.map((row) => [marked(vipOf(row), row), upCell(row.members), ...rates(row)]),
+      report.vips.map((row) => [marked(vipOf(row), row), upCell(row), ...rates(row)]),
     );
   const ofVip = <Value>(value: Value): readonly Value[] => (layout.withVip ? [value] : []);
   if (list === "clients")
@@ -61,16 +68,18 @@ export function rateTable(report: TrafficReport, list: List, layout: RateLayout,
       marked(row.dip, row),
       ...ofVip(vipOf(row)),
       row.host,
-      stateCell(row.health),
+      stateCell(row.standby ? "standby" : row.health),
       ...rates(row),
     ]),
   );
 }
 
-function upCell(members: Readonly<Record<string, number>>): Cell {
+/** Text such as "2/3", or "1+2/3" with two standbys. */
+function upCell({ members, standbys = 0 }: VipTraffic): Cell {
   const up = members["up"] ?? 0;
   const all = Object.values(members).reduce((sum, count) => sum + count, 0);
-  return up === all ? `${up}/${all}` : { text: `${up}/${all}`, style: "bad" };
+  const text = `${up}${standbys > 0 ? `+${standbys}` : ""}/${all}`;
+  return up + standbys === all ? text : { text, style: "bad" };
 }
 
 const TOTALS = ["OPEN", "CONNECTIONS", "PACKETS-IN", "PACKETS-OUT", "BYTES-IN", "BYTES-OUT", "RESETS", "SINCE"];

@@ -89,7 +89,7 @@ describe("pool health", () => {
       site.amendObjects(({ status }) => Object.assign(status?.members[1] ?? {}, health));
     expect(await site.run("pool health web")).toEqual({
       code: 0,
-      out: "POOL   DIP        HOST     HEALTH   REASON\nweb    10.1.0.4   host-1   up       <none>\nweb    10.1.0.5   host-2   up       <none>\n",
+      out: "POOL   DIP        HOST     HEALTH   REASON\nweb    10.1.0.4   host-1   up\nweb    10.1.0.5   host-2   up\n",
       err: "",
     });
     report({ health: "down", reason: "connection refused", serving: false });

@@ -41,7 +41,7 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
     'host host-1 runs no machine of tenant "bank"': "expose web --port 80 --to host-1 -t bank",
     "host host-3 runs several machines; name one by its address: 10.0.0.13, 10.0.0.14": "pool add web host-3",
     '10.0.0.13 is no member of pool "web"; ananta pool health lists them': "pool drain web 10.0.0.13",
-    '10.0.0.11 is the last member of pool "one" that is up; add another one first, or use --force':
+    'host-1 (10.0.0.11) is the last member of pool "one" that is up; add another one first, or use --force':
       "pool remove one host-1",
     'weight: "half" is not a number from 0 to 1000': "pool weight web host-1 half",
     "name one object: ananta edit vip NAME": "edit vips",

@@ -88,6 +88,21 @@ test("without --primary, a machine that fails its probe is a failure, also after
   expect([code, report(out)[1]]).toEqual([3, expect.stringMatching(/^ {2}10.0.0.12 on host-2: .*503$/)]);
 });
 
+test("a pool that fails open is reported with the cause, and with the machines that serve", async () => {
+  const { site, ok, run } = await begin("fails open");
+  cluster(0);
+  site.machine(3).unlisten(80 as Port);
+  const { code, out } = await run("expose web --port 80 --to host-1,host-2,host-3 --probe http://:8008/ --within 6s");
+  expect([code, ...report(out).slice(0, 3)]).toEqual([
+    3,
+    "http://10.0.0.50/ is served by 2 of 3 machines, but only because its pool fails open",
+    "  no member is up; it fails open, to 2 of 3 members: the service runs, so check what the probe asks and expects",
+    "  10.0.0.11 on host-1: status 503",
+  ]);
+  expect(await answerers()).toEqual(["10.0.0.11", "10.0.0.12"]);
+  expect(await ok("describe pool web")).toMatch(/host-1 +down: status 503; serves anyway\n/);
+});
+
 test("a machine gets no new connections when another port of its address closes", async () => {
   const { site, ok, run } = await begin("second port");
   await ok("expose web --port 80 --to host-1,host-2");

@@ -111,15 +111,16 @@ describe("expose", () => {
       "  10.0.0.99: no host has registered it",
     ]);
     const second = await run("expose web --port 81 --within 1s");
-    expect([second.code, ...lastLines(second.out, 4).slice(0, 2)]).toEqual([
+    expect([second.code, ...lastLines(second.out, 5).slice(0, 3)]).toEqual([
       3,
       "tcp://10.0.0.50:81 is served by 0 of 3 machines",
+      "  no member is up; it fails open",
       "  10.0.0.11 on host-1: port 81/tcp: connection refused",
     ]);
     const page = await run("expose page --port 80 --to host-3 --probe /healthz --within 5s");
-    expect([page.code, lastLines(page.out, 2)[0]], "the port is open, but speaks no HTTP").toEqual([
+    expect([page.code, lastLines(page.out, 3)[0]], "the port is open, but speaks no HTTP").toEqual([
       3,
-      "http://10.0.0.51/ is served by 0 of 1 machine",
+      "http://10.0.0.51/ is served by 1 of 1 machine, but only because its pool fails open",
     ]);
   });
 
@@ -133,6 +134,23 @@ describe("expose", () => {
     await ok("rollback vip web");
     expect(await ok("expose web --port 80 -o yaml")).toBe(before);
     expect(await advice("api --port 81 --to host-1")).toBe("vip/api stays; to take it away: ananta delete vip api");
+  });
+
+  test("names the pool's way back if probe or machines have changed, and both if the ports have, too", async () => {
+    const { ok, run } = await begin("way back of a pool");
+    await ok("expose web --port 80 --to host-1");
+    const before = await ok("expose web --port 80 -o yaml");
+    const advice = async (words: string) =>
+      (await run(`expose web ${words} --within 6s`)).err.split("\n").filter((line) => line.includes(" stay"));
+    const ofPool = "the change of backendpool/web stays; to take it back: ananta rollback pool web";
+    expect(await advice("--port 80 --probe /healthz")).toEqual([ofPool]);
+    expect(await advice("--port 80 --probe /healthz")).toEqual([
+      "the probe of backendpool/web stays; to change it: ananta edit pool web",
+    ]);
+    await ok("rollback pool web");
+    expect(await ok("expose web --port 80 -o yaml")).toBe(before);
+    expect(await advice("--port 80 --to host-1,10.0.0.99")).toEqual([ofPool]);
+    expect(await advice("--port 81 --probe /ready")).toEqual([expect.stringMatching(/rollback vip web$/), ofPool]);
   });
 
   test("below level 9 warns of a port that no probe watches, and a pool of its own gives it one", async () => {
@@ -178,7 +196,10 @@ test("pool drain --wait returns when the member's connections have ended, and no
   await ok("expose web --port 80 --to host-1,host-2");
   const flows = await connections();
   const late = await run("pool drain web host-1 --within 3s");
-  expect([late.code, late.err]).toEqual([3, expect.stringMatching(/^10.0.0.11 is not drained: \d+ connections are/)]);
+  expect([late.code, late.err]).toEqual([
+    3,
+    expect.stringMatching(/^host-1 \(10.0.0.11\) is not drained: \d+ connections are/),
+  ]);
   expect(answerers(await connections())).toEqual(["10.0.0.12"]);
   const overruled = start("pool drain web host-1 --wait");
   await site.advance(1_500);
@@ -190,7 +211,7 @@ test("pool drain --wait returns when the member's connections have ended, and no
   const waiting = start("pool drain web host-1 --wait");
   flows.finish();
   expect(lastLines((await site.world.run(waiting, 30_000)).out)).toEqual([
-    "10.0.0.11 is drained: no connection is open",
+    "host-1 (10.0.0.11) is drained: no connection is open",
   ]);
   expect(flows.statistics().brokenCount).toBe(0);
   site.killHost(1);

@@ -52,7 +52,7 @@ describe.each(["available", "fenced"])("a pool that is %s", (promise) => {
       },
     });
     const { code, out } = await dbs.ananta("pool switch db host-3");
-    expect({ code, out }).toEqual({ code: 0, out: "backendpool/db switched to 10.0.3.1, epoch 2\n" });
+    expect({ code, out }).toEqual({ code: 0, out: "backendpool/db switched to host-3 (10.0.3.1), epoch 2\n" });
     expectReset(sessions);
     await expectAfter(50, "db3");
     expect(openAtFirstWrite).toBe(0);
@@ -286,6 +286,31 @@ provokeAll(
     return err.split("\n").map((one) => one.replace(/^(error|.*singleActive): /, "").replace(/ \([A-Z_]+\)$/, ""));
   },
 );
+
+it("members that are up behind the active one stand by, and a switch answers in the words of the operator", async () => {
+  await start("available");
+  const health = await dbs.ananta("pool health db");
+  expect([health.code, health.out.match(/ up +stands by\n/g)?.length]).toEqual([0, 2]);
+  for (const kind of ["pool", "vip"])
+    expect((await dbs.ananta(`describe ${kind} db`)).out).toMatch(/host-2 +up: stands by\n/);
+  expect((await dbs.ananta("pool switch db host-1")).out).toContain("has host-1 (10.0.1.1) active already");
+  expect((await dbs.ananta("pool switch db 10.0.2.1")).out).toContain("switched to 10.0.2.1,");
+});
+
+it("top tells standbys from members that are down", async () => {
+  await start("available", PRIMARY_ONLY);
+  const top = async (words = ""): Promise<string> => (await dbs.ananta(`top db --once ${words}`)).out;
+  expect(await top()).toMatch(/^db +1\+2\/3 [^]*host-2 +standby /m);
+  dbs.db(2).stop();
+  await dbs.site.advance(2_000);
+  expect(await top()).toMatch(/^db +1\+1\/3 [^]*host-2 +down [^]*host-3 +standby /m);
+  expect(JSON.parse(await top("-o json"))).toMatchObject({
+    vips: [{ members: { up: 1, down: 2 }, standbys: 1 }],
+    members: expect.arrayContaining([
+      expect.objectContaining({ host: "host-3", health: "down", standby: true }),
+    ]) as unknown,
+  });
+});
 
 it("members that fail their probe are no standbys in a pool that fails open", async () => {
   await start("available", { probe: PRIMARY_ONLY.probe });

@@ -182,6 +182,7 @@ describe("status", () => {
     expect((await dbs.ananta("status")).code).toBe(0);
     const health = await dbs.ananta("pool health db");
     expect(health.out).toMatch(/10\.0\.2\.1 +host-2 +standby +status 503/);
+    expect(health.out, "a member without a reason").toMatch(/host-1 +up\n/);
     expect(health.code).toBe(0);
     const { out } = await dbs.ananta("describe pool db");
     expect(out).toMatch(new RegExp(`Probe: +http at port ${ROLE_PORT} /primary every 1 s\n`));

@@ -31,8 +31,9 @@ const showMembers = table(
     { title: "Host", text: ({ host }) => host || "none" },
     {
       title: "Health",
-      text: ({ health, reason }) => (reason ? `${health}: ${reason}` : health),
-      state: ({ health }) => (health === "up" ? "good" : /^(drain|left)/.test(health) ? "drained" : "down"),
+      text: ({ health, reason, standby }) => [standby ? "standby" : health, reason].filter(Boolean).join(": "),
+      state: ({ health, standby }) =>
+        health === "up" ? "good" : standby || /^(drain|left)/.test(health) ? "drained" : "down",
     },
     OPEN,
     NEW,
@@ -141,10 +142,10 @@ function showTotals(vips) {
       sum(vips, (row) => row.total && valueOf(row.total)),
       format,
     );
-  const health = (vips.find(({ flows }) => flows === "inbound") ?? vips[0])?.members ?? {};
+  const { members: health = {}, standbys } = vips.find(({ flows }) => flows === "inbound") ?? vips[0] ?? {};
   const members = sum(Object.values(health), (one) => one);
   const facts = [
-    ["Members up", `${health.up ?? 0} of ${members}`],
+    ["Members up", `${health.up ?? 0} of ${members}${standbys ? `, ${standbys} standing by` : ""}`],
     ["Connections", total(({ connections }) => connections)],
     ["Bytes in", total(({ bytesIn }) => bytesIn, bytes)],
     ["Bytes out", total(({ bytesOut }) => bytesOut, bytes)],

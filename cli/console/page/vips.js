@@ -30,7 +30,7 @@ const lacksMachines = ({ rules, members }) => rules.length > 0 && members.length
 const isFailing = (vip) =>
   vip.state !== "serving" ||
   lacksMachines(vip) ||
-  vip.members.some(({ health }) => health !== "up") ||
+  vip.members.some(({ health }) => health !== "up" && health !== "standby") ||
   runsOutSoon(ports.get(vip.address)?.exhaustedInSeconds ?? null);
 const searchText = ({ name, tenant, address, members }) =>
   `${tenant}/${name} ${address} ${members.map(({ dip }) => dip).join(" ")}`.toLowerCase();

@@ -151,7 +151,13 @@ class Report {
     if (dip === null) return null;
     const hostId = this.#state.dipAt(dip.tenant, dip.address)?.hostId ?? null;
     const host = hostId === null ? "" : (this.#state.host(hostId)?.name ?? "");
-    return { dip: dip.address, host, health: "left", reason: "it is in no pool of the VIP, and still has flows" };
+    return {
+      dip: dip.address,
+      host,
+      health: "left",
+      reason: "it is in no pool of the VIP, and still has flows",
+      standby: false,
+    };
   }
 
   #clients(): Row[] {
@@ -172,7 +178,7 @@ class Report {
     const isUnknown = missingHosts > 0 && sinceMs === 0;
     return {
       ...named,
-      ...(member ?? { memberHealth: { ...service.members.countByHealth } }),
+      ...(member ?? { memberHealth: { ...service.members.countByHealth }, standbys: service.members.standbys }),
       ...(isUnknown ? {} : { open, total: row.total, perSecond, sinceMs }),
       missingHosts,
     };

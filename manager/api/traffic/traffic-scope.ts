@@ -21,12 +21,15 @@ export interface Member {
   readonly host: string;
   readonly health: string;
   readonly reason: string;
+  readonly standby: boolean;
 }
 
 /** Machines of some pools. VIPs with the same pools share one object. */
 export interface Members {
   readonly byId: ReadonlyMap<DipId, Member>;
   readonly countByHealth: Readonly<Record<string, number>>;
+  /** Number of those that are "down" only because another member is the primary. */
+  readonly standbys: number;
   readonly hosts: ReadonlySet<string>;
 }
 
@@ -94,14 +97,23 @@ function membersOf(state: StateMachine, tenant: string, pools: readonly string[]
   const byId = new Map<DipId, Member>();
   for (const name of pools) {
     const pool = state.object({ kind: "BackendPool", tenant, name }) as PoolObject | null;
-    for (const { dip, host, health, reason } of pool === null ? [] : memberStatus(pool, state)) {
+    for (const { dip, host, health, reason, standby } of pool === null ? [] : memberStatus(pool, state)) {
       const dipId = state.dipAt(tenant, dip as IpAddress)?.dipId;
-      // A machine in several pools is up only if it is up in all of them.
-      if (dipId === undefined || (byId.get(dipId)?.health ?? "up") !== "up") continue;
-      byId.set(dipId, { dip: dip ?? "", host: host ?? "", health: health ?? "", reason: reason ?? "" });
+      if (dipId === undefined) continue;
+      // A machine in several pools has its worst state: a standby is worse than up, and better than all others.
+      const known = byId.get(dipId);
+      if (known !== undefined && known.health !== "up" && (!known.standby || health === "up")) continue;
+      byId.set(dipId, {
+        dip: dip ?? "",
+        host: host ?? "",
+        health: health ?? "",
+        reason: reason ?? "",
+        standby: standby === true,
+      });
     }
   }
   const countByHealth: Record<string, number> = {};
   for (const { health } of byId.values()) countByHealth[health] = (countByHealth[health] ?? 0) + 1;
-  return { byId, countByHealth, hosts: new Set([...byId.values()].flatMap(({ host }) => host || [])) };
+  const standbys = [...byId.values()].filter(({ standby }) => standby).length;
+  return { byId, countByHealth, standbys, hosts: new Set([...byId.values()].flatMap(({ host }) => host || [])) };
 }
