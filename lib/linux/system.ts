@@ -101,6 +101,9 @@ const munmap = self.func("int munmap(void*, size_t)") as (at: Pointer, length: n
 
 export const MSG_DONTWAIT = 0x40;
 
+/** True if the last call has failed with this error. Unlike a `SystemError`, it records no stack. */
+export const hasFailedWith = (code: string): boolean => koffi.errno() === koffi.os.errno[code];
+
 export class SystemError extends Error {
   readonly code: string;
 

@@ -14,13 +14,13 @@ import {
   checked,
   close,
   getsockopt,
+  hasFailedWith,
   MSG_DONTWAIT,
   onReadable,
   recvfrom,
   sendto,
   setsockopt,
   socket,
-  SystemError,
 } from "../system.js";
 
 const AF_NETLINK = 16;
@@ -87,25 +87,28 @@ export class NetlinkSocket {
    * refuses.
    */
   ask(request: NetlinkRequest): readonly NetlinkMessage[] {
+    const answers = this.#ask(request);
+    if (typeof answers === "number") throw new NetlinkError(request.type, answers);
+    return answers;
+  }
+
+  /** As `ask`, but returns null if the kernel refuses. */
+  tryAsk(request: NetlinkRequest): readonly NetlinkMessage[] | null {
+    const answers = this.#ask(request);
+    return typeof answers === "number" ? null : answers;
+  }
+
+  /** Returns the answers, or the errno of a refusal. */
+  #ask(request: NetlinkRequest): readonly NetlinkMessage[] | number {
     for (let attempt = 1; ; attempt++) {
       const answers = this.#askOnce(request);
-      if (answers.length === request.answersMax) return answers;
+      if (typeof answers === "number" || answers.length === request.answersMax) return answers;
       if (attempt === DUMP_ATTEMPTS || answers.every(({ flags = 0 }) => (flags & NLM_F_DUMP_INTR) === 0))
         return answers;
     }
   }
 
-  /** As `ask`, but returns null if the kernel refuses. */
-  tryAsk(request: NetlinkRequest): readonly NetlinkMessage[] | null {
-    try {
-      return this.ask(request);
-    } catch (caught) {
-      if (caught instanceof NetlinkError) return null;
-      throw caught;
-    }
-  }
-
-  #askOnce({ type, flags = 0, body, answersMax = Infinity }: NetlinkRequest): readonly NetlinkMessage[] {
+  #askOnce({ type, flags = 0, body, answersMax = Infinity }: NetlinkRequest): readonly NetlinkMessage[] | number {
     const isDump = (flags & NLM_F_DUMP) === NLM_F_DUMP;
     const message = new Uint8Array(NETLINK_HEADER_BYTES + body.length);
     const view = new DataView(message.buffer);
@@ -121,8 +124,7 @@ export class NetlinkSocket {
         if (answer.type === NLMSG_DONE) return answers;
         if (answer.type === NLMSG_ERROR) {
           const errno = -answer.body.getInt32(0, true);
-          if (errno === 0) return answers;
-          throw new NetlinkError(type, errno);
+          return errno === 0 ? answers : errno;
         }
         if (answers.push(answer) === answersMax) return answers;
       }
@@ -140,7 +142,7 @@ export class NetlinkSocket {
     for (let reads = 0; reads < READS_MAX; reads++) {
       const length = recvfrom(this.#fd, this.#buffer, BUFFER_BYTES, MSG_DONTWAIT, null, null);
       if (length > 0) messages.push(...netlinkMessages(this.#buffer.slice(0, length)));
-      else if (new SystemError("recv(AF_NETLINK)").code !== "ENOBUFS") break;
+      else if (!hasFailedWith("ENOBUFS")) break;
     }
     // ENOBUFS is reported only once, and the event loop may have consumed it. The counter stays.
     const memory = new Uint32Array(SK_MEMINFO_DROPS + 1);
