@@ -3,14 +3,17 @@
  * last one, and announce all VIPs, while the hosts drop what it sends.
  *
  * It asks all Managers, because that of its own server may not know. The answer is kept in the folder, so that it also
- * holds while no Manager can be reached.
+ * holds while no Manager can be reached. A MUX with a lease does not ask: the Managers give a removed server none.
  */
 import { join } from "node:path";
 import { AnantaError } from "../../../core/errors.js";
 import type { Env } from "../../env.js";
+import { untilNext } from "../../periodic.js";
 import { renewalCall } from "./renewal.js";
 import { knownManagers, readServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
+/** Intervals in ms of the looks at the lease, and of the questions without one. */
+const LOOK_MS = 4_000;
 const CHECK_MS = 10_000;
 /** Time limit in ms for an answer. A dead Manager delays the start by so much. */
 const CALL_MS = 1_000;
@@ -18,10 +21,19 @@ const CALL_MS = 1_000;
 type WatchEnv = Pick<Env, "clock" | "log">;
 
 /** Rejects with FAILED_PRECONDITION if the server is removed. Calls `removed` if that happens later. */
-export async function watchRemoval(env: WatchEnv, folder: string, removed: () => void): Promise<void> {
+export async function watchRemoval(
+  env: WatchEnv,
+  folder: string,
+  removed: () => void,
+  hasLease = (): boolean => false,
+): Promise<void> {
   const reason = readServerFile(folder, SERVER_FILES.removed) ?? (await removalReason(env, folder));
   if (reason !== null) throw new AnantaError("FAILED_PRECONDITION", reason.trim());
   const check = async (): Promise<void> => {
+    if (hasLease()) {
+      setTimeout(() => void check(), untilNext(env.clock, LOOK_MS)).unref();
+      return;
+    }
     const problem = await removalReason(env, folder).catch(() => null); // `ananta leave` may be deleting the folder
     if (problem === null) {
       setTimeout(() => void check(), CHECK_MS).unref();
