@@ -74,6 +74,7 @@ export const SLOW: readonly string[] = [
   "site/fastpath",
   "site/guarded",
   "site/hosts-without-managers",
+  "site/idle",
   "site/ipv6",
   "site/large-pool",
   "site/late-syn",

@@ -71,6 +71,10 @@ export interface ManagerClientOptions {
   readonly held: HeldRanges;
   /** Called when an update is in force, because held packets may now be able to leave. */
   readonly tablesChanged: () => void;
+  /** Called for each request of the Managers, before it is handled. It may make work for the next ticks. */
+  readonly asked: () => void;
+  /** See `PortRequestsOptions`. */
+  readonly isResting: () => boolean;
   /** Called when the durable record cannot be written. The process must then end. */
   readonly failed: (error: AnantaError) => void;
   /** Called when another stream becomes the active one. Reports on the former one may be lost. */
@@ -160,6 +164,7 @@ export class HostManagerClient {
     this.#requests = new PortRequests({
       env,
       timings,
+      isResting: options.isResting,
       dataplane,
       held,
       inForce: this.#inForce,
@@ -212,6 +217,11 @@ export class HostManagerClient {
     this.#requests.reserveNow();
   }
 
+  /** Call it when `isResting` has become false. */
+  restEnded(): void {
+    this.#requests.restEnded();
+  }
+
   /** Call it after `Machines.set`. The tables follow before the Managers hear of the change. */
   machinesChanged(hasLost: boolean): void {
     this.#refreshTables();
@@ -256,6 +266,7 @@ export class HostManagerClient {
   // ---- received messages ----
 
   #receive(message: FromManager, stream: Stream): void {
+    if (message.question ?? message.capture ?? message.flowReset) this.#options.asked();
     if (message.answers) this.#requests.answered(message.answers, stream);
     else if (message.leases)
       this.#leases.granted(message.leases, stream === this.#follower.streams.active, this.#options.env.clock.nowMs());

@@ -22,7 +22,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { DualStream, ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.js";
-import { untilNext } from "../../lib/runtime/periodic.js";
+import { IDLE_PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
 import type { AgentTimings } from "../config.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { RangeRef } from "../dataplane/snat/snat-ports.js";
@@ -49,6 +49,8 @@ const RELEASE_MS = 1_000;
 export interface PortRequestsOptions {
   readonly env: Env;
   readonly timings: AgentTimings;
+  /** True while the host has no flows that could change its demand. Call `restEnded` when that ends. */
+  readonly isResting: () => boolean;
   readonly dataplane: {
     snatDemand(nowMs: number): readonly SnatDemand[];
     releasableRanges(nowMs: number, idleMs: number): readonly RangeRef[];
@@ -121,6 +123,11 @@ export class PortRequests {
     if (this.#isStopped) return;
     this.#reserveCheck?.cancel();
     this.#reserveCheck = this.#options.env.clock.nextTurn(() => this.#updateReserve());
+  }
+
+  /** Checks the reserve at the usual interval again. */
+  restEnded(): void {
+    this.#scheduleReserve();
   }
 
   /** Notes that the replica has sent a message. */
@@ -266,9 +273,10 @@ export class PortRequests {
 
   #scheduleReserve(): void {
     if (this.#isStopped) return;
-    const { env, timings } = this.#options;
+    const { env, timings, isResting } = this.#options;
     this.#reserveCheck?.cancel();
-    this.#reserveCheck = env.clock.setTimer(untilNext(env.clock, timings.reserveMs), () => this.#updateReserve());
+    const periodMs = isResting() ? IDLE_PULSE_MS : timings.reserveMs;
+    this.#reserveCheck = env.clock.setTimer(untilNext(env.clock, periodMs), () => this.#updateReserve());
   }
 
   #updateReserve(): void {

@@ -108,6 +108,11 @@ export class Health {
     return this.hasBooted && this.#monitor.hasPending;
   }
 
+  /** Time in ms before which `tick` has no probe to start or to watch. */
+  get dueMs(): number {
+    return this.#checks.size > 0 ? 0 : this.#monitor.dueMs;
+  }
+
   /** Call it when a view of the Managers is in force. Probes that come later are those of new members. */
   viewArrived(): void {
     this.#hasView = true;

@@ -102,6 +102,13 @@ export class HealthMonitor {
     return false;
   }
 
+  /** Time in ms at which the next attempt starts; 0 while one runs. */
+  get dueMs(): number {
+    let dueMs = Infinity;
+    for (const { attempt, nextMs } of this.#members.values()) dueMs = Math.min(dueMs, attempt === 0 ? nextMs : 0);
+    return dueMs;
+  }
+
   get hasFormer(): boolean {
     for (const { removedMs } of this.#members.values()) if (removedMs !== null) return true;
     return false;

@@ -59,6 +59,8 @@ export const LEVEL_OF = {
   singleActive: 9,
   /** Further protocols and fields of probes, and probes of the VIP and of every port. */
   serviceProbes: 9,
+  /** Idle Managers announce pauses between their heartbeats. */
+  pauses: 9,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -135,8 +135,8 @@ export interface PacketProcessor {
   /** Processes every packet of `batch`, and appends 0..n packets to `out`. `nowMs` is monotonic, in milliseconds. */
   process(batch: PacketBatch, nowMs: number, out: PacketBatch): void;
   /**
-   * Does what depends on time alone: ends timeouts and drops held packets. Call at least every 100 ms. The work per
-   * call is limited.
+   * Does what depends on time alone: ends timeouts and drops held packets. Call at least every 100 ms while
+   * packets arrive, and every 400 ms otherwise. The work per call is limited.
    */
   tick(nowMs: number, out: PacketBatch): void;
 }

@@ -18,6 +18,7 @@
  * (S5) A stream is active at most once, until it ends. Requests made on it while it was active end with it.
  * (S6) Both time limits grow with slow answers, and when they expire while no other replica does better. A slow name
  * server or a busy replica would otherwise never be reached.
+ * (S7) A pause that a replica has announced does not count as silence.
  */
 import { AnantaError } from "../core/errors.js";
 import { Patience } from "../core/patience.js";
@@ -84,6 +85,7 @@ class Line<Out, In> implements ReplicaStream<Out> {
   readonly address: string;
   readonly #channel: Channel;
   readonly #stream: MessageStream<Out, In>;
+  /** Time in ms of the last message, or the end of an announced pause (S7). */
   heardAtMs: number;
   readyAtMs = 0;
   isBlocked = false;
@@ -237,6 +239,16 @@ export class DualStream<Out, In> {
     return true;
   }
 
+  /** (S7) Call it when a message has announced that the next one may be `pauseMs` late. */
+  expectPause(stream: ReplicaStream<Out>, pauseMs: number): void {
+    if (pauseMs === 0 || this.#check === null) return;
+    const line = stream as Line<Out, In>;
+    this.#checkedAtMs = this.#options.clock.nowMs();
+    line.heardAtMs = Math.max(line.heardAtMs, this.#checkedAtMs + pauseMs);
+    this.#check.cancel();
+    this.#scheduleCheck();
+  }
+
   /** Closes a stream and connects its slot to another replica. */
   replace(stream: ReplicaStream<Out>, reason: string): void {
     const index = this.#slots.findIndex(
@@ -360,7 +372,7 @@ export class DualStream<Out, In> {
     const slot = this.#slots[index];
     const nowMs = clock.nowMs();
     (slot.kind === "opening" ? this.#opening : this.#silence).waited(nowMs - line.heardAtMs, nowMs); // (S6)
-    line.heardAtMs = nowMs;
+    line.heardAtMs = Math.max(line.heardAtMs, nowMs);
     if (slot.kind === "opening") {
       let welcome: boolean;
       try {
@@ -443,7 +455,10 @@ export class DualStream<Out, In> {
     const periodMs = timings.silenceMs / 3;
     const heardAtMs = Math.min(...this.#slots.map((slot) => (slot.kind === "ready" ? slot.line.heardAtMs : Infinity)));
     const leftMs = heardAtMs + this.#silence.limitMs(clock.nowMs()) - clock.nowMs();
-    const waitMs = Math.min(untilNext(clock, periodMs), leftMs > 0 ? leftMs : Infinity);
+    const pauseMs = heardAtMs === Infinity ? 0 : heardAtMs - clock.nowMs();
+    // (S7) After a pause the next message comes first, and moves the check again.
+    const dueMs = pauseMs > 0 ? pauseMs + 2 * periodMs : untilNext(clock, periodMs);
+    const waitMs = Math.min(dueMs, leftMs > 0 ? leftMs : Infinity);
     this.#check = clock.setTimer(waitMs, () => {
       const nowMs = clock.nowMs();
       const lateMs = nowMs - this.#checkedAtMs - waitMs;

@@ -40,6 +40,8 @@ export interface Env {
 export interface Clock {
   /** Monotonic time in ms with a fraction, from an arbitrary origin. */
   nowMs(): number;
+  /** Time in ms that aligns periodic work with that of other processes when it is added to `nowMs`. Default: 0. */
+  readonly phaseMs?: number;
   /** Milliseconds since 1970. It may jump: use it for audit and display only. */
   wallMs(): number;
   /** Calls back once after `delayMs` >= 0, unless cancelled. */

@@ -1,15 +1,80 @@
-/** Lets the periodic work of a process share its wake-ups. */
-import type { Clock } from "./env.js";
+/** Lets the periodic work of a process share its wake-ups. An idle process spends most of its time on waking up. */
+import type { Clock, Timer } from "./env.js";
 
 /** Fraction of the period by which a timer may fire early. The next one is then a whole period away. */
 const EARLY_SHARE = 1 / 8;
 
+/** Interval in ms of periodic work in a busy process. */
+export const PULSE_MS = 100;
 /**
- * Returns the time in ms until the next multiple of `periodMs` on this process's clock. Tasks with periods of 50, 100
- * and 500 ms then run in the same event-loop iterations. In an idle process most of the processor time is spent on
- * waking up.
+ * Interval in ms of heartbeats, renewals and ticks in an idle site. Twice this time must stay below the second after
+ * which a replica counts as cut off, and once below the 500 ms for which a leader's quorum confirms leases.
  */
-export function untilNext(clock: Pick<Clock, "nowMs">, periodMs: number): number {
-  const leftMs = periodMs - (clock.nowMs() % periodMs);
-  return leftMs < periodMs * EARLY_SHARE ? leftMs + periodMs : leftMs;
+export const IDLE_PULSE_MS = 400;
+
+/**
+ * Returns the time in ms until the next multiple of `periodMs`. Tasks with periods of 50, 100 and 500 ms then run in
+ * the same event-loop iterations, and find the messages of other processes with such periods.
+ */
+export function untilNext(clock: Pick<Clock, "nowMs" | "phaseMs">, periodMs: number): number {
+  const leftMs = periodMs - ((clock.nowMs() + (clock.phaseMs ?? 0)) % periodMs);
+  return leftMs < Math.min(periodMs, PULSE_MS) * EARLY_SHARE ? leftMs + periodMs : leftMs;
+}
+
+export interface Rest {
+  /** Interval in ms while the process is idle, a multiple of `PULSE_MS`. */
+  readonly periodMs: number;
+  /** Asked before the tasks of each pulse. Call `Pulse.wake` when it ends to hold. */
+  readonly isIdle: () => boolean;
+}
+
+/** One timer for the periodic tasks of a process. It fires every `PULSE_MS`, and less often when that is idle. */
+export class Pulse {
+  readonly #clock: Clock;
+  readonly #rest: Rest | null;
+  readonly #tasks = new Set<() => void>();
+  #timer: Timer | null = null;
+  #pauseMs = 0;
+
+  constructor(clock: Clock, rest: Rest | null = null) {
+    this.#clock = clock;
+    this.#rest = rest;
+  }
+
+  /**
+   * Time in ms by which the next pulse may come later than in a busy process. Heartbeats announce it, and their
+   * receivers wait that much longer.
+   */
+  get pauseMs(): number {
+    return this.#pauseMs;
+  }
+
+  /** Runs `task` with every pulse from the next one on, after the tasks that were added before. */
+  add(task: () => void): Timer {
+    this.#tasks.add(task);
+    if (this.#timer === null) this.#arm(PULSE_MS);
+    return {
+      cancel: () => {
+        this.#tasks.delete(task);
+        if (this.#tasks.size > 0) return;
+        this.#timer?.cancel();
+        this.#timer = null;
+        this.#pauseMs = 0;
+      },
+    };
+  }
+
+  /** Ends a pause: the next pulse comes as in a busy process. */
+  wake(): void {
+    if (this.#pauseMs > 0) this.#arm(PULSE_MS);
+  }
+
+  #arm(periodMs: number): void {
+    this.#timer?.cancel();
+    this.#pauseMs = periodMs - PULSE_MS;
+    this.#timer = this.#clock.setTimer(untilNext(this.#clock, periodMs), () => {
+      this.#arm(this.#rest?.isIdle() === true ? this.#rest.periodMs : PULSE_MS);
+      for (const task of [...this.#tasks]) if (this.#tasks.has(task)) task();
+    });
+  }
 }

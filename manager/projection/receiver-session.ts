@@ -8,7 +8,6 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MessageStream, Timer } from "../../lib/runtime/env.js";
-import { untilNext } from "../../lib/runtime/periodic.js";
 import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
 import type { ReplicaView } from "../replica-view.js";
 import { newEpoch } from "./identity.js";
@@ -42,12 +41,13 @@ export interface SessionOptions<In> {
   readonly replica: ReplicaView;
   /** Schedules a step, see `Turns`. */
   readonly later: (step: Step) => void;
-  readonly beatMs: number;
+  /** Interval of heartbeats in ms. Null: they go with the replica's pulse. */
+  readonly beatMs: number | null;
   /** Time in ms for a reset of flows. A receiver that takes longer is left out of the result. */
   readonly resetMs: number;
   /** May throw an `AnantaError`, which ends the stream. */
   readonly receive: (message: In) => void;
-  /** Called every `beatMs` once `startBeats` was called. */
+  /** Called for each heartbeat once `startBeats` was called. */
   readonly beat: () => void;
   /** Called once, when the stream is over. */
   readonly closed: () => void;
@@ -94,9 +94,12 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
 
   startBeats(): void {
     const { replica, beatMs } = this.#options;
-    // Frequent beats share the wake-ups of the process. Rare ones have many receivers, and stay scattered.
-    const waitMs = beatMs < 1_000 ? untilNext(replica.env.clock, beatMs) : beatMs;
-    this.#beat ??= replica.env.clock.setTimer(waitMs, () => {
+    if (beatMs === null) {
+      this.#beat ??= replica.pulse.add(() => this.#options.beat());
+      return;
+    }
+    // Rare beats have many receivers, and stay scattered.
+    this.#beat ??= replica.env.clock.setTimer(beatMs, () => {
       this.#beat = null;
       this.startBeats();
       this.#options.beat();

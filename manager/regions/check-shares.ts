@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../lib/core/brands.js";
 
-/** Time in ms after which a silent replica makes no checks any more. Followers answer heartbeats every 30 ms. */
+/** Time in ms after which a silent replica makes no checks any more. Heartbeats come every 30 to 400 ms. */
 const SILENT_MS = 2_000;
 
 export interface PeerState {

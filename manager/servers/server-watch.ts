@@ -14,7 +14,6 @@ import { endpointText } from "../../lib/core/address.js";
 import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Timer } from "../../lib/runtime/env.js";
-import { untilNext } from "../../lib/runtime/periodic.js";
 import { ManagerListChanges } from "../projection/manager-list.js";
 import type { MembershipChange, RaftStatus } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -22,7 +21,6 @@ import type { ServerChange } from "../state/servers/server-changes.js";
 import type { Server } from "../state/servers/server-table.js";
 import { ANSWERS_MS, chooseVoters } from "./voters.js";
 
-const CHECK_MS = 100;
 const COMMIT_MS = 5_000;
 /** Silence in ms after which a learner takes the vote of a voter. A restart of its process is shorter. */
 const VOTER_SILENCE_MS = 30_000;
@@ -73,8 +71,7 @@ export class ServerWatch {
   }
 
   start(): void {
-    const { clock } = this.#replica.env;
-    this.#timer = clock.setTimer(untilNext(clock, CHECK_MS), () => this.start());
+    this.#timer = this.#replica.pulse.add(() => this.#check());
     this.#check();
   }
 

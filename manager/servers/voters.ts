@@ -6,7 +6,7 @@ import type { NodeId } from "../../lib/core/brands.js";
 import type { RaftStatus } from "../raft/index.js";
 import { MANAGERS_MAX } from "../state/servers/server-table.js";
 
-/** Time in ms within which a replica that works has answered. Heartbeats come every 30 ms. */
+/** Time in ms within which a replica that works has answered. Heartbeats come every 30 to 400 ms. */
 export const ANSWERS_MS = 1_000;
 
 type Cluster = Pick<RaftStatus, "id" | "members" | "peers">;

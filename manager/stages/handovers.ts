@@ -56,12 +56,17 @@ export class Handovers {
     this.#options = options;
   }
 
+  /** True while a pool is fenced or changes its member. The leader must then not pause. */
+  get isWatching(): boolean {
+    return this.#waits.size > 0;
+  }
+
   /** Notes that a replica has heard the host, for example its request for a lease. */
   hostAnswered(host: HostId): void {
     if (this.#waits.size > 0) this.#heardAtMs.set(host, this.#options.clock.nowMs());
   }
 
-  /** Call after applied entries, and about every 100 ms. Leader only. */
+  /** Call after applied entries, and with every pulse. Leader only. */
   consider(): void {
     const { clock, state, hostIndex, propose } = this.#options;
     const nowMs = clock.nowMs();

@@ -64,7 +64,7 @@ const UNREACHED_NEW_MUX_MS = 5_000;
 /** Age in ms at which the report of a MUX expires. MUXes report every second. */
 const REPORT_MS = 2_500;
 /**
- * Time in ms without a renewal after which a MUX does not count (W2). MUXes renew their leases at least every 200 ms.
+ * Time in ms without a renewal after which a MUX does not count (W2). MUXes renew their leases at least every 400 ms.
  */
 const MUX_SILENT_MS = 700;
 /** Time in ms after which a proposal without effect is repeated. */
@@ -139,6 +139,7 @@ export class HostWatch {
   readonly #suspects = new Map<HostId, Suspect>();
   readonly #unreached = new UnreachedHosts();
   readonly #renewing = new Set<HostId>();
+  /** Time in ms of the last check, plus the pause after it. */
   #checkedAtMs = 0;
   #isLeading = false;
   #timer: Timer | null = null;
@@ -213,12 +214,12 @@ export class HostWatch {
     return { kind: "expire-hosts", hosts: [{ hostId: host.hostId, incarnation: host.incarnation }] };
   }
 
-  /** Call about every 100 ms while leading. */
-  check(): void {
+  /** Call about every 100 ms while leading. The next call may be `pauseMs` later than that. */
+  check(pauseMs = 0): void {
     const nowMs = this.#options.clock.nowMs();
     if (nowMs - this.#checkedAtMs > STALL_MS)
       for (const suspect of this.#suspects.values()) if (suspect.askedAtMs !== null) suspect.askedAtMs = nowMs;
-    this.#checkedAtMs = nowMs;
+    this.#checkedAtMs = nowMs + pauseMs;
     for (const hostId of [...this.#suspects.keys()]) this.#judge(hostId, nowMs);
     const answering = [...this.#suspects].filter(([, { askedAtMs }]) => askedAtMs === null);
     for (const [, suspect] of answering) suspect.askedAtMs = nowMs;

@@ -54,6 +54,7 @@ export class MuxPoolManagement {
   #unheard: ReadonlyMap<string, number> = new Map();
   readonly #losing = new Set<string>();
   #leadingSinceMs: number | null = null;
+  /** Time in ms of the last check, plus the pause after it. */
   #checkedAtMs = 0;
 
   constructor(options: {
@@ -144,12 +145,12 @@ export class MuxPoolManagement {
     return heard === undefined ? null : this.#clock.nowMs() - heard.heardAtMs;
   }
 
-  /** Call about every 100 ms while this replica leads. */
-  check(): void {
+  /** Call about every 100 ms while this replica leads. The next call may be `pauseMs` later than that. */
+  check(pauseMs = 0): void {
     if (this.#leadingSinceMs === null) return;
     const nowMs = this.#clock.nowMs();
     if (this.#hasStalled) this.#leadingSinceMs = nowMs; // (I2): renewals may have been missed
-    this.#checkedAtMs = nowMs;
+    this.#checkedAtMs = nowMs + pauseMs;
     const live = this.#state.muxes().filter((mux) => mux.state === "live");
     const unheard = live.map(processOf).filter((key) => !this.#heard.has(key));
     this.#unheard = new Map(unheard.map((key) => [key, this.#unheard.get(key) ?? nowMs]));

@@ -17,7 +17,7 @@ import { refusal, type Submission } from "./submission.js";
 
 /** Time in ms for the present agent to answer. A host that has moved to other addresses registers as much later. */
 const ANSWER_MS = 500;
-/** Time in ms without a renewal after which a MUX may be replaced. It renews every 200 ms. */
+/** Time in ms without a renewal after which a MUX may be replaced. It renews every 200 to 400 ms. */
 const RENEWAL_MS = 1_500;
 /** Time in ms in which MUXes report that an agent has ended, or report to a new leader. They report every second. */
 const REPORT_MS = 2_000;

@@ -5,9 +5,10 @@ import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { HostProbes } from "../hosts/host-probes.js";
 import type { HostVerdict } from "../hosts/probed-host.js";
 
-/** Interval of reports in ms while all hosts that have ever answered are good, and while one is not. */
-const REPORT_MS = 1_000;
+/** Interval of reports in ms while a host that has ever answered is not good. */
 const BAD_REPORT_MS = 250;
+/** Delay in ms of a repeated report. The leader counts it only after a renewal, which is sent at once. */
+const REPEAT_MS = 5;
 
 const VERDICTS: Readonly<Record<HostVerdict, ananta.v1.HostVerdict>> = {
   good: ananta.v1.HostVerdict.HOST_VERDICT_GOOD,
@@ -19,13 +20,17 @@ export class HostsReporter {
   readonly #clock: Clock;
   readonly #probes: Pick<HostProbes, "onChange" | "report">;
   readonly #active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
+  readonly #untilReportMs: () => number;
   #timer: Timer | null = null;
 
+  /** `untilReportMs` returns the time until the next report while all hosts are good. */
   constructor(
     clock: Clock,
     probes: Pick<HostProbes, "onChange" | "report">,
     active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null,
+    untilReportMs: () => number,
   ) {
+    this.#untilReportMs = untilReportMs;
     this.#clock = clock;
     this.#probes = probes;
     this.#active = active;
@@ -36,16 +41,24 @@ export class HostsReporter {
     this.#report();
   }
 
+  /** Call it when the last report may not have reached the present leader. */
+  repeat(): void {
+    if (this.#timer === null) return;
+    this.#timer.cancel();
+    this.#timer = this.#clock.setTimer(REPEAT_MS, () => this.#report());
+  }
+
   stop(): void {
     this.#probes.onChange = () => undefined;
     this.#timer?.cancel();
+    this.#timer = null;
   }
 
   #report(): void {
     const { hearsOthers, hosts } = this.#probes.report(this.#clock.nowMs());
     const isAllGood = hosts.every(({ verdict, marks }) => verdict === "good" || marks.length === 0);
     this.#timer?.cancel();
-    this.#timer = this.#clock.setTimer(isAllGood ? REPORT_MS : BAD_REPORT_MS, () => this.#report());
+    this.#timer = this.#clock.setTimer(isAllGood ? this.#untilReportMs() : BAD_REPORT_MS, () => this.#report());
     const stream = this.#active();
     if (stream === null || stream.isBlocked || hosts.length === 0) return;
     stream.send({

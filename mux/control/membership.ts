@@ -90,7 +90,7 @@ export class Membership {
 
   /**
    * Performs due transitions and returns the request to send, or null. Call after every change of the facts and at
-   * least every 100 ms.
+   * least with every pulse.
    */
   step(facts: MembershipFacts, nowMs: number): MembershipAction | null {
     // Several transitions can be due at once. They form no cycle, so the loop ends.

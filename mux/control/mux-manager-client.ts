@@ -15,7 +15,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env, Log, Method, Timer } from "../../lib/runtime/env.js";
 import { methodOf } from "../../lib/runtime/method.js";
-import { untilNext } from "../../lib/runtime/periodic.js";
+import { IDLE_PULSE_MS, type Pulse, PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
 import { Follower, type FollowerStatus } from "../../lib/runtime/projection/follower.js";
 import { MUX_ITEMS } from "../../lib/runtime/projection/mux-item-codec.js";
 import type { RouteAnnouncer } from "../routing/route-announcer.js";
@@ -37,9 +37,9 @@ type Stream = ReplicaStream<ToManager>;
 
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.MuxService, "follow", ananta.v1);
 
-/** Interval in ms of the checks of lease and membership while nothing happens. */
-const STEP_MS = 100;
-const COUNTERS_MS = 1_000;
+/** Interval in ms of counters and of reports on good hosts. To idle Managers they go with every third renewal. */
+const REPORT_MS = 1_000;
+const IDLE_REPORT_MS = 3 * IDLE_PULSE_MS;
 /** Time in ms after the start from which the view on disk is used, if no Manager has answered. */
 const STORED_VIEW_MS = 1_000;
 
@@ -86,6 +86,10 @@ export interface FlowAnswer {
 export interface ManagerClientOptions {
   readonly env: Env;
   readonly config: MuxConfig;
+  /** Timer of the checks of lease and membership. */
+  readonly pulse: Pulse;
+  /** Called when the tables or the membership have changed, and while `isSettled` is false. */
+  readonly changed: () => void;
   /** Random number of this process start, 32 hex digits. */
   readonly bootId: string;
   /** `stage` prepares a large view while it arrives, see `MuxTables`. */
@@ -129,6 +133,10 @@ export class MuxManagerClient {
   /** Highest index that any replica has reported as applied. */
   #appliedSomewhere = 0 as LogIndex;
   #lastAckMs = Number.NEGATIVE_INFINITY;
+  /** Time in ms of the next renewal while the Managers are idle. */
+  #idleAckMs = 0;
+  /** True if the last heartbeat of the active replica has announced a pause. */
+  #areManagersIdle = false;
   #kept: KeptView | null = null;
   /** Position of the view from the disk while it is in force, or null. */
   #stored: Position | null = null;
@@ -144,7 +152,12 @@ export class MuxManagerClient {
     this.#log = env.log;
     this.#lease = new Lease(config.timings.leaseMs);
     this.#overload = new OverloadReporter(env.clock, options.overload, () => this.#follower.streams.active);
-    this.#hosts = new HostsReporter(env.clock, options.hosts, () => this.#follower.streams.active);
+    this.#hosts = new HostsReporter(
+      env.clock,
+      options.hosts,
+      () => this.#follower.streams.active,
+      () => this.#untilReportMs(),
+    );
     this.#membership = new Membership(bootId, config.timings, () => this.#newOrigin());
     this.#follower = new Follower({
       env,
@@ -173,9 +186,8 @@ export class MuxManagerClient {
     if (this.#isStopping) return this.#kept?.close(false);
     if (this.#kept !== null) this.#scheduleStoredView(this.#kept);
     this.#follower.start();
-    this.#scheduleStep();
+    this.#step = this.#options.pulse.add(() => this.#tick());
     this.#scheduleCounters();
-    this.#overload.start();
     this.#hosts.start();
   }
 
@@ -205,11 +217,17 @@ export class MuxManagerClient {
   async #end(): Promise<void> {
     this.#isStopping = true;
     for (const timer of [this.#step, this.#counters, this.#storedView]) timer?.cancel();
-    this.#overload.stop();
     this.#hosts.stop();
     this.#follower.stop();
     const hasView = this.#follower.inForcePosition.index > 0;
     await this.#kept?.close(hasView && this.#watched.peerNamed(this.#options.config.name) === null);
+  }
+
+  /** True while this MUX is a member with a lease, and has nothing to wait for. */
+  get isSettled(): boolean {
+    const { kind } = this.#membership.state;
+    const isLeased = this.#lease.state(this.#options.env.clock.nowMs()) === "held";
+    return isLeased && !this.#isStopping && (kind === "announcing" || kind === "drained");
   }
 
   status(): ManagerClientStatus {
@@ -249,6 +267,7 @@ export class MuxManagerClient {
       this.#follower.expectView(`tables: ${result}`);
       return;
     }
+    if (position.index !== this.#follower.inForcePosition.index) this.#options.changed();
     if (position.clusterEpoch > this.#follower.clusterEpoch) this.#newEpoch(position);
     this.#follower.inForce(position, delta.kind === "snapshot");
     this.#watched.follow(delta);
@@ -296,8 +315,11 @@ export class MuxManagerClient {
 
   #beat(beat: ananta.v1.MuxBeat, stream: Stream, isActive: boolean): void {
     const nowMs = this.#options.env.clock.nowMs();
-    const quorumAgeMs = beat.quorumAgeMs;
-    this.#progress(stream, beat.appliedIndex as LogIndex, quorumAgeMs);
+    const { quorumAgeMs, pauseMs } = beat;
+    this.#progress(stream, beat.appliedIndex as LogIndex, quorumAgeMs, pauseMs);
+    this.#follower.streams.expectPause(stream, pauseMs);
+    if (isActive) this.#areManagersIdle = pauseMs > 0;
+    if (isActive && beat.leader) this.#hosts.repeat();
     const { confirmedRenewal, leaderInOfficeMs: leadingMs } = beat;
     this.#lease.beat({ confirmedRenewal, quorumAgeMs, leadingMs }, nowMs);
     this.#lease.compare(this.#follower.inForcePosition.index, this.#appliedSomewhere, nowMs);
@@ -307,8 +329,8 @@ export class MuxManagerClient {
     this.#stepNow();
   }
 
-  #progress(stream: Stream, applied: LogIndex, quorumAgeMs: number): void {
-    this.#replicas.reported(stream, { atMs: this.#options.env.clock.nowMs(), applied, quorumAgeMs });
+  #progress(stream: Stream, applied: LogIndex, quorumAgeMs: number, pauseMs = 0): void {
+    this.#replicas.reported(stream, { atMs: this.#options.env.clock.nowMs(), applied, quorumAgeMs, pauseMs });
     if (applied > this.#appliedSomewhere) this.#appliedSomewhere = applied;
   }
 
@@ -344,11 +366,21 @@ export class MuxManagerClient {
     const { config, bootId, capacity } = this.#options;
     const identity = this.#follower.identity({ node: config.name, incarnation: 0, bootId });
     const { address, addressIpv6, ipv6 } = config;
-    return { hello: { identity, address, addressIpv6: addressIpv6 ?? "", capacity: { ...capacity, ipv6 } } };
+    return {
+      hello: {
+        identity,
+        address,
+        addressIpv6: addressIpv6 ?? "",
+        capacity: { ...capacity, ipv6 },
+        acceptsPauses: true,
+      },
+    };
   }
 
   #activated(stream: Stream): void {
     this.#replicas.activated();
+    this.#areManagersIdle = false;
+    this.#hosts.repeat();
     this.#catchUpTo = this.#replicas.appliedOf(stream);
     this.#membership.streamChanged(this.#options.env.clock.nowMs());
     this.#stepNow();
@@ -358,12 +390,17 @@ export class MuxManagerClient {
     const nowMs = this.#options.env.clock.nowMs();
     if (!this.#lease.mayRenew(nowMs)) return null;
     this.#lastAckMs = nowMs;
+    this.#idleAckMs = nowMs + untilNext(this.#options.env.clock, IDLE_PULSE_MS);
     return { ack: { clusterEpoch, index, renewal: this.#lease.renew(nowMs) } };
+  }
+
+  #untilReportMs(): number {
+    return untilNext(this.#options.env.clock, this.#areManagersIdle ? IDLE_REPORT_MS : REPORT_MS);
   }
 
   #scheduleCounters(): void {
     const { env, counters, announcer } = this.#options;
-    this.#counters = env.clock.setTimer(untilNext(env.clock, COUNTERS_MS), () => {
+    this.#counters = env.clock.setTimer(this.#untilReportMs(), () => {
       this.#scheduleCounters();
       const { active } = this.#follower.streams;
       if (active === null || active.isBlocked) return;
@@ -377,15 +414,13 @@ export class MuxManagerClient {
 
   // ---- membership ----
 
-  #scheduleStep(): void {
+  #tick(): void {
     const { env, config } = this.#options;
-    this.#step = env.clock.setTimer(untilNext(env.clock, STEP_MS), () => {
-      this.#scheduleStep();
-      this.#stepNow();
-      // Renews the lease well before it ends, because a heartbeat can be lost with its stream.
-      if (env.clock.nowMs() - this.#lastAckMs >= config.timings.ackIntervalMs - STEP_MS / 2)
-        this.#follower.acknowledge();
-    });
+    this.#stepNow();
+    this.#overload.tick();
+    // Renews the lease well before it ends, because a heartbeat can be lost with its stream.
+    const dueMs = this.#areManagersIdle ? this.#idleAckMs : this.#lastAckMs + config.timings.ackIntervalMs;
+    if (env.clock.nowMs() >= dueMs - PULSE_MS / 2) this.#follower.acknowledge();
   }
 
   #stepNow(): void {
@@ -415,6 +450,7 @@ export class MuxManagerClient {
     );
     const { state } = this.#membership;
     if (state.kind !== before) this.#changed(before, state);
+    if (state.kind !== before || !this.isSettled) this.#options.changed();
     if (this.#membership.announces) announcer.announce(this.#watched.announcedVips());
     else if (state.kind === "drained" || this.#isStopping) announcer.drain();
     else announcer.withdraw();

@@ -3,16 +3,16 @@
  * and once when it ends. Without reports the Managers assume that there is no overload.
  */
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Clock, Timer } from "../../lib/runtime/env.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
-import { untilNext } from "../../lib/runtime/periodic.js";
+import { PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
 import { FAIRNESS_INTERVAL_MS, type Load } from "../fairness/fairness.js";
 
 export class OverloadReporter {
   readonly #clock: Clock;
   readonly #report: () => Load;
   readonly #active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
-  #timer: Timer | null = null;
+  #dueMs = 0;
   #reportedOverload = false;
 
   constructor(
@@ -25,15 +25,12 @@ export class OverloadReporter {
     this.#active = active;
   }
 
-  start(): void {
-    this.#timer = this.#clock.setTimer(untilNext(this.#clock, FAIRNESS_INTERVAL_MS), () => {
-      this.start();
-      this.#send();
-    });
-  }
-
-  stop(): void {
-    this.#timer?.cancel();
+  /** Call it with every pulse. */
+  tick(): void {
+    const nowMs = this.#clock.nowMs();
+    if (nowMs < this.#dueMs - PULSE_MS / 2) return;
+    this.#dueMs = nowMs + untilNext(this.#clock, FAIRNESS_INTERVAL_MS);
+    this.#send();
   }
 
   #send(): void {

@@ -24,6 +24,8 @@ interface ReplicaProgress {
   readonly atMs: number;
   readonly applied: LogIndex;
   readonly quorumAgeMs: number;
+  /** Time in ms by which the next report may be late. */
+  readonly pauseMs?: number;
 }
 
 type ReplicaAdvice = "switch-over" | "exchange-standby" | null;
@@ -49,10 +51,10 @@ export class ReplicaWatch<Stream extends { readonly address: string }> {
    */
   prefersStandby(active: Stream, standby: Stream, leader: string | null, nowMs: number): boolean {
     const other = this.#progress.get(standby);
-    if (leader === null || active.address === leader || other === undefined || other.quorumAgeMs > BEHIND_MS)
-      return false;
-    const heardAtMs = this.#progress.get(active)?.atMs ?? nowMs;
-    return standby.address === leader || nowMs - heardAtMs >= DEPOSED_SILENCE_MS;
+    if (leader === null || active.address === leader || other === undefined) return false;
+    if (other.quorumAgeMs > BEHIND_MS + (other.pauseMs ?? 0)) return false;
+    const { atMs = nowMs, pauseMs = 0 } = this.#progress.get(active) ?? {};
+    return standby.address === leader || nowMs - atMs >= DEPOSED_SILENCE_MS + pauseMs;
   }
 
   activated(): void {

@@ -20,6 +20,7 @@ import {
   type MuxLayout,
   type MuxTimeouts,
 } from "../../lib/dataplane/layouts.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -97,7 +98,11 @@ export interface MuxDataplane extends PacketProcessor {
   /** Capacity of the tables. The MUX reports it when it joins. */
   readonly capacity: { readonly rules: number; readonly snatRanges: number };
   /** The channel to the other MUXes. Control reports this MUX's status to it, and learns whether this MUX is stale. */
-  readonly peers: Pick<PeerChannel, "report" | "counts" | "announcing">;
+  readonly peers: Pick<PeerChannel, "report" | "counts" | "announcing" | "isSettled">;
+  /** Also sends the messages to peers that will be due within `earlyMs`. */
+  tick(nowMs: number, out: PacketBatch, earlyMs?: number): void;
+  /** Number of packets that process and kernel have received, except the messages of peers. */
+  clientPackets(): number;
   /** Number of packets relayed to other MUXes of the pool (`out`) and by them (`in`), since the start. */
   relayed(): { readonly out: number; readonly in: number };
   /** Number of accepted ICMP messages of routers about a path's MTU, since the start. */
@@ -284,13 +289,17 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       readNewFlows();
       pipeline.process(batch, nowMs, out);
     },
-    tick: (nowMs, out) => {
+    clientPackets: () => {
+      const { packets, droppedPackets } = kernel?.totals() ?? NOTHING;
+      return packets + droppedPackets + pipeline.received.packets;
+    },
+    tick: (nowMs, out, earlyMs?: number) => {
       readNewFlows();
       kernel?.tick(nowMs | 0);
       kernel?.setRelayCredit(pipeline.relayCredit(nowMs));
       takeSamples();
       watched?.tick();
-      pipeline.tick(nowMs, out);
+      pipeline.tick(nowMs, out, earlyMs);
       fairness.tick(nowMs, lost);
       if (nowMs < fadeAtMs) return;
       fadeAtMs = nowMs + FADE_MS;

@@ -154,10 +154,10 @@ export class MuxPipeline {
     }
   }
 
-  tick(nowMs: number, out: PacketBatch): void {
+  tick(nowMs: number, out: PacketBatch, earlyMs = 0): void {
     const now = nowMs | 0;
     // first, since it sends few messages and they are urgent; redirects may fill the rest of the batch
-    this.peers.tick(nowMs, out);
+    this.peers.tick(nowMs, out, earlyMs);
     this.fastpath.tick(now, out);
     this.#flows.expire(now);
     this.#tables.tick(now);

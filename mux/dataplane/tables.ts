@@ -127,7 +127,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.#releaseSilent();
   }
 
-  /** Call about every 100 ms. */
+  /** Call with every pulse. */
   tick(now: number): void {
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }

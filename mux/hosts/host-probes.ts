@@ -140,11 +140,17 @@ export class HostProbes {
     return { sent: this.#sent, answers: this.#answers, silent, hosts: this.#hosts.size };
   }
 
+  /** True while all hosts answer all probes. One tick in each round of probes is then enough. */
+  get isSettled(): boolean {
+    for (const host of this.#hosts.values()) if (!host.isSound) return false;
+    return true;
+  }
+
   /**
-   * Appends the probes that are due. Call about every 100 ms. False: there was no room for all of them; send the batch,
-   * and call again.
+   * Appends the probes that are due. Call about every 100 ms; the next call may be `pauseMs` later than that. False:
+   * there was no room for all of them; send the batch, and call again.
    */
-  tick(nowMs: number, out: PacketBatch): boolean {
+  tick(nowMs: number, out: PacketBatch, pauseMs = 0): boolean {
     this.#follow(nowMs);
     this.#updatePlan();
     // Without Managers nobody would add this MUX to the pool. Hosts answer it if they still accept its packets.
@@ -154,7 +160,7 @@ export class HostProbes {
     let hasRoom = true;
     for (const host of this.#hosts.values()) {
       isSuspicious ||= host.isOurs && host.isSuspect;
-      if (nowMs + EARLY_MS < host.nextAtMs) continue;
+      if (nowMs + pauseMs + EARLY_MS < host.nextAtMs) continue;
       hasRoom = out.freePackets >= ROUND_MAX;
       if (!hasRoom) break;
       const before = host.verdict;

@@ -17,7 +17,7 @@ import { HostTunnel } from "./host-tunnel.js";
  * Interval of rounds in ms while all probes are answered, and while some are lost. The second is also the shortest time
  * that a host has to answer.
  */
-const ROUND_MS = 200;
+export const ROUND_MS = 200;
 export const SUSPECT_ROUND_MS = 100;
 /** Interval of probes in ms to a host that has never answered, after the first 10 of them. */
 const UNKNOWN_ROUND_MS = 1_000;
@@ -86,6 +86,11 @@ export class ProbedHost {
   /** True if the newest probe has not been answered. */
   get isSuspect(): boolean {
     return (this.#answers & 1) === 0;
+  }
+
+  /** True if all recent probes have been answered. */
+  get isSound(): boolean {
+    return this.#answers === ALL && this.#verdict === "good";
   }
 
   /** Judges the probes before this round. Returns the number of probes in the round. */

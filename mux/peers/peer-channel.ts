@@ -33,6 +33,8 @@ import {
 import { Staleness, STATUS_MS, type Progress } from "./staleness.js";
 
 const REPORT_MS = 500;
+/** Age in ms of a peer's status from which its next one is overdue. */
+const OVERDUE_MS = REPORT_MS + 200;
 /** Maximum number of former members that still get messages: as many as a pool may lose at once. */
 const FORMER_MAX = 64;
 /**
@@ -124,7 +126,7 @@ export class PeerChannel {
     this.#address = (address >>> 0) as Ipv4;
   }
 
-  /** Sets the current status of this MUX. Call at least every 100 ms. */
+  /** Sets the current status of this MUX. Call with every pulse. */
   report(own: OwnStatus, nowMs: number): Standing {
     const before = this.#own;
     if (before?.isLeased !== own.isLeased || before.isAnnouncing !== own.isAnnouncing) this.#reportAtMs = nowMs;
@@ -153,15 +155,23 @@ export class PeerChannel {
     return this.#staleness.step({ own, holdsLease: own.isLeased, poolSize }, nowMs);
   }
 
-  /** Sends messages that are due. */
-  tick(nowMs: number, out: PacketBatch): void {
+  /** True while all peers hold their leases, and no status is overdue. */
+  isSettled(nowMs: number): boolean {
+    return this.#peers.every(({ item }) => {
+      const status = this.#staleness.statusOf(item.muxId, nowMs);
+      return status?.isLeased === true && nowMs - status.heardAtMs < OVERDUE_MS;
+    });
+  }
+
+  /** Sends messages that are due, or will be within `earlyMs`. */
+  tick(nowMs: number, out: PacketBatch, earlyMs = 0): void {
     const own = this.#own;
     this.#follow();
     if (
       own === null ||
       this.#self === null ||
       this.#key === null ||
-      nowMs < Math.max(this.#reportAtMs, this.#quietUntilMs)
+      nowMs < Math.max(this.#reportAtMs - earlyMs, this.#quietUntilMs)
     )
       return;
     const { muxId, incarnation } = this.#self.item;

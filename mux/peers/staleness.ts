@@ -90,7 +90,7 @@ export class Staleness {
     return seen !== undefined && nowMs - seen.status.heardAtMs > STATUS_MS;
   }
 
-  /** Returns true if this MUX is stale. Call at least every 100 ms. */
+  /** Returns true if this MUX is stale. Call with every pulse. */
   step({ own, holdsLease, poolSize }: PoolFacts, nowMs: number): boolean {
     let behind = 0;
     let ahead = 0;

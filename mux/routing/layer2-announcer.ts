@@ -92,7 +92,7 @@ export class Layer2Announcer implements RouteAnnouncer {
     }
   }
 
-  /** The manager client calls this at least every 100 ms, so that changes among the MUXes are noticed. */
+  /** The manager client calls this with every pulse, so that changes among the MUXes are noticed. */
   announce(vips: readonly IpAddress[]): void {
     const { clock, name, others, selfTest, willAnnounce } = this.#options;
     if (this.#responder === null) return;

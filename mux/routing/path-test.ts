@@ -86,11 +86,11 @@ export class PathTest {
     this.#address = addressWords(options.address)!; // an IpAddress always parses, as below
   }
 
-  /** Adds the packets that are due to `out`. Call at least every 100 ms. */
-  tick(nowMs: number, out: PacketBatch): void {
+  /** Adds the packets to `out` that are due, or will be within `earlyMs`. Call at least twice in a round. */
+  tick(nowMs: number, out: PacketBatch, earlyMs = 0): void {
     for (const receipt of this.#receipts.splice(0))
       this.#send(receipt, this.#address, Int32Array.of(0, 0, MAPPED_WORD, receipt.sender), out);
-    if (nowMs - this.#roundAtMs < ROUND_MS) return;
+    if (nowMs + earlyMs - this.#roundAtMs < ROUND_MS) return;
     this.#roundAtMs = nowMs;
     this.#followVips();
     const all = [...this.#tested.values()];

@@ -19,6 +19,7 @@ import { COMMAND_BYTES_MAX } from "../../stages/readable-command.js";
 import { refusal, type Submission } from "../../stages/submission.js";
 import { decodeResult, encodeCommand } from "./forwarded-command.js";
 import type { Leader } from "../../leader.js";
+import { IDLE_PULSE_MS, untilNext } from "../../../lib/runtime/periodic.js";
 import { callsOf } from "../../../lib/runtime/method.js";
 
 type Up = ananta.v1.FollowerToLeader.$Properties;
@@ -33,14 +34,14 @@ const REOPEN_MS = 10;
  * a stream would delay the write of this entry here.
  */
 const FIRST_OPEN_MS = 3;
-/** Time in ms without a message after which the stream counts as dead. The leader sends a beat every 100 ms. */
+/** Silence in ms, beyond an announced pause, after which the stream counts as dead. Beats are due every 100 ms. */
 const SILENCE_MS = 500;
 /** That time grows up to this one when it expires: a distant leader or a slow name server needs more for a stream. */
 const SILENCE_MAX_MS = 12_000;
 /**
  * Interval in ms at which connections to all replicas are kept open. Any of them may lead next, without a handshake.
  */
-const WARM_MS = 1_000;
+const WARM_MS = 2 * IDLE_PULSE_MS;
 /** Limits of one message between replicas, well below the 4 MB that a receiver accepts. */
 const ITEMS_PER_MESSAGE = 1_024;
 const BYTES_PER_MESSAGE = 1_048_576;
@@ -65,6 +66,7 @@ export class RemoteLeader implements Leader {
   #reopen: Timer | null = null;
   #silence: Timer | null = null;
   #warm: Timer | null = null;
+  /** Time in ms of the leader's last message, or the end of the pause that it has announced. */
   #heardAtMs = 0;
   readonly #patience = new Patience(SILENCE_MS, SILENCE_MAX_MS);
   #nextId = 1;
@@ -93,7 +95,7 @@ export class RemoteLeader implements Leader {
 
   #keepWarm(): void {
     const { env, config } = this.#options.replica;
-    this.#warm = env.clock.setTimer(WARM_MS, () => this.#keepWarm());
+    this.#warm = env.clock.setTimer(untilNext(env.clock, WARM_MS), () => this.#keepWarm());
     for (const { nodeId } of this.#options.replica.members())
       if (nodeId !== config.nodeId) this.#channel(nodeId)?.connect();
   }
@@ -176,7 +178,12 @@ export class RemoteLeader implements Leader {
     stream.listen({
       message: (message) => {
         if (this.#stream !== stream) return;
-        this.#heardAtMs = this.#options.replica.env.clock.nowMs();
+        const pauseMs = message.beat?.pauseMs ?? 0;
+        this.#heardAtMs = Math.max(this.#heardAtMs, this.#options.replica.env.clock.nowMs() + pauseMs);
+        if (pauseMs > 0) {
+          this.#silence?.cancel(); // it would wake this process in the pause
+          this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));
+        }
         this.#receive(message);
       },
       closed: () => {

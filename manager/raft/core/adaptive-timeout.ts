@@ -55,10 +55,13 @@ const slowestTicks = (s: Replica): number => SLOWEST_TIMEOUTS * s.config.electio
 const timeoutMaxTicks = (s: Replica): number =>
   s.role.kind === "leader" ? slowestTicks(s) : EXTENDED_TIMEOUT_MAX * s.config.electionTimeoutMinTicks;
 
-/** Records that a leader, or for a leader its quorum, was heard again after `silenceTicks` active ticks. */
-export function silenceEnded(s: Replica, silenceTicks: number): void {
+/**
+ * Records that a leader, or for a leader its quorum, was heard again after `silenceTicks` active ticks beyond an
+ * announced pause.
+ */
+export function silenceEnded(s: Replica, silenceTicks: number, pauseTicks = 0): void {
   const { slowness } = s;
-  const kept = Math.max(0, 1 - silenceTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
+  const kept = Math.max(0, 1 - (silenceTicks + pauseTicks) / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
   const longest = Math.max(silenceTicks, slowness.longestSilenceTicks * kept);
   slowness.longestSilenceTicks = Math.min(timeoutMaxTicks(s) / MARGIN, longest);
   slowness.backoffTicks *= kept;

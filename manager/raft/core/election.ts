@@ -55,6 +55,7 @@ export const electionIsUnderWay = (s: State): boolean =>
 
 function restartElectionTimer(s: State): void {
   s.electionElapsed = 0;
+  s.pauseTicks = 0;
   s.leaderIsGone = false;
   s.electionTimeoutTicks = drawElectionTimeout(s.config);
 }
@@ -73,7 +74,7 @@ export function becomeFollower(s: State, term: Term, leader: NodeId | null, reas
 }
 
 /** Follows the leader of this term, from which a message arrived, and restarts the election timer. */
-export function leaderHeard(s: State, leader: NodeId): void {
+export function leaderHeard(s: State, leader: NodeId, pauseTicks = 0): void {
   assert(s.role.kind !== "leader", "one leader per term: another leads in ours"); // Election Safety
   if (s.role.kind !== "follower") becomeFollower(s, s.term, leader, "leader heard");
   else if (s.leader !== leader) {
@@ -84,10 +85,11 @@ export function leaderHeard(s: State, leader: NodeId): void {
     note(s, "info", "leader found", { term: s.term, leader });
   }
   const { term, activeTick } = s;
-  if (s.leaderHeard?.term === term) silenceEnded(s, activeTick - s.leaderHeard.activeTick);
-  s.leaderHeard = { term, activeTick };
+  if (s.leaderHeard?.term === term) silenceEnded(s, Math.max(0, activeTick - s.leaderHeard.activeTick), s.pauseTicks);
+  s.pauseTicks = pauseTicks;
+  s.electionElapsed = Math.min(s.electionElapsed, 0 - pauseTicks); // (Z2) of pause.ts
+  s.leaderHeard = { term, activeTick: activeTick - s.electionElapsed };
   s.election = null;
-  s.electionElapsed = 0;
 }
 
 const doubtOf = (s: State): { readonly isDoubtful?: true } => (s.doubt === null ? {} : { isDoubtful: true });
@@ -189,6 +191,9 @@ function becomeLeader(s: State): void {
     peers,
     noOpIndex,
     heartbeatElapsed: 0,
+    busyTick: s.activeTick,
+    pausedRound: 0,
+    pausedUntilTick: 0,
     round: 0,
     roundsSent: new Map(),
     confirmedRound: 0,
@@ -340,6 +345,7 @@ export function leaderUnreachable(s: State, peer: NodeId): void {
   s.statusChanged = true;
   forgetAskedRead(s);
   s.electionElapsed = 0;
+  s.pauseTicks = 0;
   s.electionTimeoutTicks = delayByRank(s, peer);
   s.leaderIsGone = true;
   note(s, "info", "leader is gone", { leader: peer, term: s.term, preVoteInTicks: s.electionTimeoutTicks });

@@ -105,7 +105,7 @@ export function handleAppend(s: State, m: AppendRequest): void {
 }
 
 export function handleHeartbeat(s: State, m: Heartbeat): void {
-  leaderHeard(s, m.from);
+  leaderHeard(s, m.from, m.pauseTicks);
   noteQuorumAge(s, m.quorumAgeTicks);
   if (m.commitIndex <= s.log.lastIndex) commitTo(s, m.commitIndex);
   else note(s, "info", "leader believes that more was acknowledged", { commit: m.commitIndex, last: s.log.lastIndex });

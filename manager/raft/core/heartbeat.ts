@@ -12,6 +12,7 @@
 import type { NodeId } from "../../../lib/core/brands.js";
 import type { Heartbeat, HeartbeatResponse } from "./messages.js";
 import { silenceEnded } from "./adaptive-timeout.js";
+import { beginPause, nextPauseTicks } from "./pause.js";
 import type { Progress } from "./progress.js";
 import { answerByLease, attachReadsToRound, confirmReads } from "./read-index.js";
 import { reachedByQuorum } from "./quorum.js";
@@ -29,12 +30,14 @@ export function noteQuorumAge(s: State, ageTicks: number | null): void {
 }
 
 export function startRound(s: State, leader: LeaderRole): void {
+  s.pauseTicks = nextPauseTicks(s, leader);
   leader.round++;
   leader.heartbeatElapsed = 0;
   leader.roundsSent.set(leader.round, { tick: s.tick, activeTick: s.activeTick });
   attachReadsToRound(leader);
   for (const peer of leader.peers.values()) sendHeartbeat(s, leader, peer, leader.round);
   confirmRounds(s, leader); // a cluster with one voter needs no answers
+  beginPause(s, leader);
 }
 
 /** Starts a round for waiting reads. While such a round is in progress, further reads wait for the next one. */
@@ -50,9 +53,10 @@ export function sendHeartbeat(s: State, leader: LeaderRole, peer: Progress, roun
   const last = leader.lastHeartbeat;
   const reusable =
     last !== null && last.round === round && last.commitIndex === commitIndex && last.quorumAgeTicks === age;
+  const pause = s.pauseTicks > 0 && round > 0 ? { pauseTicks: s.pauseTicks } : {};
   const message: Heartbeat = reusable
     ? last
-    : { kind: "heartbeat", from: s.id, term: s.term, round, commitIndex, quorumAgeTicks: age };
+    : { kind: "heartbeat", from: s.id, term: s.term, round, commitIndex, quorumAgeTicks: age, ...pause };
   leader.lastHeartbeat = message;
   if (commitIndex > peer.sentCommitIndex) peer.sentCommitIndex = commitIndex;
   send(s, peer.id, message);
@@ -64,6 +68,7 @@ export function handleHeartbeatResponse(s: State, leader: LeaderRole, peer: Prog
   if (m.hasLostEntries === true && peer.matchIndex > 0) peer.restarted(s.log.lastIndex);
   if (m.round > peer.ackedRound && m.round <= leader.round) peer.ackedRound = m.round;
   confirmRounds(s, leader);
+  beginPause(s, leader);
 }
 
 function confirmRounds(s: State, leader: LeaderRole): void {
@@ -79,7 +84,7 @@ function confirmRounds(s: State, leader: LeaderRole): void {
   for (const [round, sent] of leader.roundsSent) {
     if (round > confirmed) break; // the map has the rounds in ascending order
     if (round === confirmed) {
-      silenceEnded(s, s.activeTick - leader.quorumActiveTick);
+      silenceEnded(s, Math.max(0, s.activeTick - leader.quorumActiveTick), s.pauseTicks);
       leader.quorumActiveTick = sent.activeTick;
       leader.leaseTick = sent.tick;
       if (s.quorumSeenTick === null || sent.tick > s.quorumSeenTick) s.quorumSeenTick = sent.tick; // (H1)

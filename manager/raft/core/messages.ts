@@ -98,6 +98,8 @@ export interface Heartbeat extends Common {
   /** min(leader's commitIndex, the index that this follower acknowledged), so it can be applied without a log check. */
   readonly commitIndex: LogIndex;
   readonly quorumAgeTicks: number | null;
+  /** Number of ticks by which the next round may be late (pause.ts); absent: 0. */
+  readonly pauseTicks?: number;
 }
 
 export interface HeartbeatResponse extends Common {

@@ -18,9 +18,13 @@ export function bestSuccessor(s: State, leader: LeaderRole): NodeId | null {
   return best?.id ?? null;
 }
 
-/** True when the peer answered within the longest election timeout. */
-export const isHeard = (s: State, peer: Progress): boolean =>
-  peer.lastHeardTick !== null && s.tick - peer.lastHeardTick <= s.config.electionTimeoutMaxTicks;
+/** True when the peer answered within the longest election timeout, not counting a pause of this leader. */
+export function isHeard(s: State, { lastHeardTick }: Progress): boolean {
+  const pausedUntilTick = s.role.kind === "leader" ? s.role.pausedUntilTick : 0;
+  return (
+    lastHeardTick !== null && s.tick - Math.max(lastHeardTick, pausedUntilTick) <= s.config.electionTimeoutMaxTicks
+  );
+}
 
 export type TransferResult = "started" | "not-leader" | "already-leader" | "not-a-voter" | "another-under-way";
 

@@ -73,6 +73,7 @@ function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
           round: m.round,
           commitIndex: m.commitIndex,
           quorumAgeTicksPlusOne: age(m.quorumAgeTicks),
+          ...given({ pauseTicks: m.pauseTicks }),
         },
       };
     case "heartbeat-response":
@@ -198,6 +199,7 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       round: m.round,
       commitIndex: logIndex(m.commitIndex),
       quorumAgeTicks: ticks(m.quorumAgeTicksPlusOne),
+      ...(m.pauseTicks > 0 ? { pauseTicks: m.pauseTicks } : {}),
     };
   }
   if (frame.heartbeatResponse) {

@@ -8,6 +8,7 @@ import { MuxSafeIndex } from "../../../manager/projection/mux-safe-index.js";
 import type { RaftNode } from "../../../manager/raft/index.js";
 import { HOST_PATIENCE } from "../../../manager/stages/host-watch.js";
 import { MUX_TIMINGS } from "../../../manager/stages/mux-pool-management.js";
+import { Pulse } from "../../../lib/runtime/periodic.js";
 import { Pipeline } from "../../../manager/stages/pipeline.js";
 import type { Submission } from "../../../manager/stages/submission.js";
 import type { Command, SubmittedCommand } from "../../../manager/state/commands/commands.js";
@@ -70,6 +71,7 @@ function scene() {
   // The stages need the tenant of a DIP, and nothing else about it.
   state.dip = (dipId) => ({ dipId, tenant: `tenant-${dipId % TENANTS}`, address: "10.0.0.1" as IpAddress });
   const pipeline = new Pipeline({
+    pulse: new Pulse(clock),
     env: { clock, log: silentLog } as unknown as Env,
     state,
     raft: () => ({ propose, status: () => ({ leader: 1 }) }) as unknown as RaftNode,
