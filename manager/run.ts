@@ -55,7 +55,6 @@ export const runManager = (): Promise<void> =>
       const { dataFolder, logLevel, insecure } = settings;
       const env = createNodeEnv({ name: `manager-${settings.nodeId}`, dataFolder, logLevel, insecure, tls: settings });
       const config = configOf(settings);
-      if (settings.serverFolder !== undefined) releaseMemoryWhenIdle();
       const manager = createManager(env, config, {
         version: version(),
         build: build(),
@@ -63,6 +62,7 @@ export const runManager = (): Promise<void> =>
         authority: await openAuthority(env, settings.serverFolder),
         failed: fail,
       });
+      if (settings.serverFolder !== undefined) releaseMemoryWhenIdle({ mayPause: () => manager.isIdle() });
       const dns = new DnsListeners(manager.dns, env.log);
       const health = new HealthServer(healthPages(manager.state, env.clock));
       const { healthAddress } = config;

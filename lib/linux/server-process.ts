@@ -86,5 +86,5 @@ export async function checkStopped(role: string): Promise<void> {
 /** Call it before the tables are created. */
 export function saveMemory(): void {
   mapLargeBlocks();
-  releaseMemoryWhenIdle(trimMemory);
+  releaseMemoryWhenIdle({ trim: trimMemory });
 }

@@ -9,3 +9,6 @@ import { setFlagsFromString } from "node:v8";
 
 setFlagsFromString("--no-lazy-feedback-allocation");
 setFlagsFromString("--always-sparkplug");
+// V8 would collect the whole heap up to three times after each start, for 0.2 s. `idle-memory.ts` does it once.
+setFlagsFromString("--no-memory-reducer-for-small-heaps");
+setFlagsFromString("--memory-reducer-single-gc");

@@ -4,33 +4,45 @@
  */
 import { Session } from "node:inspector";
 import { getHeapStatistics } from "node:v8";
+import { IDLE_PULSE_MS, PULSE_MS, untilNext } from "../periodic.js";
+import { nodeClock } from "./clock.js";
 
-const LOOK_MS = 5_000;
+/** Interval of the looks in ms. Each comes a little after a pulse, when heartbeats have been sent and answered. */
+const LOOK_MS = 6 * IDLE_PULSE_MS;
 /** Share of a core below which the process is idle. */
 const IDLE_SHARE = 0.05;
 /** Growth in bytes since the last release that is worth another one. */
 const GROWTH_BYTES = 8 * 2 ** 20;
-/** Size in bytes of the largest heap that is collected. The process pauses for about 1 ms per MB. */
+/** Size in bytes of the largest heap that is collected. The process pauses for about 1 ms per MB of processor time. */
 const HEAP_BYTES_MAX = 64 * 2 ** 20;
 
-/** `trim` returns the free memory of the C library. */
-export function releaseMemoryWhenIdle(trim = (): void => undefined): void {
+export interface IdleMemoryOptions {
+  /** Returns the free memory of the C library. */
+  readonly trim?: () => void;
+  /** False while others would take a pause for a failure. On a busy machine it can exceed an election timeout. */
+  readonly mayPause?: () => boolean;
+}
+
+export function releaseMemoryWhenIdle({ trim, mayPause = () => true }: IdleMemoryOptions = {}): void {
   let usage = process.cpuUsage();
   let releasedAtBytes = 0;
-  setInterval(() => {
+  const schedule = (): void => void setTimeout(look, untilNext(nodeClock, LOOK_MS) + PULSE_MS / 2).unref();
+  const look = (): void => {
+    schedule();
     const { user, system } = process.cpuUsage(usage);
     usage = process.cpuUsage();
     const bytes = process.memoryUsage.rss();
     releasedAtBytes = Math.min(releasedAtBytes, bytes);
     if ((user + system) / 1_000 > IDLE_SHARE * LOOK_MS || bytes - releasedAtBytes < GROWTH_BYTES) return;
-    if (getHeapStatistics().used_heap_size > HEAP_BYTES_MAX) return;
+    if (getHeapStatistics().used_heap_size > HEAP_BYTES_MAX || !mayPause()) return;
     // Only this call also shrinks the young generation. The session is within the process, and opens no port.
     const session = new Session();
     session.connect();
     session.post("HeapProfiler.collectGarbage", () => {
       setImmediate(() => session.disconnect());
-      trim();
+      trim?.();
       releasedAtBytes = process.memoryUsage.rss();
     });
-  }, LOOK_MS).unref();
+  };
+  schedule();
 }
