@@ -7,7 +7,7 @@ import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 
 const BRANCHES_MIN_PERCENT = 95;
-const tests = ["scenarios", "paper", "properties", "membership-values", "membership-model", "core-edges"].map(
+const tests = ["scenarios", "paper", "properties", "membership-values", "membership-model", "core-edges", "pauses"].map(
   (name) => `test/raft/${name}.test.ts`,
 );
 const folder = join(root, "coverage", "raft-core");

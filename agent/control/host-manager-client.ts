@@ -266,7 +266,7 @@ export class HostManagerClient {
   // ---- received messages ----
 
   #receive(message: FromManager, stream: Stream): void {
-    if (message.question ?? message.capture ?? message.flowReset) this.#options.asked();
+    if ([message.question, message.capture, message.flowReset].some(Boolean)) this.#options.asked();
     if (message.answers) this.#requests.answered(message.answers, stream);
     else if (message.leases)
       this.#leases.granted(message.leases, stream === this.#follower.streams.active, this.#options.env.clock.nowMs());

@@ -242,9 +242,10 @@ export class DualStream<Out, In> {
   /** (S7) Call it when a message has announced that the next one may be `pauseMs` late. */
   expectPause(stream: ReplicaStream<Out>, pauseMs: number): void {
     if (pauseMs === 0 || this.#check === null) return;
-    const line = stream as Line<Out, In>;
     this.#checkedAtMs = this.#options.clock.nowMs();
-    line.heardAtMs = Math.max(line.heardAtMs, this.#checkedAtMs + pauseMs);
+    for (const slot of this.#slots)
+      if (slot.kind === "ready" && slot.line === stream)
+        slot.line.heardAtMs = Math.max(slot.line.heardAtMs, this.#checkedAtMs + pauseMs);
     this.#check.cancel();
     this.#scheduleCheck();
   }

@@ -1,5 +1,6 @@
 /** Work that an idle site does without any traffic, and how fast it still notices faults. */
 import { afterEach, describe, expect, it, vi } from "vitest";
+import type { Method } from "../../lib/runtime/env.js";
 import { methodOf } from "../../lib/runtime/method.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, CLUSTER_TRANSFER_LEADERSHIP } from "../../manager/api/methods.js";
 import { ananta } from "../../proto/gen/wire.js";
@@ -7,7 +8,11 @@ import { BACKEND_PORT } from "../../sandbox/site.js";
 import { CLUSTER_ID, replicaName } from "./virtual-managers.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 
-const FOLLOW = methodOf(ananta.v1.MuxService, "follow", ananta.v1);
+const FOLLOW: Method<ananta.v1.MuxToManager.$Properties, ananta.v1.ManagerToMux> = methodOf(
+  ananta.v1.MuxService,
+  "follow",
+  ananta.v1,
+);
 const VIP = "203.0.113.10";
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"]];
 const POOL = poolObject("web", HOSTS.flat());
@@ -182,12 +187,12 @@ describe("an idle leader", () => {
     const env = site.world.env("old-mux");
     const channel = env.network.connect(leader().address);
     const stream = channel.open(FOLLOW);
-    const pauses: number[] = [];
-    stream.listen({ message: ({ beat }) => void (beat && pauses.push(beat.pauseMs)), closed: () => undefined });
+    const beats: ananta.v1.MuxBeat[] = [];
+    stream.listen({ message: ({ beat }) => void beats.push(...(beat ? [beat] : [])), closed: () => undefined });
     const identity = { clusterId: CLUSTER_ID, clusterEpoch: 1, node: "old-mux", bootId: "0".repeat(32) };
     stream.send({ hello: { identity, address: "10.9.9.9", capacity: { rules: 1, snatRanges: 1 } } });
     await site.advance(10_000);
-    expect(pauses).toEqual(Array(100).fill(0));
+    expect(beats.map(({ pauseMs }) => pauseMs)).toEqual(Array(100).fill(0));
     stream.end();
     channel.close();
     await site.advance(1_000);
