@@ -10,6 +10,7 @@ import { failures } from "./failures.js";
 import { fairPorts } from "./fair-ports.js";
 import { fastPathLoad } from "./fastpath-load.js";
 import { flowRecords } from "./flow-records.js";
+import { growth } from "./growth.js";
 import { health } from "./health.js";
 import { inbound } from "./inbound.js";
 import { layouts } from "./layouts.js";
@@ -54,6 +55,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...regions,
   ...deadHosts,
   ...overload,
+  growth,
   localNetwork,
   ...failures,
 ];
