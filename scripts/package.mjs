@@ -62,7 +62,7 @@ async function makePackages({ formats, version, out, isFast, ...options }) {
     const tree = join(work, "tree");
     writeTree(tree, runtime);
     for (const format of formats) {
-      const made = format({ tree, work, version, isFast });
+      const made = format({ tree, work, version, arch: runtime.arch, isFast });
       const file = join(out, basename(made));
       copyFileSync(made, file);
       process.stdout.write(`${file}\n`);

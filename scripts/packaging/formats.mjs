@@ -9,7 +9,7 @@ import { glibcOf } from "./runtime.mjs";
 import { filesUnder, manifest, serverScript, write } from "./tree.mjs";
 
 /** Debian's names of the processors that Node.js names otherwise. */
-const ARCHITECTURE = { x64: "amd64", ppc64: "ppc64el" }[process.arch] ?? process.arch;
+const debianName = (arch) => ({ x64: "amd64", ppc64: "ppc64el" })[arch] ?? arch;
 /** Place of the tree on a Debian server. */
 const HOME = "usr/lib/ananta/package";
 
@@ -51,11 +51,11 @@ function withTreeAt(place, tree, action) {
   renameSync(place, tree);
 }
 
-function control(version, files) {
+function control(version, arch, files) {
   const native = files.filter((file) => /[./]node$/.test(file));
   return `Package: ananta
 Version: ${version}
-Architecture: ${ARCHITECTURE}
+Architecture: ${debianName(arch)}
 Maintainer: The Ananta authors
 Installed-Size: ${files.reduce((sum, file) => sum + Math.ceil(statSync(file).size / 1_024), 0)}
 Depends: libc6 (>= ${glibcOf(native)}), libstdc++6, libgcc-s1, iproute2, libbpf1 | libbpf0
@@ -68,9 +68,9 @@ Description: layer-4 load balancer and source NAT
 `;
 }
 
-function deb({ tree, work, version, isFast }) {
+function deb({ tree, work, version, arch, isFast }) {
   const top = join(work, "deb");
-  const file = join(work, `ananta_${version}_${ARCHITECTURE}.deb`);
+  const file = join(work, `ananta_${version}_${debianName(arch)}.deb`);
   for (const [link, target] of Object.entries(LINKS)) {
     mkdirSync(dirname(join(top, link)), { recursive: true });
     symlinkSync(relative(dirname(link), target), join(top, link));
@@ -80,7 +80,7 @@ function deb({ tree, work, version, isFast }) {
     const files = filesUnder(top, { withPackages: true });
     const sum = (path) => `${createHash("md5").update(readFileSync(path)).digest("hex")}  ${relative(top, path)}\n`;
     write(join(top, "DEBIAN", "md5sums"), files.map(sum).join(""));
-    write(join(top, "DEBIAN", "control"), control(version, files));
+    write(join(top, "DEBIAN", "control"), control(version, arch, files));
     for (const name of ["preinst", "postinst", "prerm", "postrm"])
       write(join(top, "DEBIAN", name), serverScript(`debian/${name}`), 0o755);
     run("dpkg-deb", ["--root-owner-group", ...(isFast ? ["-Znone"] : ["-Zgzip", "-z6"]), "--build", top, file]);
@@ -88,8 +88,8 @@ function deb({ tree, work, version, isFast }) {
   return file;
 }
 
-function tar({ tree, work, version, isFast }) {
-  const name = `ananta-${version}-linux-${ARCHITECTURE}`;
+function tar({ tree, work, version, arch, isFast }) {
+  const name = `ananta-${version}-linux-${debianName(arch)}`;
   const file = join(work, `${name}.tar.gz`);
   const options = ["--owner=0", "--group=0", "--sort=name", `--use-compress-program=gzip -n ${isFast ? "-1" : "-6"}`];
   write(join(tree, "install.sh"), serverScript("install.sh"), 0o755);

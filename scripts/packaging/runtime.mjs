@@ -34,7 +34,7 @@ export function examineRuntime(path, least) {
   if (foreign.length > 0) throw refuse(`needs ${foreign.join(", ")}, which a bare server lacks`);
   const licence = LICENCES.map((place) => join(dirname(program), place)).find((file) => existsSync(file));
   if (licence === undefined) throw refuse("has no file LICENSE beside its folder, and the packages must contain it");
-  return { program, version, licence };
+  return { program, version, arch, licence };
 }
 
 /** Returns the oldest version of the GNU C library that has all symbols of these programs and native modules. */

@@ -5,7 +5,7 @@
 //   completion/    scripts for bash, zsh and fish            docs/, examples/, LICENSE*
 import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
+import { dirname, join, relative, resolve } from "node:path";
 import { root, SetupError } from "../setup.mjs";
 
 export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
@@ -15,8 +15,8 @@ const FOR_DEVELOPERS = /\.([cm]?ts|map|tsbuildinfo|c|cc|h|hh|S|asm|inc)$|^dist\/
 /** Files of dependencies that no process reads. Their licences stay. */
 const UNUSED = /(^|\/)(tests?|docs?|examples?|benchmarks?|\.[^/]+)\/|(^|\/)(readme|changelog)[^/]*\.md$/i;
 
-const isForOtherSystem = (path) =>
-  path.endsWith(".node") && (path.includes("musl") || !new RegExp(`linux[-_]${process.arch}/[^/]+$`).test(path));
+const isForOtherSystem = (path, arch) =>
+  path.endsWith(".node") && (path.includes("musl") || !new RegExp(`linux[-_]${arch}/[^/]+$`).test(path));
 
 /** Returns the regular files below a folder, without the packages that are installed there. */
 export function filesUnder(folder, { withPackages = false } = {}) {
@@ -61,12 +61,12 @@ function dependencies() {
     .map(([folder, { version, license }]) => ({ folder, version, license }));
 }
 
-const filesOfDependency = ({ folder }) =>
+const filesOfDependency = ({ folder }, arch) =>
   filesUnder(join(root, folder))
     .map((path) => relative(root, path))
     // The code of the package yaml has a folder doc/.
     .filter((path) => path.includes("/dist/") || !UNUSED.test(relative(folder, path)))
-    .filter((path) => !isForOtherSystem(path));
+    .filter((path) => !isForOtherSystem(path, arch));
 
 function thirdPartyLicences(runtime, packages) {
   const rows = packages.map(({ folder, version, license }) => `${folder} ${version}: ${license ?? "see its folder"}`);
@@ -83,20 +83,25 @@ self=$(readlink -f "$0")
 exec "\${self%/bin/*}/node" "\${self%/bin/*}/${main}" "$@"
 `;
 
-/** Writes the folder, and throws if its commands or native modules do not load. */
+/**
+ * Writes the folder, and throws if its commands or native modules do not load. For a runtime of another processor, npm
+ * must have installed the native modules for that one, and they are not tried.
+ */
 export function writeTree(tree, runtime) {
   const packages = dependencies();
   if (!packages.some(({ folder }) => folder === "node_modules/koffi"))
     throw new SetupError("the package koffi is missing; run npm ci --include=optional");
-  for (const path of [...ownFiles(), ...packages.flatMap(filesOfDependency)])
+  for (const path of [...ownFiles(), ...packages.flatMap((one) => filesOfDependency(one, runtime.arch))])
     if (!FOR_DEVELOPERS.test(path)) copy(join(root, path), join(tree, path));
   copy(runtime.program, join(tree, "node"), 0o755);
   copy(runtime.licence, join(tree, "LICENSE-NODE"));
   write(join(tree, "LICENSE-THIRD-PARTY"), thirdPartyLicences(runtime, packages));
   for (const [name, main] of Object.entries(manifest.bin)) write(join(tree, "bin", name), launcher(main), 0o755);
 
-  const run = (program, ...args) => execFileSync(join(tree, program), args, { cwd: tree, encoding: "utf8" });
-  run("node", "-e", 'require("koffi"); require("classic-level")');
+  const run = (program, ...args) => execFileSync(resolve(tree, program), args, { cwd: tree, encoding: "utf8" });
+  const isNative = runtime.arch === process.arch;
+  if (isNative) run("node", "-e", 'require("koffi"); require("classic-level")');
+  const ananta = isNative ? ["bin/ananta"] : [process.execPath, manifest.bin.ananta];
   for (const shell of ["bash", "zsh", "fish"])
-    write(join(tree, "completion", shell), run("bin/ananta", "completion", shell));
+    write(join(tree, "completion", shell), run(...ananta, "completion", shell));
 }

@@ -18,8 +18,8 @@ export interface Kernel {
   readonly folder: string;
 }
 
-const CACHE = join(process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache"), "ananta", "kernels");
-const FETCH_SECONDS = 600;
+export const CACHE = join(process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache"), "ananta", "kernels");
+export const FETCH_SECONDS = 600;
 
 export async function debianKernel(series: Series): Promise<Kernel> {
   mkdirSync(CACHE, { recursive: true });
@@ -32,25 +32,34 @@ export async function debianKernel(series: Series): Promise<Kernel> {
 }
 
 async function fetched(series: Series): Promise<Kernel> {
-  const dependencies = await shell(`LC_ALL=C apt-cache depends ${META_PACKAGES[series]}`);
-  const release = /Depends: linux-image-(\S+)/.exec(dependencies)?.[1];
+  const release = await releaseOf(META_PACKAGES[series]);
   if (release?.startsWith(`${series}.`) !== true)
     throw new Error(`apt knows no Linux ${series} as ${META_PACKAGES[series]}; it needs the sources of Debian 12`);
-  const folder = join(CACHE, release);
-  if (!existsSync(folder)) await unpack(release, folder);
+  const kernel = await unpackedKernel(release, CACHE);
   for (const other of readdirSync(CACHE))
     if (other.startsWith(`${series}.`) && other !== release) rmSync(join(CACHE, other), { recursive: true });
+  return kernel;
+}
+
+/** Returns the release on which a package depends. `apt`: options that choose other sources than this machine's. */
+export const releaseOf = async (metaPackage: string, apt = ""): Promise<string | undefined> =>
+  /Depends: linux-image-(\S+)/.exec(await shell(`LC_ALL=C apt-cache ${apt} depends ${metaPackage}`))?.[1];
+
+/** Fetches the kernel into a folder below `parent`, unless it is there. */
+export async function unpackedKernel(release: string, parent: string, apt = ""): Promise<Kernel> {
+  const folder = join(parent, release);
+  if (!existsSync(folder)) await unpack(release, folder, apt);
   return { release, image: join(folder, "boot", `vmlinuz-${release}`), folder };
 }
 
 /** The folder appears when it is complete. */
-async function unpack(release: string, folder: string): Promise<void> {
+async function unpack(release: string, folder: string, apt: string): Promise<void> {
   const work = mkdtempSync(join(CACHE, "unpacking-"));
   const unused = ["sound", "drivers/gpu", "drivers/media", "drivers/net/ethernet", "drivers/net/wireless"];
   try {
     await shell(
       `cd ${work}
-       apt-get download -q linux-image-${release}
+       apt-get ${apt} download -q linux-image-${release}
        mkdir kernel
        set -o pipefail
        dpkg-deb --fsys-tarfile *.deb | tar -x -C kernel ${unused.map((path) => `--exclude=kernel/${path}`).join(" ")}

@@ -5,6 +5,8 @@
  *     /usr/local    Node.js and Ananta, placed as `npm install -g` does
  *     /kernel       the kernel's modules, which it loads when it needs them
  *     /share        scripts, settings and logs; the only one that the guest can write
+ *
+ * The guest with another processor cannot run this machine's programs. Its root is a disk, with the last two folders.
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -34,26 +36,39 @@ export async function installAnanta(): Promise<void> {
   );
 }
 
+/** The files of a guest that runs a system of its own. */
+export interface OwnSystem {
+  /** Path of an ext4 image. */
+  readonly disk: string;
+  /** Path of a static busybox for its processor. */
+  readonly busybox: string;
+}
+
 /** The first process. It builds the root, and hands over to systemd. */
-const INIT = `#!/busybox sh
+const init = (hasDisk: boolean): string => `#!/busybox sh
 set -e
 for module in $(/busybox cat /modules); do /busybox insmod /$module; done
 /busybox mkdir /new
-/busybox mount -t tmpfs -o mode=755 root /new
+/busybox mount -t devtmpfs dev /dev
+/busybox mount ${hasDisk ? "-t ext4 /dev/vda" : "-t tmpfs -o mode=755 root"} /new
 cd /new
 /busybox mkdir -p usr kernel share dev proc sys run tmp root var/lib/nginx var/log
-/busybox ln -s usr/bin usr/sbin usr/lib usr/lib64 .
-/busybox ln -s ../run var/run
+/busybox ln -sfn usr/bin usr/sbin usr/lib usr/lib64 .
+/busybox ln -sfn ../run var/run
 /busybox cp -r /etc .
 options=trans=virtio,version=9p2000.L,msize=512000
-for folder in usr usr/local kernel; do /busybox mount -t 9p -o $options,cache=loose,ro $folder $folder; done
+for folder in ${hasDisk ? "" : "usr usr/local"} kernel; do
+  /busybox mount -t 9p -o $options,cache=loose,ro $folder $folder
+done
 /busybox mount -t 9p -o $options share share
 exec /busybox switch_root /new /lib/systemd/systemd
 `;
 
 /** Runs /share/N.sh for each number N that comes on the second serial line, and answers with N and the exit code. */
 const COMMANDS = `echo /etc/modprobe >/proc/sys/kernel/modprobe
-exec 3<>/dev/ttyS1
+line=/dev/ttyS1
+[ "$HOSTTYPE" = x86_64 ] || line=/dev/ttyS0 # there the console is a ttyAMA
+exec 3<>$line
 stty raw -echo <&3
 echo ready >&3
 while read -r n <&3; do
@@ -74,20 +89,21 @@ const ETC: Readonly<Record<string, string>> = {
 const fileOf = (module: string): string => basename(module, ".xz");
 
 /** Returns the path of a new first file system for this kernel. */
-export async function makeInitrd({ folder, release }: Kernel): Promise<string> {
+export async function makeInitrd({ folder, release }: Kernel, own?: OwnSystem): Promise<string> {
   const root = inFolder("initrd");
   rmSync(root, { recursive: true, force: true });
   mkdirSync(join(root, "etc/systemd/system"), { recursive: true });
+  const wanted = `virtio_pci 9pnet_virtio 9p ${own ? "virtio_blk crc32c_generic ext4" : ""}`;
   const needs = await shell(
-    `/sbin/modprobe --dirname ${folder} --set-version ${release} --show-depends --all virtio_pci 9pnet_virtio 9p`,
+    `/sbin/modprobe --dirname ${folder} --set-version ${release} --show-depends --all ${wanted}`,
   );
   const modules = [...new Set([...needs.matchAll(/^insmod (\S+)/gm)].map(([, path = ""]) => path))];
   for (const path of modules) await shell(`xz --decompress --stdout --force ${path} >${join(root, fileOf(path))}`);
   writeFileSync(join(root, "modules"), modules.map(fileOf).join("\n"));
-  writeFileSync(join(root, "init"), INIT);
+  writeFileSync(join(root, "init"), init(own !== undefined));
   for (const [name, text] of Object.entries(ETC)) writeFileSync(join(root, "etc", name), text);
   await shell(
-    `cd ${root}; cp ${BUSYBOX} .; chmod -R a+rX .; chmod +x init etc/modprobe
+    `cd ${root}; mkdir dev; cp ${own?.busybox ?? BUSYBOX} busybox; chmod -R a+rX .; chmod +x init etc/modprobe
      find . | cpio --quiet --create --format newc >${root}.cpio`,
   );
   return `${root}.cpio`;

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { CommandError, Program, sleep } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import type { Kernel } from "./debian-kernel.js";
-import { makeInitrd, USR_LOCAL } from "./guest-files.js";
+import { makeInitrd, type OwnSystem, USR_LOCAL } from "./guest-files.js";
 
 /** A virtio-net card. It has the name of its tap device. */
 export interface Card {
@@ -17,11 +17,32 @@ export const PATIENCE_SECONDS = 300;
 const LOOK_MS = 50;
 
 const KERNEL_WORDS = [
-  ...["console=ttyS0", "quiet", "panic=-1", "net.ifnames=0"],
+  ...["quiet", "panic=-1", "net.ifnames=0"],
   ...["no_timer_check", "cryptomgr.notests", "mitigations=off"], // these take long, or fail under emulation
   "norandmaps", // qemu then translates the code of a program once, and not for each process
   ...["systemd.unit=commands.service", "systemd.condition-needs-update=0"],
 ];
+
+const folder = (tag: string, path: string, options: string): string =>
+  `-virtfs local,mount_tag=${tag},path=${path},security_model=none,multidevs=remap,${options}`;
+
+/** Words of qemu for the machine and its programs. The second serial line takes the commands. */
+const machineWords = (consoleLog: string, arm64?: OwnSystem): readonly string[] =>
+  arm64 === undefined
+    ? [
+        `qemu-system-x86_64 -smp 2 -serial file:${consoleLog} -serial stdio`,
+        `-append "console=ttyS0 ${KERNEL_WORDS.join(" ")}"`,
+        folder("usr", "/usr", "id=usr,readonly=on"),
+        folder("usr/local", USR_LOCAL, "id=local,readonly=on"),
+      ]
+    : [
+        "qemu-system-aarch64 -machine virt -cpu neoverse-n1 -smp 1",
+        // Its clock counts 1 ns for each instruction. On the real clock, heartbeats would take all of the processor.
+        "-icount shift=0",
+        `-serial file:${consoleLog} -chardev stdio,id=commands -device pci-serial,chardev=commands`,
+        `-append "console=ttyAMA0 ${KERNEL_WORDS.join(" ")}"`,
+        `-drive file=${arm64.disk},format=raw,if=virtio,cache=unsafe`,
+      ];
 
 export class Guest {
   /** This machine's side of the guest's /share. */
@@ -30,28 +51,26 @@ export class Guest {
   #hasEnded = false;
   #commandCount = 0;
 
-  /** Resolves when the guest takes commands. The tap devices are then in the router's namespace, and down. */
-  static async boot(kernel: Kernel, cards: readonly Card[], megabytes = 3_072): Promise<Guest> {
-    const guest = new Guest(kernel, await makeInitrd(kernel), cards, megabytes);
+  /**
+   * Resolves when the guest takes commands. The tap devices are then in the router's namespace, and down. Without
+   * `arm64` it has the processor and the programs of this machine.
+   */
+  static async boot(kernel: Kernel, cards: readonly Card[], megabytes = 3_072, arm64?: OwnSystem): Promise<Guest> {
+    const guest = new Guest(kernel, await makeInitrd(kernel, arm64), cards, megabytes, arm64);
     await guest.#answer(/^ready$/m, "the start of the guest");
     const names = cards.map(({ name }, index) => `ip link set eth${index} name ${name}`);
     await guest.run(["/etc/modprobe --all virtio_net tun", ...names].join("\n"));
     return guest;
   }
 
-  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[], megabytes: number) {
+  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[], megabytes: number, arm64?: OwnSystem) {
     this.share = inFolder(kernel.release);
     rmSync(this.share, { recursive: true, force: true });
     mkdirSync(this.share, { recursive: true });
-    const folder = (tag: string, path: string, options: string): string =>
-      `-virtfs local,mount_tag=${tag},path=${path},security_model=none,multidevs=remap,${options}`;
     const words = [
-      `qemu-system-x86_64 -accel tcg -smp 2 -m ${megabytes}`,
-      "-nodefaults -display none -no-reboot -device virtio-rng-pci",
-      `-kernel ${kernel.image} -initrd ${initrd} -append "${KERNEL_WORDS.join(" ")}"`,
-      `-serial file:${join(this.share, "console.log")} -serial stdio`,
-      folder("usr", "/usr", "id=usr,readonly=on"),
-      folder("usr/local", USR_LOCAL, "id=local,readonly=on"),
+      ...machineWords(join(this.share, "console.log"), arm64),
+      `-accel tcg -m ${megabytes} -nodefaults -display none -no-reboot -device virtio-rng-pci`,
+      `-kernel ${kernel.image} -initrd ${initrd}`,
       folder("kernel", kernel.folder, "id=kernel,readonly=on"),
       folder("share", this.share, "id=share"),
       ...cards.map(cardWords),
@@ -61,12 +80,12 @@ export class Guest {
   }
 
   /** Runs a shell script in the guest, and resolves with its output. Rejects if it fails. */
-  async run(script: string): Promise<string> {
+  async run(script: string, seconds = PATIENCE_SECONDS): Promise<string> {
     const n = ++this.#commandCount;
     writeFileSync(join(this.share, `${n}.sh`), script);
     this.#qemu.write(`${n}\n`);
     const shown = `in the guest: ${script.trim()}`;
-    const [, code] = await this.#answer(new RegExp(`^${n} (\\d+)\n`, "m"), shown);
+    const [, code] = await this.#answer(new RegExp(`^${n} (\\d+)\n`, "m"), shown, seconds);
     const output = this.read(`${n}.out`);
     if (code !== "0") throw new CommandError(shown, output, `exit code ${code ?? ""}`);
     return output;
@@ -83,14 +102,14 @@ export class Guest {
     return existsSync(path) ? readFileSync(path, "utf8") : "";
   }
 
-  async #answer(pattern: RegExp, what: string): Promise<RegExpExecArray> {
-    const endMs = performance.now() + PATIENCE_SECONDS * 1_000;
+  async #answer(pattern: RegExp, what: string, seconds = PATIENCE_SECONDS): Promise<RegExpExecArray> {
+    const endMs = performance.now() + seconds * 1_000;
     for (;;) {
       const found = pattern.exec(this.#qemu.output);
       if (found !== null) return found;
       if (this.#hasEnded) throw new CommandError(what, this.#qemu.output + this.read("console.log"), "qemu has ended");
       if (performance.now() > endMs)
-        throw new CommandError(what, this.read("console.log"), `took more than ${PATIENCE_SECONDS} s`);
+        throw new CommandError(what, this.read("console.log"), `took more than ${seconds} s`);
       await sleep(LOOK_MS);
     }
   }

@@ -4,11 +4,13 @@
  */
 import "./own-site.js";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
+import { listed } from "../../../lib/core/listed.js";
 import type { Check } from "../checks/check.js";
 import { runChecks } from "../runner.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { CLIENT, FOLDER } from "../site/plan.js";
 import { makeCertificate, startWeb } from "../site/services.js";
+import { arm64Checks } from "./arm64.js";
 import { debianKernel, type Series, SERIES } from "./debian-kernel.js";
 import { Guest } from "./guest.js";
 import { installAnanta, PACKAGE } from "./guest-files.js";
@@ -27,11 +29,13 @@ function end(code: number, problem: string): never {
 }
 
 const args = process.argv.slice(2);
-const words = args.filter((word) => !SERIES.some((series) => series === word));
-const named = SERIES.filter((series) => args.includes(series));
+const GUESTS = [...SERIES, "arm64"] as const;
+const words = args.filter((word) => !GUESTS.some((name) => name === word));
+const named = GUESTS.filter((name) => args.includes(name));
+const chosen = named.length > 0 ? named : GUESTS;
 const total = { kernels: 0, passed: 0, failed: 0 };
 
-async function run(series: Series, checks: readonly Check[]): Promise<void> {
+async function run(series: Series | "arm64", checks: readonly Check[]): Promise<void> {
   const titled = checks.map((check) => ({ ...check, title: `Linux ${series}, ${check.title}` }));
   const { passed, failed } = await runChecks(titled);
   total.passed += passed;
@@ -78,6 +82,17 @@ async function checkGuest(series: Series, guest: Guest): Promise<void> {
   await run(series, [pageCheck(guest)].filter(isAsked));
 }
 
+/** Each check needs those before it, so the first failure ends them. */
+async function checkArm64(): Promise<void> {
+  const checks = arm64Checks();
+  const failedBefore = total.failed;
+  for (const check of checks.slice(0, checks.findLastIndex(isAsked) + 1)) {
+    await run("arm64", [check]);
+    if (total.failed > failedBefore) return;
+    if (check === checks[0]) total.kernels++;
+  }
+}
+
 /** Also ends qemu and all other processes in the namespaces. */
 const down = async (): Promise<void> => removeNamespaces(await namespaces());
 
@@ -86,12 +101,12 @@ if (args.includes("--help") || args.includes("-h")) {
   process.exit(0);
 }
 if (args.includes("packages")) {
-  print(missingPackages().join(" "));
+  print(missingPackages(chosen.includes("arm64")).join(" "));
   process.exit(0);
 }
 const wrong = words.find((word) => /^(-|\d+\.\d+$)/.test(word));
-if (wrong !== undefined) end(2, `${wrong} is neither an option nor a kernel; the kernels are ${SERIES.join(" and ")}`);
-const problem = whyNot();
+if (wrong !== undefined) end(2, `${wrong} is neither an option nor a kernel; the kernels are ${listed(GUESTS)}`);
+const problem = whyNot(chosen.includes("arm64"));
 if (problem !== null) end(3, problem);
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
   process.once(signal, () => void down().then(() => process.exit(1)));
@@ -100,8 +115,12 @@ await down();
 rmSync(FOLDER, { recursive: true, force: true });
 mkdirSync(FOLDER, { recursive: true });
 await Promise.all([installAnanta(), makeCertificate()]);
-for (const series of named.length > 0 ? named : SERIES) {
+for (const series of chosen) {
   try {
+    if (series === "arm64") {
+      await checkArm64();
+      continue;
+    }
     const guest = await boot(series);
     if (guest !== null) await checkGuest(series, guest);
     await down();
