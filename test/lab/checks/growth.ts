@@ -34,7 +34,7 @@ const FLOWS = [1_000_000, 300_000];
 const REPLAY_SECONDS = 100;
 const IDLE_SECONDS = 150;
 const FLOWS_AT_ONCE = 500;
-/** Memory in MiB that a MUX may keep, in the kernel and in its process. Small tables and V8's young heap stay larger. */
+/** Memory in MiB that a MUX may keep, in the kernel and in its process. Small tables do not shrink. */
 const KEPT_MAX = { kernel: 4, process: 32 };
 
 const FLOODED = "203.0.113.68";
